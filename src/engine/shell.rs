@@ -422,7 +422,7 @@ impl Engine {
                 effect if !self.stopping => {
                     self.performer.perform(name, &cell, &target, effect, (&leash, was_silent));
                 }
-                Effect::Call(wanted) => unbegun.extend(effects::unbegun(*wanted)),
+                Effect::Call(wanted) => unbegun.extend(effects::calls::unbegun(*wanted)),
                 _ => {}
             }
         }

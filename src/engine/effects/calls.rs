@@ -1,0 +1,188 @@
+//! The calls of runs. Unlike a look, an act is never dropped at its limit: it keeps that itself, and
+//! answers when all that it began has ended.
+
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+
+use futures::FutureExt as _;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+use super::Performer;
+use crate::{
+    domain::{
+        base::{
+            id::ClusterName,
+            time::{Time, format_duration},
+        },
+        cell::{
+            effect::{Ask, CallWanted},
+            input::{Answer, Answered, Input},
+        },
+        rules::action::{Call, ErrorKind, Failure, Probed},
+    },
+    engine::{clock::Clock, cuts::Cut, event::Event, leash::Leash},
+    targets::{Deadline, Target},
+};
+
+impl Performer {
+    /// One call of a run. A step that acts waits for its turn first; its limit counts from then on.
+    pub(super) fn call(
+        &self,
+        name: &ClusterName,
+        target: Arc<dyn Target>,
+        wanted: CallWanted,
+        leash: &Leash,
+    ) {
+        let CallWanted { key, call, what, timeout, begin_by } = wanted;
+        let (events, name, metrics) = (self.events.clone(), name.clone(), self.metrics.clone());
+        let cut = self.cuts.note(&key);
+        let turn = Turn {
+            permits: self.acting.clone(),
+            stops: leash.looks.clone(),
+            clock: self.clock.clone(),
+            begin_by,
+        };
+        let cancel = match &what {
+            Ask::Act(_) => leash.calls.clone(),
+            // what only asks is asked again after a restart
+            Ask::Before | Ask::Probe(_) => leash.looks.clone(),
+        };
+        self.calls.spawn(async move {
+            let work = async {
+                if begin_by.is_some() {
+                    // the way there may take longer than what allows it is new
+                    tokio::time::timeout(REACH, target.reach(&call)).await.ok();
+                }
+                let _permit = match &what {
+                    Ask::Act(_) => match turn.come().await {
+                        Ok(permit) => permit,
+                        Err(why) => return Answered::Unbegun(why.into()),
+                    },
+                    Ask::Before | Ask::Probe(_) => None,
+                };
+                let clock = Instant::now();
+                let result =
+                    answered(target.as_ref(), &call, &what, (timeout, &cut), begin_by.is_some())
+                        .await;
+                if let Answered::Acted(result) = &result {
+                    let outcome = if result.is_ok() { "done" } else { "failed" };
+                    metrics.step(&call.action, outcome, clock.elapsed());
+                }
+                result
+            };
+            let Some(result) = cancel.run_until_cancelled(work).await else { return };
+            let input = Input::Called(Box::new(Answer { key, result }));
+            if events.send(Event::Input(name, input)).await.is_err() {
+                tracing::debug!("the engine has stopped");
+            }
+        });
+    }
+}
+
+/// Why nothing is begun while quorate stops.
+const STOPS: &str = "quorate stopped before it began";
+
+/// How long an act that may not be late waits for the way to its host: then it is not begun.
+const REACH: Duration = Duration::from_secs(5);
+
+/// What a cell is told of a call that is not made because quorate stops; nothing where it is asked
+/// again after the restart.
+pub(in crate::engine) fn unbegun(wanted: CallWanted) -> Option<Input> {
+    let acts = matches!(wanted.what, Ask::Act(_));
+    let answer = || Answer { key: wanted.key, result: Answered::Unbegun(STOPS.into()) };
+    acts.then(|| Input::Called(Box::new(answer())))
+}
+
+/// What stands between a step that is written down as started and its act.
+struct Turn {
+    permits: Arc<Semaphore>,
+    stops: CancellationToken,
+    clock: Clock,
+    begin_by: Option<Time>,
+}
+
+impl Turn {
+    /// Waits for it; the error says why it never comes. Then nothing was done.
+    async fn come(self) -> Result<Option<OwnedSemaphorePermit>, &'static str> {
+        let permit = self.stops.run_until_cancelled(self.permits.acquire_owned()).await;
+        let permit = permit.ok_or(STOPS)?;
+        if self.begin_by.is_some_and(|by| self.clock.now() > by) {
+            return Err("it did not begin: what allowed it was too old when its turn came");
+        }
+        Ok(permit.ok()) // they are never closed
+    }
+}
+
+/// One call under its limit. What acts keeps its limit itself, and answers when all of it has ended.
+async fn answered(
+    target: &dyn Target,
+    call: &Call,
+    what: &Ask,
+    (limit, cut): (Duration, &Cut),
+    is_urgent: bool,
+) -> Answered {
+    if let Ask::Act(before) = what {
+        let deadline = Deadline::after(limit).or_when(cut.token.clone()).urgent(is_urgent);
+        let act = AssertUnwindSafe(target.act(call, before, &deadline)).catch_unwind().await;
+        // what it began may go on without it
+        let text = "it panicked: a bug in quorate; what it began may still run";
+        let broken = Failure { still_running: true, ..Failure::new(ErrorKind::Other, text) };
+        return Answered::Acted(act.unwrap_or(Err(broken)));
+    }
+    let late = move || {
+        let text = format!("no result within {}", format_duration(limit));
+        Failure::new(ErrorKind::Timeout, text)
+    };
+    let broken = || Failure::new(ErrorKind::Other, "it panicked: a bug in quorate");
+    let work = async {
+        match what {
+            Ask::Before => Answered::Before(target.before(call).await),
+            Ask::Act(before) | Ask::Probe(before) => {
+                Answered::Probed(target.probe(call, before).await)
+            }
+        }
+    };
+    let work = tokio::time::timeout(limit, AssertUnwindSafe(work).catch_unwind()).await;
+    let failure = match work {
+        Ok(Ok(answered)) => return answered,
+        Ok(Err(_)) => broken(),
+        Err(_) => late(),
+    };
+    match what {
+        Ask::Before => Answered::Before(Err(failure)),
+        Ask::Act(_) | Ask::Probe(_) => Answered::Probed(Probed::Unknown(failure.message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_turn_that_comes_too_late_or_never_begins_nothing() {
+        let (clock, stops) = (Clock::at(Time(0)), CancellationToken::new());
+        let permits = Arc::new(Semaphore::new(1));
+        let come = |begin_by: Option<u64>| {
+            let (permits, stops) = (permits.clone(), stops.clone());
+            let begin_by = begin_by.map(|by| Time(0).after(Duration::from_secs(by)));
+            Turn { permits, stops, clock: clock.clone(), begin_by }.come()
+        };
+        let held = come(Some(5)).await.unwrap();
+        let copies = async {
+            clock.sleep_until(Time(600_000)).await;
+            drop(held);
+        };
+        let (late, whenever, ()) = tokio::join!(come(Some(5)), come(None), copies);
+        assert!(late.unwrap_err().contains("too old"));
+        let held = whenever.unwrap();
+        assert!(held.is_some(), "it went on to the next one");
+        let stop = async { stops.cancel() };
+        let (waits, ()) = tokio::join!(come(None), stop);
+        assert_eq!(waits.unwrap_err(), STOPS);
+        drop(held);
+        assert_eq!(come(None).await.unwrap_err(), STOPS);
+    }
+}
