@@ -22,6 +22,7 @@ use crate::harness::{
     Etcd, GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually, use_ring, wait_for,
 };
 
+mod flagged;
 mod forgotten;
 
 const ETC: &str = "/etc/systemd/system/etcd.service";

@@ -15,7 +15,8 @@ use crate::domain::etcd::evidence::Process;
 /// The process with where it is told so, if it is.
 pub(crate) fn flagged(mut process: Process) -> Process {
     let proc = proc(&process);
-    process.forces = place(&process.argv, &environment(&proc), |file| read(&proc, file));
+    let own = place(&process.argv, &environment(&proc), |file| read(&proc, file));
+    process.forces = own.or(process.forces); // else what its manager said of its next start
     process
 }
 
@@ -86,7 +87,7 @@ fn told_to_join(
 }
 
 /// Where it stands. With a configuration file etcd reads neither other arguments nor variables.
-fn place(
+pub(super) fn place(
     argv: &[String],
     environment: &[String],
     read: impl Fn(&Path) -> Option<String>,

@@ -1,7 +1,7 @@
 //! `etcd.data_*`: a member's data is renamed or copied, never deleted.
 
 mod repeats;
-mod restored;
+pub(super) mod restored;
 #[cfg(test)]
 mod tests;
 

@@ -1,12 +1,12 @@
 //! `host.service.start`.
 //!
 //! A start on an empty data directory is refused unless it joins a cluster: two members started empty
-//! form a second, empty, writable cluster under the old id. So is one on the data of a member that was
-//! last told `--force-new-cluster`: it would throw out the others, and several would be several clusters.
+//! form a second, empty, writable cluster under the old id. So is one on the data of a member that was, or
+//! would be, told `--force-new-cluster`: it would throw out the others, and several would be several clusters.
 
 use std::time::{Duration, Instant};
 
-use super::args::args_of;
+use super::{args::args_of, data::restored};
 use crate::{
     domain::{
         base::{id::EtcdId, time::Time},
@@ -163,22 +163,33 @@ async fn settled(member: &Member) -> Result<Found, Failure> {
     }
 }
 
-/// Whoever calls may add an argument `forces`: the member's `id` when it was last seen healthy, and the
-/// `place` where it was told then to start as a cluster of its own. On data that a run restored there is
-/// nobody to throw out.
+/// On data that a run restored there is nobody to throw out.
 async fn must_not_go_on_alone(on: On<'_>, places: &Places) -> Result<(), Failure> {
-    let Some(forces) = on.call.args.get("forces") else { return Ok(()) };
-    let text = |field: &str| forces.get(field).and_then(Value::as_str);
-    let (name, log) = (&on.member()?.name, places.wal());
-    let owner = blocking(move |_| Ok(wal::owner(&log))).await?;
-    if owner.is_some_and(|owner| text("id").and_then(EtcdId::parse) != Some(owner)) {
+    let (member, at) = (on.member()?, places.clone());
+    let told = if let Some(place) = last_told(on, places).await? {
+        format!("last ran with --force-new-cluster ({place})")
+    } else if !blocking(move |_| restored::is_in_place(&at)).await?
+        && let Some(place) = service::forces(member).await?
+    {
+        format!("is given --force-new-cluster ({place})")
+    } else {
         return Ok(());
-    }
+    };
+    let name = &member.name;
     let message = format!(
-        "{name} last ran with --force-new-cluster ({}): started with it, it would throw every other member out and go on alone, without what only they have. Take the flag out of there, then start {name} by hand",
-        text("place").unwrap_or_default()
+        "{name} {told}: started with it, it would throw every other member out and go on alone, without what only they have. Take the flag out of there, then start {name} by hand"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
+}
+
+/// Whoever calls may add an argument `forces`: the member's `id` when it was last seen healthy, and the
+/// `place` where it was told then to start as a cluster of its own. That place, unless the data is another's.
+async fn last_told<'a>(on: On<'a>, places: &Places) -> Result<Option<&'a str>, Failure> {
+    let Some(forces) = on.call.args.get("forces") else { return Ok(None) };
+    let (text, log) = (|field: &str| forces.get(field).and_then(Value::as_str), places.wal());
+    let owner = blocking(move |_| Ok(wal::owner(&log))).await?;
+    let is_own = owner.is_none_or(|owner| text("id").and_then(EtcdId::parse) == Some(owner));
+    Ok(is_own.then(|| text("place").unwrap_or_default()))
 }
 
 fn started(process: &Process, changed: bool) -> Done {

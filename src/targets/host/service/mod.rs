@@ -133,6 +133,14 @@ pub(super) async fn start(
     }
 }
 
+/// Where a start would tell it to be a cluster of its own; what a command will do, nobody can read.
+pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
+    match &member.service {
+        Service::Command(_) => Ok(None),
+        Service::Systemd(unit) => systemd::forces(unit).await,
+    }
+}
+
 /// Tells it to end, never by SIGKILL; whether that went well. Of all failures only a timeout leaves open
 /// whether it was told.
 pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {

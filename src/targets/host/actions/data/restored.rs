@@ -25,6 +25,11 @@ pub(super) fn note_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure
     }
 }
 
+/// Whether what this run restored stands in the place of the member's own data.
+pub(in crate::targets::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
+    Ok(exists(&log_note(places))? && exists(&places.wal_in("old"))?)
+}
+
 /// Fails where a member was started on the restored data since it was put in: that may hold what
 /// clients were told is kept.
 pub(super) fn must_be_unused_since(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {

@@ -11,6 +11,7 @@ use std::{
 
 use super::{
     drop_in::{self, DropIn, own_command},
+    next_start,
     shown::{Shown, show},
     text::{assigned, config_file, variable, word},
 };
@@ -118,14 +119,10 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
 
 /// Fails where the member has a configuration file: with one it would start as if nothing had been said.
 async fn not_by_a_file(shown: &Shown, command: &str) -> Result<(), Failure> {
-    let variables = shown.get("EnvironmentFiles").to_owned();
-    let read = blocking(move |_| {
-        let files = variables.split_whitespace().filter(|word| word.starts_with('/'));
-        Ok(files.filter_map(|file| fs::read_to_string(file).ok()).collect::<Vec<_>>())
-    });
-    let read = read.await?;
-    let lines = read.iter().flat_map(|text| text.lines()).filter(|line| !line.starts_with('#'));
-    let mut texts = [command, shown.get("Environment")].into_iter().chain(lines);
+    let unit = shown.clone();
+    let variables = blocking(move |_| Ok(next_start::variables(&unit))).await?;
+    let lines: Vec<_> = variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let mut texts = [command].into_iter().chain(lines.iter().map(String::as_str));
     let Some(file) = texts.find_map(config_file) else { return Ok(()) };
     let message = format!(
         "{} has a configuration file, {file}, so etcd ignores arguments and variables: write `args: {{config_file: {file}}}` in the inventory",

@@ -9,23 +9,45 @@
 
 mod arguments;
 mod drop_in;
+mod next_start;
 mod shown;
 mod text;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use self::drop_in::{DropIn, blocks, patience};
 pub(in crate::targets::host) use self::shown::{Shown, show, systemctl};
 use super::{COMMAND, STATUS, Says, Verb};
-use crate::domain::{
-    base::id::RunId,
-    inventory::Unit,
-    rules::action::{ErrorKind, Failure},
+use crate::{
+    domain::{
+        base::id::RunId,
+        inventory::Unit,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::host::files,
 };
 
 /// Asks once whether a process runs.
 pub(super) async fn says(unit: &Unit, limit: Duration) -> Result<Says, Failure> {
-    show(unit, limit).await?.says(limit).await
+    let shown = show(unit, limit).await?;
+    let mut says = shown.says(limit).await?;
+    if let Says::Runs(process) = &mut says {
+        // it runs, whether or not the unit's files can be read
+        process.forces = forces_by(shown, limit).await.unwrap_or_default();
+    }
+    Ok(says)
+}
+
+/// Where a start would tell it to be a cluster of its own. A start has systemd read the unit's files anew,
+/// so this does, too.
+pub(super) async fn forces(unit: &Unit) -> Result<Option<String>, Failure> {
+    systemctl(&["daemon-reload"], STATUS).await?;
+    forces_by(show(unit, STATUS).await?, STATUS).await
+}
+
+async fn forces_by(shown: Shown, limit: Duration) -> Result<Option<String>, Failure> {
+    let at = Path::new("/etc/systemd/system").join(shown.id());
+    files::looked(&at, limit, move |_| Ok(next_start::forces(&shown))).await
 }
 
 /// All processes in it: a stop tells each of them to end.

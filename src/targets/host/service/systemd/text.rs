@@ -25,7 +25,7 @@ pub(super) fn values(files: &[String], section: &str, setting: &str) -> Vec<Stri
 }
 
 /// The lines without comments; one that ends with a backslash goes on in the next.
-fn lines(text: &str) -> Vec<String> {
+pub(super) fn lines(text: &str) -> Vec<String> {
     let (mut lines, mut open) = (Vec::new(), String::new());
     for line in text.lines().map(str::trim) {
         if line.starts_with(['#', ';']) {

@@ -1,0 +1,90 @@
+//! What a unit would give etcd if it were started now, which may not be what its process was given.
+//!
+//! A script that the unit runs is not looked into.
+
+use std::{collections::BTreeMap, fs};
+
+use super::shown::Shown;
+use crate::targets::host::force;
+
+/// Where it would be told to start as a cluster of its own, if it would. Reads files.
+pub(super) fn forces(shown: &Shown) -> Option<String> {
+    let variables = variables(shown);
+    let argv = words(shown.get("ExecStart")).flat_map(|word| {
+        let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}']));
+        words(name.and_then(|name| variables.get(name)).map_or(word, String::as_str))
+    });
+    let argv: Vec<String> = argv.map(str::to_owned).collect();
+    let environment: Vec<String> =
+        variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let place = force::place(&argv, &environment, |file| fs::read_to_string(file).ok())?;
+    Some(format!("{place} from the next start on; see `systemctl cat {}`", shown.id()))
+}
+
+/// Its variables; those of its files come last, and win. Reads files.
+pub(super) fn variables(shown: &Shown) -> BTreeMap<String, String> {
+    // systemd shows one that holds blanks in quotes
+    let own = shown.get("Environment").split('"').enumerate();
+    let own = own.flat_map(|(n, part)| part.split(move |c| c == ' ' && n % 2 == 0));
+    let files =
+        shown.get("EnvironmentFiles").split_whitespace().filter(|word| word.starts_with('/'));
+    let texts = files.filter_map(|file| fs::read_to_string(file).ok());
+    let lines: Vec<String> = texts.flat_map(|text| assignments(&text)).collect();
+    let pairs = own.chain(lines.iter().map(String::as_str)).filter_map(|one| one.split_once('='));
+    let bare = |text: &str| text.trim().trim_matches(QUOTES).to_owned();
+    pairs.map(|(name, value)| (bare(name), bare(value))).collect()
+}
+
+const QUOTES: [char; 2] = ['"', '\''];
+
+/// What a file of variables assigns; a value in quotes goes on until they are closed.
+fn assignments(text: &str) -> Vec<String> {
+    let is_open = |one: &&mut String| {
+        let value = one.split_once('=').map_or("", |(_, value)| value.trim());
+        QUOTES.iter().any(|quote| value.starts_with(*quote) && value.matches(*quote).count() == 1)
+    };
+    let mut all: Vec<String> = Vec::new();
+    for line in super::text::lines(text) {
+        match all.last_mut().filter(is_open) {
+            Some(open) => open.extend([" ", &line]),
+            None => all.push(line),
+        }
+    }
+    all
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split_whitespace().map(|word| word.trim_matches(QUOTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[track_caller]
+    fn check(argv: &str, environment: &str, file: &str, expect: bool) {
+        let dir = tempfile::tempdir().unwrap();
+        let at = dir.path().to_str().unwrap();
+        fs::write(dir.path().join("default"), file.replace('@', at)).unwrap();
+        fs::write(dir.path().join("etcd.yml"), "force-new-cluster: true").unwrap();
+        let shown = Shown::read(&format!(
+            "ExecStart={{ path=/bin/etcd ; argv[]=/bin/etcd {argv} ; ignore_errors=no }}\n\
+             Environment={environment}\nEnvironmentFiles={at}/default (ignore_errors=yes)\n"
+        ));
+        assert_eq!(forces(&shown).is_some(), expect);
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn the_flag_is_found_wherever_a_unit_takes_it_from() {
+        check("$ARGS", "ARGS=", "#ETCD_FORCE_NEW_CLUSTER=true", false);
+        check("--force-new-cluster", "", "", true);
+        check("$ARGS", "A=1 \"ARGS=--name m1 --force-new-cluster\" B=2", "", true);
+        check("${ARGS}", "ARGS=", "ARGS=\"--name m1 \\\n --force-new-cluster\"", true);
+        check("$ARGS", "", "ARGS='--name m1\n --force-new-cluster'\nA=1", true);
+        check("", "", "UNUSED=--force-new-cluster", false);
+        check("", "ETCD_FORCE_NEW_CLUSTER=true", "", true);
+        check("", "ETCD_FORCE_NEW_CLUSTER=true", "ETCD_FORCE_NEW_CLUSTER=\"false\"", false);
+        check("", "", "ETCD_CONFIG_FILE=@/etcd.yml", true);
+    }
+}
