@@ -172,6 +172,11 @@ pub(crate) fn ticks(pid: u32) -> Option<u64> {
     stat(pid)?.1
 }
 
+/// For how long a process has run.
+pub(super) fn age(pid: u32) -> Option<Duration> {
+    Some(uptime()?.saturating_sub(Duration::from_millis(ticks(pid)? * 1000 / TICKS)))
+}
+
 /// Who has to bury a process.
 pub(super) fn parent(pid: u32) -> Option<i32> {
     fields(pid)?.get(1)?.parse().ok()
@@ -206,10 +211,13 @@ fn started(ticks: u64) -> Option<Time> {
     Some(boot.after(Duration::from_millis(ticks * 1000 / TICKS)))
 }
 
-fn booted() -> Option<Time> {
+fn uptime() -> Option<Duration> {
     let uptime = fs::read_to_string("/proc/uptime").ok()?;
-    let uptime: f64 = uptime.split_whitespace().next()?.parse().ok()?;
-    let at = SystemTime::now().checked_sub(Duration::try_from_secs_f64(uptime).ok()?)?;
+    Duration::try_from_secs_f64(uptime.split_whitespace().next()?.parse().ok()?).ok()
+}
+
+fn booted() -> Option<Time> {
+    let at = SystemTime::now().checked_sub(uptime()?)?;
     i64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(Time)
 }
 

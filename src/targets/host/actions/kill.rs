@@ -15,7 +15,7 @@ use crate::{
         host::{
             files::blocking,
             process,
-            service::{POLL, STATUS, seen, status},
+            service::{POLL, STATUS, must_be_own, seen, status},
         },
     },
 };
@@ -68,6 +68,7 @@ async fn kill(on: On<'_>) -> Result<Done, Failure> {
     let Some(found) = status(member, STATUS).await? else { return Ok(done(false)) };
     let started = blocking(move |_| Ok(process::ticks(found.pid))).await?;
     let Some(why) = process::hangs(found.pid).await else { return Ok(done(false)) };
+    must_be_own(member, &found).await?;
     process::signal_that(found.pid, started, Signal::KILL)?;
     let deadline = Instant::now() + GONE;
     // Its manager may have started another one at once.

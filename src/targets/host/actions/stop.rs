@@ -163,6 +163,10 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
+    // one that is ending lets go of its database before it is gone
+    if !told::is_told(&places, process.pid).await? {
+        service::must_be_own(member, &process).await?;
+    }
     hang_up::meanwhile(member, process.pid, end(member, &places, &process)).await
 }
 

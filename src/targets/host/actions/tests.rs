@@ -1,4 +1,4 @@
-//! Commands of a member whose process is a plain `sleep`.
+//! Commands of a member whose process is a `sleep` under another name.
 
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
@@ -32,11 +32,12 @@ impl Bench {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path().display();
+        std::os::unix::fs::symlink("/bin/sleep", dir.path().join("as-etcd")).unwrap();
         let write = |name: &str, text: String| fs::write(dir.path().join(name), text).unwrap();
         write(
             "start",
             format!(
-                "shift; echo \"$@\" >{at}/args; sleep 1000 >/dev/null 2>&1 & echo $! >{at}/pid"
+                "shift; echo \"$@\" >{at}/args; {at}/as-etcd 1000 >/dev/null 2>&1 & echo $! >{at}/pid"
             ),
         );
         write(
@@ -139,8 +140,8 @@ async fn a_stop_that_leaves_the_process_is_a_failure() {
 fn ends_slowly(bench: &Bench) {
     let at = bench.dir.path().display();
     let lives = format!("trap : TERM; until [ -e {at}/may_end ]; do sleep 0.02; done");
-    fs::write(bench.path("slow"), lives).unwrap();
-    let start = format!("sh {at}/slow >/dev/null 2>&1 & echo $! >{at}/pid");
+    fs::write(bench.path("slow-etcd"), lives).unwrap();
+    let start = format!("sh {at}/slow-etcd >/dev/null 2>&1 & echo $! >{at}/pid");
     fs::write(bench.path("start"), start).unwrap();
     fs::write(bench.path("stop"), format!("kill -TERM $(cat {at}/pid)")).unwrap();
 }
@@ -191,8 +192,11 @@ async fn a_member_that_is_still_ending_is_no_started_one() {
     let probed = probe(&bench.cluster, &call, &was).await.unwrap();
     assert!(matches!(&probed, Probed::Unknown(why) if why.contains("told to end")), "{probed:?}");
     let (again, ()) = tokio::join!(bench.act("host.service.start"), async {
-        fs::write(bench.path("start"), "sleep 1000 >/dev/null 2>&1 & echo $! >${0%start}pid")
-            .unwrap();
+        fs::write(
+            bench.path("start"),
+            "${0%start}as-etcd 1000 >/dev/null 2>&1 & echo $! >${0%start}pid",
+        )
+        .unwrap();
         fs::write(bench.path("may_end"), "").unwrap();
     });
     let again = again.unwrap();
@@ -406,4 +410,20 @@ async fn a_stop_is_proven_although_the_pid_is_still_printed() {
     let stopped = bench.act("host.service.stop").await.unwrap();
     assert_eq!(stopped.output.get("ended_by"), Some(&Value::str("term")));
     assert_eq!(bench.act("host.service.stop").await.unwrap_err().kind, ErrorKind::Tool);
+}
+
+/// A pid file outlived the member and its data, and the number is another process's by now.
+/// Rows: E23.
+#[tokio::test]
+async fn a_process_that_only_has_the_member_s_old_number_gets_no_signal() {
+    let bench = Bench::new();
+    let other = tokio::process::Command::new("sleep").arg("1000").spawn().unwrap();
+    let pid = other.id().unwrap();
+    fs::write(bench.path("pid"), pid.to_string()).unwrap();
+    let refused = bench.act("host.service.stop").await.unwrap_err();
+    assert!(refused.message.contains("a pid file that is out of date"), "{refused}");
+    process::signal(pid, rustix::process::Signal::STOP).unwrap();
+    while process::hangs(pid).await.is_none() {}
+    assert_eq!(bench.act("host.service.kill").await.unwrap_err().message, refused.message);
+    assert!(process::read(pid).is_some());
 }

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::files;
+use super::{files, process};
 use crate::domain::{
     base::id::{MemberName, RunId},
     etcd::evidence::Process,
@@ -33,6 +33,9 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 /// Before a status command that named an unseen process is asked again: time enough for whoever
 /// watches a process that just died to take note.
 const AGAIN: Duration = Duration::from_millis(200);
+
+/// By then an etcd that was started has locked its database.
+const OPENS: Duration = Duration::from_mins(1);
 
 /// What its manager says of a member when it is asked once.
 pub(super) enum Says {
@@ -303,14 +306,16 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
 }
 
 /// Why a process is none of the member's, whatever its manager says: a running etcd holds the lock on its
-/// database, and nobody holds it.
+/// database, and nobody holds it. Where there is no database, the process itself has to tell.
 pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Option<String> {
     let database = member.data_dir.join("member/snap/db");
-    let at = database.clone();
-    let is_free =
-        files::looked(&at, limit, move |_| Ok(is_used(&database).is_ok_and(|used| !used)));
+    let (at, service) = (database.clone(), member.service.clone());
+    let is_other = files::looked(&at, limit, move |_| {
+        let is_unlike = || process::read(pid).is_some_and(|one| !may_be_of(&service, &one));
+        Ok(is_used(&database).map_or_else(|_| is_unlike(), |used| !used))
+    });
     let name = &member.name;
-    is_free.await.unwrap_or(false).then(|| match &member.service {
+    is_other.await.unwrap_or(false).then(|| match &member.service {
         Service::Command(_) => format!(
             "the status command of {name} prints process {pid}, which does not use the data of {name}: a pid \
              file that is out of date? Let the command print nothing then"
@@ -321,6 +326,24 @@ pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Opti
             unit.name
         ),
     })
+}
+
+/// systemd knows its processes; a command may print a number that was given to another one since.
+fn may_be_of(service: &Service, process: &Process) -> bool {
+    // one that begins or ends shows no arguments
+    let is_like = process.argv.is_empty() || process.argv.iter().any(|word| word.contains("etcd"));
+    matches!(service, Service::Systemd(_)) || is_like
+}
+
+/// Fails where a signal would reach somebody else's process. A person's word that the member is gone says
+/// nothing about that one.
+pub(super) async fn must_be_own(member: &Member, process: &Process) -> Result<(), Failure> {
+    let is_young = process::age(process.pid).is_none_or(|age| age < OPENS);
+    if is_young && may_be_of(&member.service, process) {
+        return Ok(());
+    }
+    let Some(why) = stranger(member, process.pid, STATUS).await else { return Ok(()) };
+    Err(Failure::new(ErrorKind::Conflict, format!("no signal was sent: {why}")))
 }
 
 /// What is wrong where its manager shows no process and one uses the member's data all the same:
