@@ -54,7 +54,8 @@ impl Performer {
             let work = async {
                 if begin_by.is_some() {
                     // the way there may take longer than what allows it is new
-                    tokio::time::timeout(REACH, target.reach(&call)).await.ok();
+                    let reach = AssertUnwindSafe(async { target.reach(&call).await });
+                    tokio::time::timeout(REACH, reach.catch_unwind()).await.ok();
                 }
                 let _permit = match &what {
                     Ask::Act(_) => match turn.come().await {
