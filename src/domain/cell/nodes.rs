@@ -123,7 +123,10 @@ fn answering(evidence: &Observed) -> BTreeSet<HostName> {
 impl Draft {
     /// Whether the looks at nodes, and not those at etcd, are the samples of a response about this.
     pub(super) fn is_of_nodes(&self, about: About) -> bool {
-        about != About::Etcd && self.cell.inventory().kubernetes.is_some()
+        match about {
+            About::Etcd => false,
+            About::Node | About::Api => self.cell.inventory().kubernetes.is_some(),
+        }
     }
 
     /// Starts the look that is due.

@@ -6,8 +6,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use serde_json::Value as Json;
-
 use super::{Draft, Waiting};
 use crate::domain::{
     base::{
@@ -45,8 +43,8 @@ impl Cell {
         if run.steps.values().any(is_given_up) {
             return None; // it was waited for, and the run goes on without it
         }
-        let begun = run.steps.values().filter(|row| row.started);
-        let members = begun.filter_map(|row| row.args.get("member").and_then(Json::as_str));
+        let begun = run.steps.iter().filter(|(_, row)| row.started);
+        let members = begun.filter_map(|(path, row)| run.plan.step(path)?.kind.member(&row.args));
         let members: BTreeSet<&str> = members.collect();
         let all = &self.inventory().etcd.members;
         let has_begun = |host: &HostName| {

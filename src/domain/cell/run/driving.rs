@@ -24,7 +24,7 @@ pub struct Driving {
     /// Iterations for which `until` was just found false.
     pub(super) checked: BTreeSet<Path>,
     /// The last look for this run; it may have brought nothing.
-    pub(super) look: Option<Seen>,
+    pub(super) look: Option<RunObservation>,
     /// When the look that is under way was asked for.
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.
@@ -33,7 +33,7 @@ pub struct Driving {
 
 /// A look of a run.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct RunObservation {
     pub(super) began: Time,
     /// When it came in.
     pub(super) at: Time,

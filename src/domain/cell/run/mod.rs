@@ -20,7 +20,7 @@ mod step;
 use std::time::Duration;
 
 pub use self::approve::evidence_lines;
-use self::driving::{Driving, Seen, UnderWay, Wait, Waiting};
+use self::driving::{Driving, RunObservation, UnderWay, Wait, Waiting};
 use super::{
     Draft,
     decide::is_destructive,

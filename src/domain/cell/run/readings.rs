@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{AGE_MAX, Seen, step::args_of};
+use super::{AGE_MAX, RunObservation, step::args_of};
 use crate::domain::{
     base::time::Time,
     cell::{
@@ -73,7 +73,7 @@ impl Draft {
             }
             Arc::new(look)
         });
-        self.cell.driving.look = Some(Seen { began: looked.began, at: self.now, look });
+        self.cell.driving.look = Some(RunObservation { began: looked.began, at: self.now, look });
     }
 
     /// The oldest look that an expression outside of a `wait` may see. A look takes as long as its
