@@ -29,13 +29,13 @@ spec:
         that: >-
           etcd.verdict == "degraded" && params.old in etcd.voters
           && params.also.all(v, v in etcd.voters && v != params.old)
-        message: "What is to be taken out is no voter of a cluster that goes on without it. Nothing was changed."
+        message: "What is to be taken out is not a voter of a cluster that goes on without it. Nothing was changed."
     - name: fit_new
       expect:
         that: >-
           has(hosts[hosts.of_member(params.member)].reachable) && hosts[hosts.of_member(params.member)].reachable
           && !has(etcd.members[params.member].started)
-        message: "${params.member} is no member of the inventory whose host answers, or the cluster has it already. Nothing was changed."
+        message: "${params.member} is not a member of the inventory whose host answers, or the cluster has it already. Nothing was changed."
     - name: free
       expect:
         that: '!etcd.members[params.member].serving'

@@ -16,7 +16,7 @@ spec:
         that: >-
           etcd.verdict in ["healthy", "degraded"]
           && etcd.members[params.member].learner && etcd.members[params.member].alive
-        message: "${params.member} is no learner that runs. Nothing was changed."
+        message: "${params.member} is not a learner that runs. Nothing was changed."
     - name: caught_up
       wait:
         until: >-

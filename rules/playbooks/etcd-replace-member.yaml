@@ -30,11 +30,11 @@ spec:
         that: >-
           etcd.verdict == "degraded" && params.member in etcd.voters
           && hosts[hosts.of_member(params.member)].reachable
-        message: "${params.member} is no voter of a cluster that goes on without it, or its host does not answer. Nothing was changed."
+        message: "${params.member} is not a voter of a cluster that goes on without it, or its host does not answer. Nothing was changed."
     - name: fit_also
       expect:
         that: 'params.also.all(v, v != params.member && v in etcd.voters)'
-        message: "`also` names somebody who is no other voter of this cluster. Nothing was changed."
+        message: "`also` names somebody who is not another voter of this cluster. Nothing was changed."
     - name: units
       foreach:
         in: >-

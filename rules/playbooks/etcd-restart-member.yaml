@@ -42,7 +42,7 @@ spec:
           etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
             >= quorum(size(etcd.voters))
         message: >-
-          The others are no quorum without ${params.member}: it is not stopped. Bring another member back first.
+          The others are not a quorum without ${params.member}: it is not stopped. Bring another member back first.
     - name: needed
       expect:
         that: 'has(etcd.members[params.member].follows) && !etcd.members[params.member].follows'

@@ -69,7 +69,8 @@ pub(super) async fn run(
     let said = caller.says(order.reason)?;
     let params = values(&order.params)?;
     let reason = |word: &String| {
-        Reason::parse(word).ok_or_else(|| Refusal::Usage(format!("{word:?} is no guard's reason")))
+        Reason::parse(word)
+            .ok_or_else(|| Refusal::Usage(format!("{word:?} is not the name of a guard")))
     };
     let overrides = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
     let (cluster, playbook) = (ClusterName::from(order.cluster), order.playbook);

@@ -225,7 +225,7 @@ impl Draft {
         let epoch = self.cell.sight.observed.as_deref().map(|row| row.epoch);
         let ended = |(member, word): (&MemberName, &Attestation)| {
             let Some(state) = look.judgement.members.get(member) else {
-                let why = "it is no member any more".to_owned();
+                let why = "it is not a member any more".to_owned();
                 return current.map(|_| WordEnded { member: member.clone(), why });
             };
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);

@@ -121,7 +121,7 @@ fn invalid(message: impl Into<String>) -> Failure {
 fn url(call: &Call) -> Result<Url, Failure> {
     let text = call.text("url").unwrap_or_default();
     let mut url =
-        Url::parse(text).map_err(|error| invalid(format!("{text:?} is no URL: {error}")))?;
+        Url::parse(text).map_err(|error| invalid(format!("{text:?} is not a URL: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
         return Err(invalid(
             "a URL is shown and kept: put its password into a file of `headers_from`",
@@ -142,7 +142,8 @@ async fn secret(file: &str) -> Result<Vec<u8>, Failure> {
 
 async fn filled(mut request: RequestBuilder, call: &Call) -> Result<RequestBuilder, Failure> {
     let named = |name: &str| {
-        name.parse::<HeaderName>().map_err(|_| invalid(format!("{name:?} is no name of a header")))
+        name.parse::<HeaderName>()
+            .map_err(|_| invalid(format!("{name:?} is not a valid header name")))
     };
     for (name, value) in texts(call, "headers") {
         let value = HeaderValue::from_str(value);

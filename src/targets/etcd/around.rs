@@ -257,7 +257,7 @@ async fn tried(
 /// Tries the way to a peer port, up to the point where etcd answers there.
 async fn way(url: &str, config: &Result<ClientConfig, String>) -> Way {
     let Ok(url) = reqwest::Url::parse(url) else {
-        return Way::Untold(format!("{url} is no URL"));
+        return Way::Untold(format!("{url} is not a URL"));
     };
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let at = (host, url.port_or_known_default().unwrap_or_default());
@@ -285,7 +285,7 @@ async fn way(url: &str, config: &Result<ClientConfig, String>) -> Way {
     match (config, ServerName::try_from(host.to_owned())) {
         (Ok(config), Ok(name)) => shaken(tcp, name, config).await.unwrap_or(open),
         (Err(why), _) => Way::Untold(why.clone()),
-        (_, Err(_)) => Way::Untold(format!("{host} is no name for a certificate")),
+        (_, Err(_)) => Way::Untold(format!("{host} is not a valid name for a certificate")),
     }
 }
 

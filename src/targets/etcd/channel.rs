@@ -48,7 +48,7 @@ pub(super) async fn secure(
             let stream = connector.connect(name, stream).await?;
             if stream.get_ref().1.alpn_protocol() != Some(HTTP2) {
                 return Err(io::Error::other(
-                    "it speaks TLS, but not HTTP/2: this is no client port of etcd",
+                    "it speaks TLS, but not HTTP/2: this is not a client port of etcd",
                 ));
             }
             Ok(TokioIo::new(stream))

@@ -96,7 +96,10 @@ pub(super) fn name(text: &str) -> Result<&str, Failure> {
         && !text.starts_with(['.', '-'])
         && !text.ends_with(['.', '-']);
     let wrong = || {
-        Failure::new(ErrorKind::Invalid, format!("{text:?} is no name of an object of Kubernetes"))
+        Failure::new(
+            ErrorKind::Invalid,
+            format!("{text:?} is not a valid name of a Kubernetes object"),
+        )
     };
     is_name.then_some(text).ok_or_else(wrong)
 }

@@ -84,7 +84,7 @@ impl Checker<'_> {
                 let (list, ty) = self.check(target)?;
                 if !matches!(ty.plain(), Type::Any | Type::List(_)) {
                     return self
-                        .fail(Problem::new(target.span.clone(), format!("{ty} is no list")));
+                        .fail(Problem::new(target.span.clone(), format!("{ty} is not a list")));
                 }
                 let between = self.want(between, text)?.0;
                 Some((NodeKind::Call(Function::Join, vec![list, between]), Type::Str))

@@ -167,7 +167,7 @@ fn copy_all(parts: &[Part], stop: &AtomicBool) -> Result<(), Failure> {
     for Part { home, kept } in parts {
         let to = kept.parent().zip(kept.file_name().and_then(OsStr::to_str));
         let (to, name) = to.ok_or_else(|| {
-            Failure::new(ErrorKind::Invalid, format!("{} is no place for data", kept.display()))
+            Failure::new(ErrorKind::Invalid, format!("{} is not a place for data", kept.display()))
         })?;
         copies.entry(to).or_default().push((home.clone(), name));
     }

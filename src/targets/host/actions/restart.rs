@@ -47,7 +47,7 @@ impl Restart {
                 "host.service.restart",
                 Changes::Service,
                 OnResume::Probe,
-                "Restarts a service of a host that is no member of etcd, or starts it where it is down, and proves it by a new process; refused where somebody masked or disabled it.",
+                "Restarts a service of a host that is not a member of etcd, or starts it where it is down, and proves it by a new process; refused where somebody masked or disabled it.",
             )
         })
     }
