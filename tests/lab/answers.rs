@@ -14,6 +14,7 @@ use crate::{
         await_reason, await_revision, await_run, await_seen, await_verdict, cli, cluster,
         identities, incidents, pids, runs, script,
     },
+    users::{PASSWORD, with_password},
 };
 
 /// Every verdict that the log tells.
@@ -263,7 +264,7 @@ fn a_voter_that_was_added_and_never_started_is_named_as_that_with_what_to_do() {
     assert_eq!(runs(&quorate), Vec::<Value>::new());
 }
 
-/// Nothing was ever read of these: the scheme is wrong, or no certificate is named.
+/// Nothing was ever read of these: the scheme, the port or the authority is wrong, or no certificate is named.
 /// Rows: B20, E16.
 #[test]
 fn a_cluster_that_could_never_be_read_says_why() {
@@ -277,22 +278,47 @@ fn a_cluster_that_could_never_be_read_says_why() {
                 .set(&format!("/clusters/0/etcd/members/{n}/peer"), spelled(&member.peer))
         })
     };
+    let closed = |_: &str| json!(format!("https://127.0.0.1:{}", free_port()));
+    let other = json!(etcd.certs().unwrap().file("stranger", "crt"));
     let ca = json!({"ca_file": etcd.certs().unwrap().ca()});
     for (setup, says) in [
         (with(automatic(&etcd), &plain), "write https://"),
         (automatic(&etcd).set("/clusters/0/etcd/tls", ca), "set `etcd.tls.cert_file`"),
+        (
+            automatic(&etcd).set("/clusters/0/etcd/tls/ca_file", other),
+            "is not signed by the authority",
+        ),
+        (with(automatic(&etcd), &closed), "refused"),
     ] {
-        let quorate = setup.start();
-        alert(&quorate);
-        await_reason(&quorate, "forming");
-        await_verdict(&quorate, "forming");
-        let view = cluster(&quorate);
-        assert!(view["reason"].as_str().unwrap().contains(says), "{view:#}");
-        assert!(why(&quorate).contains(says), "{}", why(&quorate));
-        assert_left_alone(&etcd, &quorate);
-        let warned = quorate.log();
-        let warned = warned.lines().filter(|line| line.contains("WARN") && line.contains(says));
-        assert_eq!(warned.count(), 1, "once, however often it looks:\n{}", quorate.log());
+        assert_never_read(&etcd, setup, says);
     }
     await_verdict(&with(automatic(&etcd), &loud).start(), "healthy");
+}
+
+/// Rows: B20, E16.
+#[test]
+fn a_cluster_that_never_let_our_user_read_says_why() {
+    let etcd = Layout::of(3).start();
+    etcdctl(&etcd, &["user", "add", &format!("guest:{PASSWORD}")]).unwrap();
+    etcd.demand_users(PASSWORD, "client");
+    for (user, says) in [("nobody", "invalid user ID or password"), ("guest", "permission denied")]
+    {
+        let setup = with_password(automatic(&etcd));
+        assert_never_read(&etcd, setup.set("/clusters/0/etcd/auth/username", json!(user)), says);
+    }
+}
+
+#[track_caller]
+fn assert_never_read(etcd: &Etcd, setup: Setup, says: &str) {
+    let quorate = setup.start();
+    alert(&quorate);
+    await_reason(&quorate, "forming");
+    await_verdict(&quorate, "forming");
+    let view = cluster(&quorate);
+    assert!(view["reason"].as_str().unwrap().contains(says), "{view:#}");
+    assert!(why(&quorate).contains(says), "{}", why(&quorate));
+    assert_left_alone(etcd, &quorate);
+    let warned = quorate.log();
+    let warned = warned.lines().filter(|line| line.contains("WARN") && line.contains(says));
+    assert_eq!(warned.count(), 1, "once, however often it looks:\n{}", quorate.log());
 }

@@ -229,40 +229,18 @@ fn update(etcd: &Etcd, name: &str, url: &str) {
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
 }
 
-/// File systems that answer nobody until this is dropped.
-struct Frozen<'e>(&'e Etcd);
-
-impl<'e> Frozen<'e> {
-    fn under(etcd: &'e Etcd) -> Self {
-        let frozen = Self(etcd);
-        assert!(frozen.set("--freeze"));
-        frozen
-    }
-
-    fn set(&self, verb: &str) -> bool {
-        let at = ["m2", "m3"].map(|name| &self.0.member(name).data);
-        at.iter().all(|at| Command::new("fsfreeze").arg(verb).arg(at).status().unwrap().success())
-    }
-}
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        self.set("--unfreeze");
-    }
-}
-
 /// Rows: E10.
 #[test]
 fn disks_that_stall_are_told_and_not_waited_for() {
     let test = "leaderless::disks_that_stall_are_told_and_not_waited_for";
     Hosts::with(3, test, |hosts| {
         let etcd = Layout::of(3).on(hosts).start();
-        let _disks = ["m2", "m3"].map(|name| Disk::under(&etcd, name));
+        let disks = ["m2", "m3"].map(|name| Disk::under(&etcd, name));
         etcd.wait_leader();
         let revision = etcd.put_many("m1", "k", 20);
         let quorate = automatic(&etcd).by_agents_within(hosts).start();
         await_seen(&quorate, revision);
-        let frozen = Frozen::under(&etcd);
+        let frozen = disks.each_ref().map(Disk::freeze);
         let said = asked(&quorate);
         assert_says(&said, &["no leader can be elected: the disk of m2 takes 3", "the disk of m3"]);
         drop(frozen);

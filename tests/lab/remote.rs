@@ -204,9 +204,14 @@ fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
             machines.boot(n);
             machines.shell().run(n, "systemctl stop etcd");
         }
+        machines.shell().run(2, "systemctl disable etcd");
         alert(&quorate);
         let run = await_run(&quorate, &["succeeded"]);
         assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+        assert!(run.to_string().contains("The unit of m2 is disabled"), "{run:#}");
+        assert_eq!(etcd.pid("m2"), None, "somebody may want it off");
+        etcd.start("m2");
+        eventually(GENEROUS, "m2 serves", || etcd.status("m2").is_some());
         assert_eq!(identities(&etcd), before, "it is the same cluster");
         assert_eq!(etcd.count_keys("m3", "k"), Some(50));
     });

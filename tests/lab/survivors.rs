@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     abandoned::etcdctl,
-    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually},
+    harness::{Disk, Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, eventually},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, attest, automatic, await_member_at,
         await_revision, await_run, await_seen, await_verdict, cli, identities, output, runs,
@@ -151,6 +151,30 @@ fn a_member_that_hangs_is_left_as_it_was_found_until_the_approval_and_vetoes_not
     approve(&quorate, &run);
     assert_rebuilt(&etcd, &quorate, 100);
     assert_new_cluster(&etcd, &before);
+}
+
+/// Its threads wait in the kernel, and its ports answer what needs no disk.
+/// Rows: E3, E12, E15.
+#[test]
+fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
+    let test = "survivors::a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(5).start();
+        let disk = Disk::under(&etcd, "m2");
+        assert_ne!(etcd.wait_leader(), "m2", "it was started last");
+        let quorate = proposing(&etcd);
+        await_seen(&quorate, etcd.put_many("m1", "k", 99));
+        let (hung, frozen) = (etcd.pid("m2").unwrap(), disk.freeze());
+        await_revision(&quorate, etcd.put("m1", "k-last", "v").unwrap());
+        for name in ["m3", "m4", "m5"] {
+            etcd.destroy(name);
+        }
+        alert(&quorate);
+        let (run, shown) = asked(&quorate);
+        assert_eq!(output(&run, "choose")["member"], "m1", "{shown}");
+        assert_eq!((etcd.pid("m2"), pending(hung)), (Some(hung), 0), "{shown}");
+        drop(frozen);
+    });
 }
 
 /// The signals that wait for a process, as /proc has them.

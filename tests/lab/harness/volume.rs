@@ -90,6 +90,13 @@ impl Disk {
         Self { at, image, spare: None }
     }
 
+    /// It takes no write until the answer is dropped: who tries waits, in state D.
+    #[track_caller]
+    pub(crate) fn freeze(&self) -> Frozen<'_> {
+        run(&["fsfreeze", "--freeze"], &[&self.at]);
+        Frozen(self)
+    }
+
     /// What a boot of its host does: the same disk, mounted in its place under another number.
     #[track_caller]
     pub(crate) fn boot(&mut self) {
@@ -110,6 +117,16 @@ impl Drop for Disk {
         if let Some(device) = &self.spare {
             drop(Command::new("losetup").args(["--detach", device]).output());
         }
+    }
+}
+
+/// A disk that stalls.
+#[derive(Debug)]
+pub(crate) struct Frozen<'d>(&'d Disk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        drop(Command::new("fsfreeze").arg("--unfreeze").arg(&self.0.at).output());
     }
 }
 
