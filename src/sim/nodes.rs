@@ -80,6 +80,19 @@ impl FakeTarget {
         self.world().kubernetes.api = state;
     }
 
+    /// What keeps pods or other healers from its nodes, and API servers from their hosts.
+    pub fn restraints(&self) -> Vec<String> {
+        let (world, mut all) = (self.world(), Vec::new());
+        for (name, node) in &world.kubernetes.nodes {
+            all.extend(node.cordoned_by.iter().map(|_| format!("{name} is cordoned")));
+            all.extend(node.paused_by.iter().map(|_| format!("the healers of {name} are paused")));
+            all.extend(node.taints.keys().map(|(key, _)| format!("{name} has the taint {key}")));
+        }
+        let out = world.kubernetes.services.planes.iter().filter(|(_, plane)| plane.is_out);
+        all.extend(out.map(|(host, _)| format!("the manifest of {host} is out")));
+        all
+    }
+
     /// Whether it holds a Kubernetes.
     pub fn has_nodes(&self) -> bool {
         !self.world().kubernetes.nodes.is_empty()

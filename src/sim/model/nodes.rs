@@ -113,9 +113,9 @@ fn deleted(call: &Call) -> Done {
 }
 
 pub(super) fn delete(world: &mut World, call: &Call) -> Result<Done, Failure> {
-    node(world, call)?;
-    world.kubernetes.nodes.remove(&name(call));
-    Ok(deleted(call))
+    api(world)?;
+    let changed = world.kubernetes.nodes.remove(&name(call)).is_some();
+    Ok(Done { changed, ..deleted(call) })
 }
 
 pub(super) fn deleted_before(world: &World, call: &Call, _: &Value) -> Probed {

@@ -1,6 +1,6 @@
 //! Calls that fail, once or until somebody mends them: taken back, or parked with a way to the end.
 
-use super::{CASES, Case, Hurt, Life, calls, outcome};
+use super::{CASES, Case, Hurt, Life, calls, instants, outcome};
 use crate::{
     domain::{rules::action::ErrorKind, run::event::Outcome},
     engine::tests::bed::three,
@@ -122,4 +122,16 @@ async fn a_failure_at_any_call_that_restarts_a_member_leaves_it_running_or_as_it
 async fn a_failure_at_any_call_that_makes_room_leaves_a_whole_cluster() {
     let (undone, parked) = all_fail(CASES[8], &calls(CASES[8]).await).await;
     assert!(undone > 8 && parked == 0, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, E8, E23, E24.
+#[tokio::test(start_paused = true)]
+async fn a_failure_at_any_call_of_the_other_playbooks_ends_well_and_leaves_nothing_behind() {
+    for case in [CASES[6], CASES[9], CASES[10]].iter().chain(&CASES[12..]) {
+        let calls = calls(*case).await;
+        assert!(!calls.is_empty(), "{case:?}");
+        for call in instants(0..=calls.len() - 1) {
+            all_fail(*case, &calls[call..=call]).await;
+        }
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CASES, Case, Hurt, TRIED, effects, instants, is_whole, outcome};
+use super::{CASES, Case, Hurt, TRIED, calls, effects, instants, is_whole, outcome};
 use crate::{
     domain::{rules::action::ErrorKind, run::event::Outcome},
     engine::tests::bed::three,
@@ -36,10 +36,21 @@ impl Last {
     }
 }
 
+/// Playbooks of a few steps.
+const BRIEF: [Case; 7] =
+    [CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16]];
+
 async fn any_kill(case: Case, last: Last) {
     let (commits, expected) = undisturbed(case).await;
     let rebuilds = ["etcd-rebuild-hosts", "etcd-force-new-cluster"].contains(&case.playbook);
-    let few = if rebuilds { 80 } else { 12 };
+    let is_brief = BRIEF.iter().any(|brief| brief.playbook == case.playbook);
+    let few = if rebuilds {
+        80
+    } else if is_brief {
+        4
+    } else {
+        12
+    };
     assert!(commits > few, "only {commits} commits");
     for commits in instants(1..=commits) {
         for &effects_too in last.variants(commits) {
@@ -111,6 +122,45 @@ async fn a_kill_after_any_record_changes_nothing_where_room_is_made() {
 #[tokio::test(start_paused = true)]
 async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_told_that_it_is_alone() {
     any_kill(CASES[9], Last::InTurns).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+async fn a_kill_after_any_record_changes_nothing_about_the_brief_playbooks() {
+    for case in BRIEF {
+        any_kill(case, Last::Both).await;
+    }
+}
+
+/// Each action of each playbook fails until it is mended, so that it is taken back, finalized, or parked and
+/// resumed. The rebuild has laws of its own for these, below.
+/// Rows: A6, B12, E22, E23.
+#[tokio::test(start_paused = true)]
+async fn a_kill_after_any_failure_of_any_playbook_ends_well() {
+    let mut lives = 0;
+    for case in &CASES[3..] {
+        let mut actions = calls(*case).await;
+        actions.retain(|(_, nth)| *nth == 1);
+        for action in instants(0..=actions.len() - 1).map(|place| &actions[place].0) {
+            let world = || three().fail_from(action, 1, ErrorKind::Tool);
+            let mends = std::slice::from_ref(action);
+            let (life, _) = case.live(world(), mends, Hurt::None).await;
+            let kinds = life.kinds().await;
+            life.bed.stop().await;
+            let with =
+                |end: &str| kinds.iter().position(|all| all.iter().any(|kind| kind.ends_with(end)));
+            // from a little after it was resumed on, it is a life as any other
+            let until = with("run_resumed").map_or(kinds.len(), |resumed| resumed + 4);
+            for commits in instants(with("_failed").unwrap()..=until) {
+                let kill = Hurt::Kill { commits, effects_too: Last::InTurns.variants(commits)[0] };
+                let (life, run) = case.live(world(), mends, kill).await;
+                life.assert_ended_well(&run, &format!("{case:?}, {action}: {kill:?}")).await;
+                life.bed.stop().await;
+                lives += 1;
+            }
+        }
+    }
+    assert!(lives > 20, "only {lives} lives");
 }
 
 /// Rows: B12, E22.

@@ -306,10 +306,16 @@ impl Life {
             Some(Outcome::Failed) => run.past_return.is_none() && undo_is_broken(run),
             _ => false,
         };
-        if !ends_well {
+        let mut left = self.bed.patient.restraints();
+        match (outcome(run), self.case.playbook) {
+            (Some(Outcome::Succeeded), "node-drain") => left.retain(|one| one != "n3 is cordoned"),
+            (Some(Outcome::Failed), _) => left.clear(),
+            _ => {}
+        }
+        if !ends_well || !left.is_empty() {
             self.bed.show().await;
             let (now, before) = (picture(&self.bed.patient), &self.before);
-            panic!("{what}: {:?}\nnow {now:?}\nbefore {before:?}", run.finished);
+            panic!("{what}: {:?}\nnow {now:?}\nbefore {before:?}\nleft {left:?}", run.finished);
         }
     }
 
