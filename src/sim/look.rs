@@ -41,7 +41,7 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
         unread: None,
         refused: false,
         rivals: Vec::new(),
-        claims: world.claim.clone().into_iter().collect(),
+        claims: world.claim_at(at).into_iter().collect(),
     }
 }
 

@@ -220,7 +220,7 @@ impl Target for FakeTarget {
     }
 
     fn renew(&self, _run: RunId) -> BoxFuture<'_, ()> {
-        Box::pin(async {}) // time does not end a claim of the model
+        Box::pin(async {}) // no other quorate lives beside this one in the model
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {

@@ -178,6 +178,11 @@ fn first_data(order: &[MemberName], member: &str) -> Option<Data> {
 }
 
 impl World {
+    /// The claim as its host shows it at this time.
+    pub(super) fn claim_at(&self, now: Time) -> Option<Claim> {
+        self.claim.clone().map(|claim| Claim { silent: now.since(claim.since), ..claim })
+    }
+
     pub(super) fn new(members: &[&str]) -> Self {
         let order: Vec<MemberName> = members.iter().map(|name| MemberName::from(*name)).collect();
         let mut world = Self {

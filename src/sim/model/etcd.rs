@@ -180,7 +180,7 @@ fn restored(call: &Call, data: &Data) -> Done {
 }
 
 pub(super) fn claim(world: &mut World, call: &Call) -> Result<Done, Failure> {
-    let in_force = world.claim.as_ref().filter(|claim| claim.is_in_force());
+    let in_force = world.claim_at(call.started_at).filter(Claim::is_in_force);
     if let Some(other) = in_force.filter(|claim| claim.run != call.run) {
         return Err(refused(ErrorKind::Conflict, &other.to_string()));
     }
