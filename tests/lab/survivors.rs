@@ -11,7 +11,8 @@ use crate::{
     harness::{Disk, Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, eventually},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, attest, automatic, await_member_at,
-        await_revision, await_run, await_seen, await_verdict, cli, identities, output, runs,
+        await_revision, await_run, await_seen, await_verdict, cli, cluster, identities, output,
+        runs,
     },
 };
 
@@ -169,9 +170,20 @@ fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
         for name in ["m3", "m4", "m5"] {
             etcd.destroy(name);
         }
+        eventually(GENEROUS, "it is told why m2 still names a leader", || {
+            let reason = cluster(&quorate)["reason"].to_string();
+            reason.contains("only m2 says") && reason.contains("whose disk stalls")
+        });
+        drop(frozen);
+        await_verdict(&quorate, "lost");
+        // without a leader it writes nothing by itself
+        let frozen = disk.freeze();
+        let m2 = format!("--endpoints={}", etcd.member("m2").client);
+        etcdctl(&etcd, &[&m2, "--command-timeout=3s", "defrag"]).unwrap_err();
         alert(&quorate);
         let (run, shown) = asked(&quorate);
         assert_eq!(output(&run, "choose")["member"], "m1", "{shown}");
+        assert!(shown.contains("has waited for a disk"), "{shown}");
         assert_eq!((etcd.pid("m2"), pending(hung)), (Some(hung), 0), "{shown}");
         drop(frozen);
     });

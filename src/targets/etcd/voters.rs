@@ -86,19 +86,19 @@ async fn read_one(
             (member, linearized(cluster, member, status, ids.clone(), now).await)
         })
         .collect();
-    let mut unread = None::<Unread>;
+    let mut unread = Vec::new();
     while let Some((member, read)) = reads.next().await {
         match read {
             Ok(set) => return Ok(set),
             Err(trouble) => {
                 let refused = matches!(trouble.cause, Cause::Auth | Cause::Tls);
-                if unread.is_none() || refused {
-                    unread = Some(Unread { why: why(&member.name, &trouble), refused });
-                }
+                unread.push((&member.name, Unread { why: why(&member.name, &trouble), refused }));
             }
         }
     }
-    Err(unread.unwrap_or_default())
+    // not who happened to be first: other words in the next look would be news
+    let told = unread.into_iter().min_by_key(|(name, unread)| (!unread.refused, *name));
+    Err(told.map(|(_, unread)| unread).unwrap_or_default())
 }
 
 fn why(member: &MemberName, trouble: &Trouble) -> String {

@@ -407,7 +407,14 @@ fn life(readings: &MemberEvidence, who: Who<'_>) -> (Life, String) {
         return (Life::Unknown, format!("another member {does} in its place ({id})"));
     }
     if who.answers(readings) {
-        return (Life::Alive, "it answers".into());
+        let why = match readings.client.cause().filter(|_| !readings.client.has_answered()) {
+            Some(cause) => format!(
+                "its metrics answer, and the URL that the inventory names as `client` does not: {}",
+                cause.label()
+            ),
+            None => "it answers".into(),
+        };
+        return (Life::Alive, why);
     }
     match (process, empty) {
         (Some(true), None) if data.is_some() => {

@@ -295,9 +295,10 @@ impl Table<'_> {
         let (all, silent) = (names(&claimants), self.silent(&claimants));
         match (claimants.as_slice(), silent.as_slice()) {
             ([], _) => None,
-            ([one], []) => {
-                Some(format!("only {one} says that there is a leader; not confirmed yet{why}"))
-            }
+            ([one], []) => Some(format!(
+                "only {one} says that there is a leader; not confirmed yet{why}. A member whose disk \
+                 stalls says so for as long as that lasts: if this stays, mend that disk or power its host off"
+            )),
             (_, []) => Some(format!("{all} do not agree on a leader{why}")),
             (_, silent) => Some(format!(
                 "there is a leader by the metrics of {all}, but the way to their client ports is not \
