@@ -160,7 +160,8 @@ pub(crate) fn held() -> Option<File> {
     EFFECT.try_with(|effect| effect.lock().as_ref()?.try_clone().ok()).ok()?
 }
 
-/// Does what only reads apart from the effect that asks for it: nobody waits for what a disk keeps that hangs.
+/// Does what only reads, or does no harm if it is late, apart from the effect that asks for it: nobody waits
+/// for what a disk keeps that hangs.
 pub(crate) async fn apart<T>(work: impl Future<Output = T>) -> T {
     EFFECT.scope(Effect::default(), work).await
 }

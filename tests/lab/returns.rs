@@ -249,12 +249,11 @@ fn a_pid_file_that_is_out_of_date_is_neither_a_member_that_lives_nor_kept_to_its
     }
     alert(&quorate);
     await_told(&quorate, "which does not use the data of m2");
+    other.kill().unwrap();
+    other.wait().unwrap();
     for name in ["m2", "m3"] {
         etcd.wipe(name);
     }
-    assert_left_alone(&etcd, &quorate);
-    other.kill().unwrap();
-    other.wait().unwrap();
     await_told(&quorate, "and /proc does not show it");
     assert_left_alone(&etcd, &quorate);
     for pid in &pids {

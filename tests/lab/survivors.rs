@@ -186,6 +186,8 @@ fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
         assert!(shown.contains("has waited for a disk"), "{shown}");
         assert_eq!((etcd.pid("m2"), pending(hung)), (Some(hung), 0), "{shown}");
         drop(frozen);
+        approve(&quorate, &run);
+        assert_rebuilt(&etcd, &quorate, 100);
     });
 }
 

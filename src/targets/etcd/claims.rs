@@ -5,6 +5,7 @@
 
 use std::{
     fs,
+    sync::atomic::Ordering,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -21,12 +22,15 @@ use crate::{
         inventory::{Cluster, Member},
         rules::action::{ErrorKind, Failure},
     },
-    targets::host::{
-        claim::{self, Taken},
-        files::looked,
-        places::Places,
-        questions::named,
-        remote::{Question, ask},
+    targets::{
+        effect,
+        host::{
+            claim::{self, Taken},
+            files::looked,
+            places::Places,
+            questions::named,
+            remote::{Question, ask},
+        },
     },
 };
 
@@ -84,14 +88,20 @@ impl Question for AboutClaim {
             Work::GiveBack(run) => *run,
         };
         let places = Places::new(cluster, member, run);
-        // its disk may hang
-        let done = looked(&member.data_dir, limit, move |_| match self.work {
+        let done = looked(&member.data_dir, limit, move |given_up| match self.work {
             Work::Read => claim::read(&places).map(Found::Claim),
-            Work::Take(own) => claim::take(&places, &own).map(Found::Taken),
+            Work::Take(own) => {
+                let taken = claim::take(&places, &own)?;
+                if taken == Taken::Anew && given_up.load(Ordering::Relaxed) {
+                    claim::give_back(&places, run)?; // its run may be over
+                }
+                Ok(Found::Taken(taken))
+            }
             Work::Renew(own) => claim::renew(&places, &own).map(|()| Found::Given(false)),
             Work::GiveBack(run) => claim::give_back(&places, run).map(Found::Given),
         });
-        done.await
+        // One disk that hangs vetoes no repair: the claims beside the others stand.
+        effect::apart(done).await
     }
 }
 
