@@ -45,7 +45,7 @@ mod tests;
 /// Files of clusters: twice the largest inventory that one server is made for.
 const FILES_MAX: usize = 20_000;
 /// For fewer files a further thread is not worth its start.
-const FILES_EACH: usize = 64;
+const FILES_EACH: usize = 8;
 
 /// What the items of an inventory held.
 #[derive(Debug, Default)]

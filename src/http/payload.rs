@@ -52,7 +52,10 @@ impl From<Invalid> for Refusal {
 
 /// Reads a body. `now` is the end of a resolved alert without one.
 pub(super) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
-    let raw: Raw<'_> = serde_json::from_slice(body).map_err(|error| Refusal::Unusable {
+    // checked as a whole, no text in it has to be checked by itself
+    let raw =
+        str::from_utf8(body).map_or_else(|_| serde_json::from_slice(body), serde_json::from_str);
+    let raw: Raw<'_> = raw.map_err(|error| Refusal::Unusable {
         message: format!("the body is not a JSON object: {error}"),
         field: None,
         position: Some(format!("line {} column {}", error.line(), error.column())),

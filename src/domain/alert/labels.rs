@@ -35,9 +35,12 @@ impl Labels {
     /// Sorts by name, drops empty values; of a name given twice the last counts.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
         let mut pairs: Vec<(N, V)> = pairs.into_iter().collect();
-        pairs.reverse();
-        pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
-        pairs.dedup_by(|a, b| a.0.as_ref() == b.0.as_ref());
+        // senders and rows have them in order
+        if !pairs.is_sorted_by(|a, b| a.0.as_ref() < b.0.as_ref()) {
+            pairs.reverse();
+            pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
+            pairs.dedup_by(|a, b| a.0.as_ref() == b.0.as_ref());
+        }
         let pairs = pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref()));
         let mut text = String::with_capacity(PACKED_USUAL);
         for (name, value) in pairs.filter(|(_, value)| !value.is_empty()) {
