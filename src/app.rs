@@ -14,6 +14,7 @@ use anyhow::Context;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::{
     net::TcpListener,
+    runtime,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot},
     task::JoinHandle,
@@ -105,6 +106,11 @@ pub struct App {
 impl App {
     /// Replays the journal, listens, and logs `ready`.
     pub async fn start(parts: Parts) -> anyhow::Result<Self> {
+        Self::start_with(parts, &runtime::Handle::current()).await
+    }
+
+    /// The same, with cells and their effects on these threads. Webhooks, intake and API stay on the caller's.
+    async fn start_with(parts: Parts, cells: &runtime::Handle) -> anyhow::Result<Self> {
         let Parts { config, rules, catalogue, store, origin, sources, targets, clusters, clock } =
             parts;
         let metrics = Arc::new(Metrics::new(VERSION, REVISION));
@@ -122,7 +128,7 @@ impl App {
         let api_settings = api_settings(&config, address.port())?;
         tell_access(&api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
-        let working = tokio::spawn(engine.run(work.clone()));
+        let working = cells.spawn(engine.run(work.clone()));
         let bytes = Box::new(move || bytes.bytes());
         let (reload, asked) = mpsc::channel(WAITING_MAX);
         let (counted, ticking, asking) = (metrics.clone(), clock.clone(), reload.clone());
@@ -203,12 +209,31 @@ pub fn raise_open_files() {
 }
 
 /// Serves until SIGTERM or SIGINT; SIGHUP reloads.
-pub async fn serve(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<()> {
+///
+/// Cells have threads of their own: thousands of looks keep theirs busy with handshakes, and in one queue with
+/// those a webhook would wait for its turn several times.
+pub fn serve(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<()> {
+    let threads =
+        |name| runtime::Builder::new_multi_thread().thread_name(name).enable_all().build();
+    let (intake, cells) = (threads("intake")?, threads("cells")?);
+    let result = intake.block_on(until_stopped(origin, config, rules, cells.handle()));
+    // nobody waits for a thread that waits for a disk
+    cells.shutdown_background();
+    intake.shutdown_background();
+    result
+}
+
+async fn until_stopped(
+    origin: Origin,
+    config: Config,
+    rules: Rules,
+    cells: &runtime::Handle,
+) -> anyhow::Result<()> {
     // before anything is opened: what arrives during the start is not lost, and ends nothing
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let mut app = App::start(Parts::open(origin, config, rules)?).await?;
+    let mut app = App::start_with(Parts::open(origin, config, rules)?, cells).await?;
     loop {
         tokio::select! {
             _ = terminate.recv() => break,

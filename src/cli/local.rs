@@ -47,12 +47,8 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     app::raise_open_files();
     let (config, rules) = read(serve)?;
     targets::bind_children_by(OURSELVES.into());
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
     let origin = Origin { file: serve.config.clone(), folder: ".".into() };
-    let result = runtime.block_on(app::serve(origin, config, rules));
-    runtime.shutdown_background();
-    result.map_err(|error| Failed::No(format!("{error:#}")))
+    app::serve(origin, config, rules).map_err(|error| Failed::No(format!("{error:#}")))
 }
 
 /// Answers what another quorate asks of this host, until that one is gone.
