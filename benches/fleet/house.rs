@@ -15,6 +15,7 @@ use quorate::{
     targets::{Target, catalogue::catalogue},
     telemetry::metrics::Metrics,
 };
+use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -129,9 +130,9 @@ pub(crate) fn resident_of(process: &str) -> Result<f64> {
     Ok(kib / 1024.0)
 }
 
-/// Processor time of this process so far, in seconds.
+/// Processor time of this process so far, in seconds; ten clusters take less than a tick of /proc.
 pub(crate) fn processor() -> Result<f64> {
-    Ok(processor_of("self")?.0)
+    Ok(Duration::try_from(clock_gettime(ClockId::ProcessCPUTime))?.as_secs_f64())
 }
 
 /// Processor time of a process so far, and of its children that have ended, in seconds.

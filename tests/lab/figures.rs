@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, Webhook, eventually},
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, Webhook, eventually},
     story::{
         CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
         await_verdict, incidents, resolve, runs,
@@ -31,7 +31,11 @@ const ROUNDS: usize = 15;
 const TO: &str = "QUORATE_FIGURES";
 
 fn figure(name: &str, took: Duration) {
-    let line = format!("{name} {}\n", took.as_millis());
+    tell(name, &took.as_millis().to_string());
+}
+
+fn tell(name: &str, number: &str) {
+    let line = format!("{name} {number}\n");
     eprint!("{line}");
     if let Some(path) = env::var_os(TO) {
         let mut file = File::options().append(true).create(true).open(path).unwrap();
@@ -68,6 +72,19 @@ fn look(quorate: &Quorate) {
     let plan = json!({"playbook": "etcd-start-members", "cluster": CLUSTER});
     let answer = quorate.post("plans", &plan);
     assert_eq!(answer.code, 200, "{}", answer.text);
+}
+
+/// What the agent on the first machine holds after those looks, and how long another one takes to say hello and end.
+fn agent(shell: &Shell) {
+    for (name, field) in [("agent_kb", "VmRSS"), ("agent_own_kb", "RssAnon")] {
+        let status = "/proc/$(pgrep --oldest --exact quorate)/status";
+        tell(name, &shell.run(1, &format!("awk '/^{field}/ {{ print $2 }}' {status}")));
+    }
+    let starts = format!(
+        "t=$(date +%s%N); for _ in $(seq {ROUNDS}); do quorate agent </dev/null >/dev/null; done; \
+         echo $((($(date +%s%N) - t) / {ROUNDS} / 1000))"
+    );
+    tell("agent_start_us", &shell.run(1, &starts));
 }
 
 fn time(value: &Value) -> Timestamp {
@@ -107,6 +124,7 @@ fn of_three_machines_over_ssh() {
         round_trip(&config, &control);
         figure("round_trip_ms", median(|| round_trip(&config, &control)));
         figure("look_ms", median(|| look(&quorate)));
+        agent(machines.shell());
 
         for member in ["m2", "m3"] {
             etcd.stop(member);
