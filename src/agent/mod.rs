@@ -17,7 +17,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _},
     sync::mpsc,
     task::JoinSet,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -86,7 +86,12 @@ struct Agent {
 impl Agent {
     /// Does what it is told, until the other side has ended or is silent for too long.
     async fn hear(&mut self, mut from: impl AsyncRead + Unpin) {
+        let mut heard = Instant::now();
         while let Ok(Ok(Some(told))) = timeout(SILENCE, frame::read(&mut from)).await {
+            // After a standstill what waits in the pipe comes before the timeout, and was given up long ago.
+            if std::mem::replace(&mut heard, Instant::now()).elapsed() > SILENCE {
+                return;
+            }
             match told {
                 Told::Patient(patient) => {
                     let name = patient.name().to_string();
@@ -156,3 +161,6 @@ async fn speak(
         frame::write(&mut to, &next).await?;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -51,13 +51,23 @@ pub(crate) fn action(call: &Call) -> Result<&'static dyn Action, Failure> {
         .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("no action {}", call.action)))
 }
 
+/// Fails for a call that the server carries out itself: no limit of a host's keeper is about those.
+fn must_be_for_hosts(call: &Call) -> Result<(), Failure> {
+    if action(call)?.is_on_host() {
+        return Ok(());
+    }
+    Err(Failure::new(ErrorKind::Denied, format!("{} is not done by an agent", call.action)))
+}
+
 /// The member that a call is about.
 fn about(call: &Call) -> Vec<MemberName> {
     call.text("member").map(MemberName::from).into_iter().collect()
 }
 
-/// The service beside members that it is about.
+/// The service beside members that it is about. Its row says whether there is one: whoever sends a call may add
+/// any argument, and what is about a service is not held to the limits of members and programs.
 fn services(call: &Call) -> Option<Vec<(HostName, String)>> {
+    action(call).ok()?.spec().args.iter().find(|arg| arg.name == "service")?;
     let (host, service) = (call.text("host")?, call.text("service")?);
     Some(vec![(HostName::from(host), service.to_owned())])
 }
@@ -88,6 +98,7 @@ impl Question for Before {
     }
 
     async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Stored, Failure> {
+        must_be_for_hosts(&self.0)?;
         let on = On { cluster, call: &self.0 };
         Tokens::of(self.1).with(async { action(on.call)?.before(on).await.map(Stored) }).await
     }
@@ -100,6 +111,12 @@ pub(crate) struct Stored(#[serde(with = "exact")] Value);
 /// Do it, on what was read before.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Act(Call, Stored, Vec<Given>);
+
+impl Act {
+    pub(crate) fn of(call: Call, before: Value, known: Vec<Given>) -> Self {
+        Self(call, Stored(before), known)
+    }
+}
 
 impl Question for Act {
     const NAME: &'static str = "act";
@@ -120,6 +137,7 @@ impl Question for Act {
 
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Done, Failure> {
         let Self(call, before, known) = self;
+        must_be_for_hosts(&call)?;
         Tokens::of(known).with(act_here(cluster, &call, &before.0, limit)).await
     }
 }
@@ -147,6 +165,7 @@ impl Question for Probe {
 
     async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Probed, Failure> {
         let Self(call, before, known) = self;
+        must_be_for_hosts(&call)?;
         Tokens::of(known).with(probe_here(cluster, &call, &before.0)).await
     }
 }
@@ -225,7 +244,7 @@ pub(crate) async fn act(
     // what lost connections left behind: over only once that is known
     let mut lost = Vec::new();
     let result = loop {
-        let question = Act(call.clone(), Stored(before.clone()), Given::known(cluster));
+        let question = Act::of(call.clone(), before.clone(), Given::known(cluster));
         match send(cluster, host, &question, deadline.left()).await {
             Err(Unanswered::Lost(why, under_way)) => {
                 lost.push(under_way);

@@ -6,7 +6,7 @@
 pub(crate) mod action;
 pub(crate) mod actions;
 mod alertmanager;
-mod carry;
+pub(crate) mod carry;
 pub mod catalogue;
 pub(crate) mod certificate;
 pub mod cluster;
@@ -22,7 +22,7 @@ pub(crate) mod papers;
 mod prometheus;
 pub mod questions;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 

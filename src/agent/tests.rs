@@ -1,0 +1,97 @@
+//! An agent, spoken to as a server does; also as one does that was taken over.
+
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
+use tokio::io::{DuplexStream, duplex, split};
+
+use super::*;
+use crate::{
+    domain::rules::{action::Call, expr::Value},
+    targets::{
+        carry::Act,
+        remote::patient::Patient,
+        testing::{mk_call, mk_cluster, no_tools},
+    },
+};
+
+/// The line to an agent that knows a cluster in `dir`, and may touch nothing else.
+async fn create_agent(dir: &Path) -> DuplexStream {
+    let (cluster, tools) = (mk_cluster(dir, &[1, 2, 3], no_tools()), no_tools());
+    let programs = vec![tools.etcd, tools.etcdutl, "sh".into()];
+    let limits = Limits { paths: vec![dir.into()], programs, ..Limits::default() };
+    let (mut line, theirs) = duplex(1 << 16);
+    let (from, to) = split(theirs);
+    tokio::spawn(serve(Arc::new(move || Ok(Some(limits.clone()))), from, to));
+    assert!(frame::begins(&mut line).await.unwrap());
+    frame::write(&mut line, &Told::Patient(Box::new(Patient::of(&cluster).await))).await.unwrap();
+    line
+}
+
+fn mk_order(call: Call) -> Told {
+    let with = json!(Act::of(call, Value::Null, Vec::new()));
+    Told::Ask(Ask { id: 1, cluster: "c1".into(), question: "act".into(), with, limit: ENDS })
+}
+
+/// `None` where the agent ends without one.
+async fn await_answer(line: &mut DuplexStream) -> Option<Result<Json, Failure>> {
+    loop {
+        if let Said::Answer(_, answer) = frame::read(line).await.unwrap()? {
+            return Some(answer);
+        }
+    }
+}
+
+async fn done(dir: &Path, call: Call) -> Result<(), ErrorKind> {
+    let mut line = create_agent(dir).await;
+    frame::write(&mut line, &mk_order(call)).await.unwrap();
+    await_answer(&mut line).await.unwrap().map(drop).map_err(|failure| failure.kind)
+}
+
+/// Rows: E2.
+#[tokio::test]
+async fn a_call_that_claims_to_be_about_a_service_runs_no_program_that_was_not_allowed() {
+    let dir = tempfile::tempdir().unwrap();
+    let mark = dir.path().join("ran");
+    let words = ["/usr/bin/touch", mark.to_str().unwrap()].map(Value::str);
+    let args = [
+        ("host", Value::str("h1")),
+        ("argv", Value::list(words.into())),
+        ("changes", Value::str("nothing")),
+        ("service", Value::str("any")),
+    ];
+    let result = done(dir.path(), mk_call("host.run", &args)).await;
+    assert_eq!((result, mark.exists()), (Err(ErrorKind::Denied), false));
+}
+
+/// From there it would reach what listens on that host's loopback.
+/// Rows: E2.
+#[tokio::test]
+async fn what_is_not_done_on_hosts_is_denied_there() {
+    let dir = tempfile::tempdir().unwrap();
+    let args = [("method", "GET"), ("url", "http://127.0.0.1:1/"), ("changes", "nothing")];
+    let call = mk_call("http.request", &args.map(|(name, text)| (name, Value::str(text))));
+    assert_eq!(done(dir.path(), call).await, Err(ErrorKind::Denied));
+}
+
+/// Its machine was suspended. The server has given the connection up since, and the run has gone on.
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_stood_still_does_nothing_of_what_it_was_told_meanwhile() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut line = create_agent(dir.path()).await;
+    tokio::time::sleep(BEAT).await;
+    let order = mk_order(mk_call("host.service.stop", &[("member", Value::str("m1"))]));
+    frame::write(&mut line, &order).await.unwrap();
+    tokio::time::advance(SILENCE * 2).await;
+    assert_eq!(await_answer(&mut line).await, None);
+    assert!(!dir.path().join("backups").exists(), "not even its lock was taken");
+}
+
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_hears_nothing_ends() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut line = create_agent(dir.path()).await;
+    assert_eq!(timeout(SILENCE + BEAT, await_answer(&mut line)).await, Ok(None));
+}
