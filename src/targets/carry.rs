@@ -245,7 +245,7 @@ pub(crate) async fn act(
     let mut lost = Vec::new();
     let result = loop {
         let question = Act::of(call.clone(), before.clone(), Given::known(cluster));
-        match send(cluster, host, &question, deadline.left()).await {
+        match send_in_time(cluster, host, &question, deadline).await {
             Err(Unanswered::Lost(why, under_way)) => {
                 lost.push(under_way);
                 if !may_repeat {
@@ -254,6 +254,10 @@ pub(crate) async fn act(
             }
             Err(Unanswered::Unasked(_)) if !lost.is_empty() && deadline.left() > AGAIN + MARGIN => {
             }
+            // no time ran out on the host: it is away, and a run that has no way back waits for it
+            Err(Unanswered::Unasked(why)) if why.may_pass() => {
+                break Err(Failure { kind: ErrorKind::Unavailable, ..why });
+            }
             answer => break answer.map_err(Unanswered::into_failure),
         }
         // The agent that did it may be at work still: the next one waits for the member's lock.
@@ -261,6 +265,21 @@ pub(crate) async fn act(
     };
     lost.into_iter().for_each(UnderWay::settle);
     result
+}
+
+/// Sends an act. A way there that is not open shortly before the deadline is told as that, not cut off by it.
+async fn send_in_time(
+    cluster: &Cluster,
+    host: &HostName,
+    act: &Act,
+    deadline: &Deadline,
+) -> Result<Done, Unanswered> {
+    let left = deadline.left();
+    if timeout(left.saturating_sub(MARGIN).max(left / 2), connect(cluster, host)).await.is_err() {
+        let message = format!("{host} cannot be asked: no connection was made in time");
+        return Err(Unanswered::Unasked(Failure::new(ErrorKind::Unavailable, message)));
+    }
+    send(cluster, host, act, deadline.left()).await
 }
 
 /// Asks whether it took effect.
@@ -308,4 +327,27 @@ async fn found_out(
     }
     let message = format!("{why}. Whether {name} took effect there is not known");
     Err(Failure { still_running: true, ..Failure::new(ErrorKind::Unavailable, message) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        domain::inventory::{Transport, sample},
+        targets::testing::mk_call,
+    };
+
+    /// A timeout would say that it was at work there for too long, and no run waits for its host then.
+    /// Rows: A2, E22.
+    #[tokio::test]
+    async fn an_act_that_never_reached_its_host_has_not_timed_out() {
+        let script = "echo 'ssh: connect to host h port 22: No route to host' >&2; exit 255";
+        let mut cluster = sample::cluster(["m1"]);
+        for host in cluster.hosts.values_mut() {
+            host.transport = Transport::Agent(["/bin/sh", "-c", script].map(str::to_owned).into());
+        }
+        let call = mk_call("host.service.stop", &[("member", Value::str("m1"))]);
+        let failure = act(&cluster, &call, &Value::Null, &Deadline::after(ASKS)).await.unwrap_err();
+        assert_eq!(failure.kind, ErrorKind::Unavailable, "{failure}");
+    }
 }
