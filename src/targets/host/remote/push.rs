@@ -82,6 +82,9 @@ pub(super) async fn connect_or_copy(
         Err(failure) if !matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Denied) => failure,
         answer => return answer.map_err(soon_again),
     };
+    if refusal::is_before_login(&failure) {
+        return Err(soon_again(failure));
+    }
     if !copy(way, digest).await.map_err(|failure| (failure, Some(AGAIN)))? {
         return Err((failure, None)); // it is there, and does not run
     }
@@ -169,5 +172,15 @@ mod tests {
         assert!(!SCRIPT.contains(['\'', '\n', '\\']) && !SCRIPT.contains("!!"), "{SCRIPT}");
         let codes = [NOT_ROOT, NARROWED, IS_THERE, BROKEN, NO_ROOM];
         assert!(codes.iter().all(|code| SCRIPT.contains(&format!("exit {code}"))));
+    }
+
+    /// Every machine that boots refuses for some seconds.
+    /// Rows: E2.
+    #[tokio::test]
+    async fn a_host_whose_sshd_is_not_up_yet_is_soon_tried_again() {
+        let script = "echo 'ssh: connect to host h port 22: Connection refused' >&2; exit 255";
+        let way = ["/bin/sh", "-c", script].map(str::to_owned);
+        let (failure, holds) = connect_or_copy(&way).await.unwrap_err();
+        assert_eq!(holds, None, "{failure}");
     }
 }

@@ -71,6 +71,13 @@ pub(super) fn of(program: &str, code: Option<i32>, errors: &str) -> Failure {
     Failure::new(kind, format!("{said}{todo}"))
 }
 
+/// Whether sshd let nobody in, as while its machine boots: then nothing is known of the program there.
+pub(super) fn is_before_login(failure: &Failure) -> bool {
+    let said = failure.message.to_lowercase();
+    let words = ["ssh: connect to host", "connection closed by", "connection reset by"];
+    words.iter().any(|words| said.contains(words))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
