@@ -27,7 +27,7 @@ use crate::{
         rules::action::{ErrorKind, Failure},
     },
     targets::{
-        Limits,
+        Limits, progress,
         questions::answer,
         remote::{
             boot_id,
@@ -129,7 +129,8 @@ impl Agent {
             let answer = AssertUnwindSafe(async {
                 // as it is now: a connection lasts for as long as the server
                 let limits = allowed()?;
-                Box::pin(answer(&known, limits.as_ref(), ask, cancelled.clone())).await
+                let work = Box::pin(answer(&known, limits.as_ref(), ask, cancelled.clone()));
+                progress::told(work, |bytes| drop(say.send(Said::Progress(id, bytes)))).await
             });
             let answer = answer.catch_unwind().await.unwrap_or_else(|_| {
                 let broke = "it broke off: a bug of quorate's; what it began may still run";

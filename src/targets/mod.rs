@@ -19,6 +19,7 @@ mod knock;
 mod kubernetes;
 pub mod notice;
 pub(crate) mod papers;
+pub(crate) mod progress;
 mod prometheus;
 pub mod questions;
 #[cfg(test)]

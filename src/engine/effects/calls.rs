@@ -24,7 +24,7 @@ use crate::{
         rules::action::{Call, ErrorKind, Failure, Probed},
     },
     engine::{clock::Clock, cuts::Cut, event::Event, leash::Leash},
-    targets::{Deadline, Target},
+    targets::{Deadline, Target, progress},
 };
 
 impl Performer {
@@ -127,7 +127,11 @@ async fn answered(
 ) -> Answered {
     if let Ask::Act(before) = what {
         let deadline = Deadline::after(limit).or_when(cut.token.clone()).urgent(is_urgent);
-        let act = AssertUnwindSafe(target.act(call, before, &deadline)).catch_unwind().await;
+        let act = progress::told(target.act(call, before, &deadline), |bytes| {
+            let (action, member) = (call.action.as_str(), call.text("member"));
+            tracing::info!(run.id = %call.run, action, member, bytes, "a copy goes on");
+        });
+        let act = AssertUnwindSafe(act).catch_unwind().await;
         // what it began may go on without it
         let text = "it panicked: a bug in quorate; what it began may still run";
         let broken = Failure { still_running: true, ..Failure::new(ErrorKind::Other, text) };

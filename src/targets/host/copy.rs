@@ -13,7 +13,10 @@ use std::{
 use sha2::{Digest, Sha256};
 
 use super::files::{entries, exists, failure, make_dir, remove_own, rename, sync_dir};
-use crate::domain::rules::action::{ErrorKind, Failure};
+use crate::{
+    domain::rules::action::{ErrorKind, Failure},
+    targets::progress::Progress,
+};
 
 /// Bytes per read: a cancelled copy stops within one of these.
 const CHUNK: usize = 1 << 20;
@@ -127,6 +130,7 @@ fn read_all(
             Ok(count) => {
                 sink(&chunk[..count])?;
                 total += count as u64;
+                Progress::current().add(count as u64);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(failure("reading", path, &error)),
@@ -207,7 +211,10 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use super::*;
+    use crate::targets::{host::files::blocking, progress};
 
     fn mk_tree() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
@@ -245,5 +252,17 @@ mod tests {
             copy(&[(dir.path().join("data"), "data")], &to, &AtomicBool::new(true)).unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Timeout);
         assert!(!to.exists() && !to.with_extension("partial").exists());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_was_read_is_told_once_while_the_call_goes_on() {
+        let (dir, told) = (mk_tree(), RefCell::new(Vec::new()));
+        let call = async {
+            let file = dir.path().join("data/member/wal/0.wal");
+            blocking(move |stop| sha256_file(&file, stop)).await.unwrap();
+            tokio::time::sleep(progress::EVERY * 3).await;
+        };
+        progress::told(call, |bytes| told.borrow_mut().push(bytes)).await;
+        assert_eq!(told.into_inner(), [CHUNK as u64 + 5]);
     }
 }

@@ -23,7 +23,7 @@ use crate::{
         etcd::evidence::DataState,
         rules::action::{ErrorKind, Failure},
     },
-    targets::effect,
+    targets::{effect, progress::Progress},
 };
 
 /// A file operation that failed, as a person reads it.
@@ -56,8 +56,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let stop = Stop(Arc::default());
     let seen = stop.0.clone();
     let holds = (effect::held(), effect::under_way("work on files"));
+    let progress = Progress::current();
     let done = tokio::task::spawn_blocking(move || {
-        let done = work(&seen);
+        let done = progress.within(|| work(&seen));
         drop(holds);
         done
     })

@@ -33,6 +33,7 @@ use crate::{
             files::{self, blocking},
             run::BULK,
         },
+        progress::Progress,
     },
 };
 
@@ -224,6 +225,7 @@ async fn stream(
         file.write_all(blob).await.map_err(unwritten)?;
         whole.update(blob);
         bytes += blob.len() as u64;
+        Progress::current().set(bytes);
         tail.extend_from_slice(blob);
         let settled = tail.len().saturating_sub(SUM);
         body.update(&tail[..settled]);

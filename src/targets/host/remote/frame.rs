@@ -58,6 +58,8 @@ pub enum Said {
     Hello(Hello),
     /// An answer.
     Answer(u64, Result<Json, Failure>),
+    /// How many bytes were read so far for a question that takes long.
+    Progress(u64, u64),
     /// A sign of life.
     Beat,
 }

@@ -187,7 +187,10 @@ fn late(limit: Duration) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{domain::inventory::sample, targets::host::questions::ReadFree};
+    use crate::{
+        domain::inventory::sample,
+        targets::host::{questions::ReadFree, remote::frame::MAGIC},
+    };
 
     async fn asked(script: &str, limit: Duration) -> Unanswered {
         let command = ["/bin/sh", "-c", script].map(str::to_owned);
@@ -209,5 +212,16 @@ mod tests {
         let unanswered = asked(script, Duration::from_secs(10)).await;
         let Unanswered::Unasked(failure) = unanswered else { panic!("{unanswered:?}") };
         assert!(failure.message.contains("start sshd"), "{failure}");
+    }
+
+    #[tokio::test]
+    async fn an_agent_of_another_version_is_asked_nothing_and_told_with_what_to_do() {
+        let hello =
+            r#"{"Hello":{"version":"0.0.1","machine":"","boot":"","now":"2026-01-01T00:00:00Z"}}"#;
+        let magic = String::from_utf8_lossy(MAGIC);
+        let script = format!(r"printf 'welcome{magic}\0\0\0\{:o}{hello}'; exec cat", hello.len());
+        let unanswered = asked(&script, Duration::from_secs(10)).await;
+        let Unanswered::Unasked(failure) = unanswered else { panic!("{unanswered:?}") };
+        assert!(failure.message.contains("install the same on both"), "{failure}");
     }
 }

@@ -33,6 +33,7 @@ use crate::{
     targets::{
         effect::{self, UnderWay, under_way_far},
         host::run::cannot_run,
+        progress::Progress,
     },
 };
 
@@ -77,6 +78,7 @@ pub(super) struct Open {
 struct Waiting {
     answer: oneshot::Sender<Heard>,
     until: Instant,
+    progress: Progress,
     /// What acts is over when the agent says so.
     under_way: Option<UnderWay>,
 }
@@ -149,7 +151,7 @@ impl Open {
             None
         };
         let until = Instant::now() + limit + effect::GRACE + SLACK;
-        let waiting = Waiting { answer, until, under_way };
+        let waiting = Waiting { answer, until, progress: Progress::current(), under_way };
         if let Some(all) = self.waiting().as_mut() {
             all.insert(id, waiting);
         } else {
@@ -175,11 +177,19 @@ impl Open {
     /// Hands the answers out, until none can come any more.
     async fn hear(&self, mut from: BufReader<ChildStdout>) {
         while let Ok(Ok(Some(said))) = timeout(SILENCE, frame::read(&mut from)).await {
-            if let Said::Answer(id, answer) = said {
-                let waiting = self.waiting().as_mut().and_then(|all| all.remove(&id));
-                if let Some(waiting) = waiting {
-                    waiting.end(Some(answer));
+            match said {
+                Said::Answer(id, answer) => {
+                    let waiting = self.waiting().as_mut().and_then(|all| all.remove(&id));
+                    if let Some(waiting) = waiting {
+                        waiting.end(Some(answer));
+                    }
                 }
+                Said::Progress(id, bytes) => {
+                    if let Some(waiting) = self.waiting().as_ref().and_then(|all| all.get(&id)) {
+                        waiting.progress.set(bytes);
+                    }
+                }
+                Said::Hello(_) | Said::Beat => {}
             }
         }
     }
@@ -275,7 +285,7 @@ async fn greeted(from: &mut BufReader<ChildStdout>) -> Option<Hello> {
     }
     match frame::read(from).await.ok()?? {
         Said::Hello(hello) => Some(hello),
-        Said::Answer(..) | Said::Beat => None,
+        Said::Answer(..) | Said::Progress(..) | Said::Beat => None,
     }
 }
 
