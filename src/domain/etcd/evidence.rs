@@ -9,6 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use super::permanence::Permanence;
 use super::{
     certificate::Certificate,
     claim::Claim,
@@ -424,29 +425,6 @@ pub struct Remembered {
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Per member, where it is told to start as a cluster of its own.
     pub forces: SmallMap<MemberName, Option<String>>,
-}
-
-/// Why a dead member will not come back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Permanence {
-    /// Its disk (the whole data directory) is gone.
-    DiskGone,
-    /// Its data was removed from the directory.
-    DataGone,
-    /// A person said so.
-    Attested,
-}
-
-impl Permanence {
-    /// The word in expressions and JSON.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::DiskGone => "disk_gone",
-            Self::DataGone => "data_gone",
-            Self::Attested => "attested",
-        }
-    }
 }
 
 /// A person's word that a member will not come back.

@@ -13,6 +13,7 @@ pub mod ended;
 pub mod evidence;
 pub mod loss;
 pub mod observation;
+mod permanence;
 pub mod reading;
 pub mod reads;
 pub mod standing;

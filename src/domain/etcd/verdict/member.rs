@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use super::{
     MemberState,
     quiesced::{has_data_back, is_contradicted},
+    words::{attested, never_started, unheard},
 };
 use crate::domain::{
     base::{
@@ -465,25 +466,6 @@ fn unasked(readings: &MemberEvidence) -> Option<&str> {
         Answer::Unknown { cause: Cause::Blind, detail } => Some(detail),
         Answer::Unknown { .. } | Answer::Known(_) => None,
     }
-}
-
-/// What to do about a voter that was added and never came up.
-pub(in crate::domain::etcd) fn never_started(listed: &ListedMember) -> String {
-    format!(
-        "it was added as a voter and has never started, and it counts against the quorum: start it with \
-         --initial-cluster-state=existing, or take it out: etcdctl member remove {}",
-        listed.id
-    )
-}
-
-fn attested(word: &Attestation) -> String {
-    format!("{} attested that it will not come back: {}", word.by, word.reason)
-}
-
-/// What was said of it and may not be heard, or not yet.
-fn unheard(readings: &MemberEvidence) -> impl Iterator<Item = &str> {
-    let all = [readings.process.unheard(), readings.data.unheard(), readings.up.unheard()];
-    all.into_iter().flatten()
 }
 
 fn current_attestation<'a>(context: &Context<'a>) -> Option<&'a Attestation> {

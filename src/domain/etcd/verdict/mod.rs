@@ -25,10 +25,11 @@ mod quiesced;
 mod quorum;
 #[cfg(test)]
 mod tests;
+mod words;
 
-pub(super) use member::never_started;
 pub(super) use quorum::is_same_history;
 pub use quorum::judge;
+pub(super) use words::never_started;
 
 /// What one look says about the quorum of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
