@@ -152,9 +152,9 @@ async fn about(
         )),
     });
     let room = files::looked(&cluster.etcd.backups.dir, limit, move |_| {
-        let probe = backups.join(".quorate-writes");
+        let probe = backups.join(format!(".quorate-writes-{}", uuid::Uuid::now_v7()));
         files::make_dir(&backups)?;
-        fs::write(&probe, "").map_err(|error| files::failure("writing", &probe, &error))?;
+        fs::File::create_new(&probe).map_err(|error| files::failure("writing", &probe, &error))?;
         files::remove_own(&probe)?;
         files::free(&backups)
     });

@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder, File},
     io::{self, Write as _},
-    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown},
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, PoisonError,
@@ -144,7 +144,7 @@ fn own(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
     if (is.uid(), is.gid()) == (like.uid(), like.gid()) {
         return Ok(());
     }
-    chown(path, Some(like.uid()), Some(like.gid()))
+    lchown(path, Some(like.uid()), Some(like.gid()))
         .map_err(|error| failure("giving away", path, &error))
 }
 
@@ -213,12 +213,18 @@ pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     from.parent().map_or(Ok(()), sync_dir)
 }
 
+/// An empty file in place of whatever had its name: etcd's own user may have put a link there for root to follow.
+fn create(path: &Path) -> io::Result<File> {
+    fs::remove_file(path).ok(); // what stays is told by the next line
+    File::create_new(path)
+}
+
 /// Replaces a small file at once and durably, with the owner of its directory.
 pub(crate) fn write_atomic(path: &Path, text: &str) -> Result<(), Failure> {
     let parent = path.parent().unwrap_or(Path::new("/"));
     make_dir(parent)?;
     let partial = path.with_extension("partial");
-    let written = File::create(&partial).and_then(|mut file| {
+    let written = create(&partial).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
     });
@@ -321,5 +327,20 @@ mod tests {
         assert_eq!(looked(Path::new("/other"), brief * 500, |_| Ok(1)).await, Ok(1));
         hangs.send(()).unwrap();
         assert_eq!(looked(at, brief * 500, |_| Ok(2)).await, Ok(2), "it answers again");
+    }
+
+    /// Root writes where etcd's own user may, too.
+    /// Rows: E2.
+    #[test]
+    fn nothing_is_written_through_a_link_that_waits_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let [other, claim] = ["shadow", "claim"].map(|name| dir.path().join(name));
+        fs::write(&other, "theirs").unwrap();
+        std::os::unix::fs::symlink(&other, claim.with_extension("partial")).unwrap();
+        write_atomic(&claim, "ours").unwrap();
+        assert_eq!(
+            [other, claim].map(|path| fs::read_to_string(path).unwrap()),
+            ["theirs", "ours"]
+        );
     }
 }
