@@ -63,6 +63,7 @@ impl Action for SetArgs {
     fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (call, places, before) = (on.call.clone(), on.places()?, before.clone());
+            service::make_data_dir(on.member()?).await?;
             let mut done = blocking(move |_| set_args(&call, &places, &before)).await?;
             mask::take_over(on).await?;
             done.changed |= hand_over(on).await?;

@@ -278,6 +278,17 @@ pub(super) async fn set_args(
     }
 }
 
+/// Makes its data directory where that is missing and its manager tells whose it has to be: on a new disk all is
+/// root's.
+pub(super) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
+    let Service::Systemd(unit) = &member.service else { return Ok(()) };
+    let dir = member.data_dir.clone();
+    if files::blocking(move |_| files::exists(&dir)).await? {
+        return Ok(());
+    }
+    systemd::make_for(unit, &member.data_dir).await
+}
+
 /// What is done to a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {

@@ -24,7 +24,7 @@ use crate::{
         inventory::Unit,
         rules::action::{ErrorKind, Failure},
     },
-    targets::host::files,
+    targets::host::{child::Bond, files, run::run},
 };
 
 /// Asks once whether a process runs.
@@ -72,6 +72,19 @@ pub(super) async fn set_args(
         drop_in::take(unit, DropIn::Patience).await?;
     }
     Ok(changed)
+}
+
+/// Makes a directory for the user that the unit runs as, where it names one. `install` asks the system who that
+/// is, which a static program cannot.
+pub(super) async fn make_for(unit: &Unit, dir: &Path) -> Result<(), Failure> {
+    let shown = show(unit, STATUS).await?;
+    let user = shown.get("User");
+    if user.is_empty() || shown.get("DynamicUser") == "yes" {
+        return Ok(());
+    }
+    let dir = dir.to_string_lossy();
+    let argv = ["install", "-d", "-m", "700", "-o", user, "--", &dir].map(str::to_owned);
+    run(&argv, Bond::Command, STATUS).await?.succeeded(&argv).map(drop)
 }
 
 async fn be_patient(unit: &Unit) -> Result<(), Failure> {

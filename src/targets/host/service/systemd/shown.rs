@@ -29,7 +29,8 @@ const HIERARCHIES: [&str; 3] =
 /// What is asked about a unit.
 const ASKED: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,ControlGroup,Job,\
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
-    Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart";
+    Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
+    User,DynamicUser";
 
 /// What lists units or their files. systemd puts those with a backslash in quotes, as the names of instances
 /// often have one.
