@@ -352,6 +352,9 @@ pub struct Observed {
     /// Where the data of those lay who are members no more, or were added anew, when they last served.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
     pub former: SmallMap<MemberName, Vec<Volume>>,
+    /// The id that the cluster had before this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<EtcdId>,
     /// How the vantages were asked.
     #[serde(default)]
     pub ways: Arc<Ways>,
@@ -398,6 +401,7 @@ impl Observed {
             clients: _,
             forces,
             former: _,
+            replaced: _,
             ways: _,
         } = self;
         // one that is not final moves on with each look

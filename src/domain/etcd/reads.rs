@@ -48,6 +48,9 @@ impl Observed {
         let recovered = previous.as_ref().is_some_and(|row| row.epoch.recoveries != recoveries);
         let busiest = previous.as_ref().map(|row| row.busiest).unwrap_or_default();
         let former = previous.as_ref().map(|row| row.left_by(&voters)).unwrap_or_default();
+        let replaced = previous.as_ref().and_then(|row| {
+            Some(row.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(row.replaced)
+        });
         let (revision, began) = (voters.revision, voters.began);
         let mut row = Self {
             epoch,
@@ -64,6 +67,7 @@ impl Observed {
             clients: known.clients,
             forces: known.forces,
             former,
+            replaced,
             ways: Arc::default(),
         };
         if let Some(before) = previous.filter(|_| !recovered) {
@@ -133,6 +137,7 @@ impl Observed {
             clients,
             forces,
             former,
+            replaced: _,
             ways,
         } = self;
         renamed(Arc::make_mut(&mut voters.members), &new);

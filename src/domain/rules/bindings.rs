@@ -144,6 +144,7 @@ fn member_value(state: &MemberState) -> Value {
         ("serving", Value::Bool(state.serving)),
         ("held", Value::Bool(state.quiesced)),
         ("earned", Value::Bool(state.earned)),
+        ("closed", Value::Bool(state.closed)),
     ];
     fields.extend(state.learner.map(|learner| ("learner", Value::Bool(learner))));
     fields.extend(state.started.map(|started| ("started", Value::Bool(started))));
@@ -155,6 +156,7 @@ fn member_value(state: &MemberState) -> Value {
     fields.extend(state.revision.map(|revision| ("revision", Value::Int(revision))));
     fields.extend(state.data.map(|data| ("data", Value::str(data.label()))));
     fields.extend(state.unmounted.as_ref().map(|why| ("unmounted", Value::str(why.as_str()))));
+    fields.extend(state.taken.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
     fields.extend(state.permanence.map(|class| ("permanence", Value::str(class.label()))));
     Value::map(fields)
 }

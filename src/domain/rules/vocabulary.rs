@@ -112,6 +112,8 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
         ("hash", Type::Int),
         ("data", Type::Word(DATA)),
         ("unmounted", Type::Str),
+        ("taken", Type::Str),
+        ("closed", Type::Bool),
         ("permanence", Type::Word(PERMANENCE)),
         ("held", Type::Bool),
     ]);

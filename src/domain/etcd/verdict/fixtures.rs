@@ -287,6 +287,7 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         clients: SmallMap::default(),
         forces: SmallMap::default(),
         former: SmallMap::default(),
+        replaced: None,
         ways: Arc::default(),
         voters,
     }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    MemberState,
+    MemberState, place,
     quiesced::{has_data_back, is_contradicted},
     words::{attested, never_started, unheard},
 };
@@ -123,6 +123,8 @@ pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> Seen {
         revision: None,
         data: None,
         unmounted: None,
+        taken: None,
+        closed: false,
         permanence: word.map(|_| Permanence::Attested),
         quiesced: false,
         why,
@@ -207,6 +209,8 @@ pub(super) fn see(name: &MemberName, current: &MemberEvidence, context: Context<
             revision: revision(readings),
             data,
             unmounted: current.data.unmounted().map(str::to_owned),
+            taken: place::taken(readings, listed, context.set, context.observed),
+            closed: place::is_closed(readings),
             permanence: dead.then(|| permanence(data, proves, &context)).flatten(),
             quiesced: context.before.is_some(),
             why,

@@ -21,6 +21,7 @@ use crate::domain::base::{
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod member;
+mod place;
 mod quiesced;
 mod quorum;
 #[cfg(test)]
@@ -122,6 +123,12 @@ pub struct MemberState {
     /// Why its data directory is not where its data lay, if it is not: that volume may yet be mounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmounted: Option<String>,
+    /// Who else serves in its place, where the cluster has no voter there that ever came up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub taken: Option<String>,
+    /// Whether nothing listens at its client port and no process of it is shown; that proves no death.
+    #[serde(skip)]
+    pub closed: bool,
     /// Why it will not come back; only where it is dead.
     pub permanence: Option<Permanence>,
     /// Whether a run stopped, masked or moved it: then these are its readings from before.

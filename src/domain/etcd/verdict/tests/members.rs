@@ -355,3 +355,17 @@ fn a_silent_process_on_another_member_s_data_is_not_gone() {
     assert_eq!((other.alive, other.permanence), (None, None), "{}", other.why);
     assert!(other.why.contains("another member is silent in its place"), "{}", other.why);
 }
+
+/// Rows: E4, E23.
+#[test]
+fn the_place_of_one_that_left_is_taken_by_whoever_serves_others_there() {
+    let is_taken = |readings| {
+        let left = healthy().reads(voters(&["m1", "m2"], 1000)).member("m3", readings);
+        left.judge().members[&MemberName::from("m3")].taken.is_some()
+    };
+    assert!(is_taken(up(7).of_cluster(EtcdId(0xbad))));
+    assert!(is_taken(up(7).leader("m3")), "it went on alone under the same id");
+    assert!(is_taken(up(7).refuses("unknown issuer")));
+    assert!(!is_taken(up(7).leader("m1")), "it has not heard of it yet");
+    assert!(!is_taken(silent()) && !is_taken(stopped()));
+}
