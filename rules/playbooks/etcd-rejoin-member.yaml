@@ -27,6 +27,12 @@ spec:
             && has(etcd.members[params.member].alive) && etcd.members[params.member].alive)
           && hosts[hosts.of_member(params.member)].reachable
         message: "${params.member} takes part in the cluster or is about to, or its host does not answer, or the cluster has no quorum. Nothing was changed."
+    - name: free            # its machine may have other work by now, and its entry was forgotten
+      expect:
+        that: '!has(etcd.members[params.member].taken)'
+        message: >-
+          Where ${params.member} is to stand, ${etcd.members[params.member].taken}. Nothing was changed. Ask whose it is.
+          If it is to stay, take ${params.member} out of `etcd.members`; else stop it, then ${params.member} joins.
     - name: mounted         # else it would join on the disk below the mount point, and fill that
       expect:
         that: >-
@@ -50,6 +56,10 @@ spec:
         message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins again."
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: still_free
+      expect:
+        that: '!has(etcd.members[params.member].taken)'
+        message: "Where ${params.member} is to stand, ${etcd.members[params.member].taken} by now. Nothing was changed."
 
     # A learner that never started is taken as it is. A voter that never did counts against the quorum, and the
     # place of a learner that ran is not for one that has forgotten all.

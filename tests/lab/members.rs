@@ -318,6 +318,24 @@ fn a_member_on_the_data_of_another_cluster_joins_its_own_one() {
     assert_kept(&etcd, &quorate, &run);
 }
 
+/// It was taken out to be a cluster of its own, and its entry was forgotten. What it acknowledged, nobody else has.
+/// Rows: E4, E23.
+#[test]
+fn another_cluster_that_serves_where_a_member_stood_is_left_alone() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    etcd.wipe("m3");
+    etcd.start_with("m3", &[&format!("--initial-cluster=m3={}", etcd.member("m3").peer)]);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    let running = pids(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains("a member of another cluster serves"), "{told}");
+    assert_eq!(pids(&etcd), running);
+    assert_eq!(etcd.get_serializable("m3", "theirs").as_deref(), Some("kept"));
+}
+
 /// Its disk is gone, and it was started all the same, as units do: etcd ends at once, and leaves traces.
 /// Rows: E7, E19.
 #[test]
@@ -354,6 +372,7 @@ fn a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member
 
         etcd.stop("m3");
         etcd.wipe("m3");
+        machines.shell().run(3, "rm -r /var/lib/etcd"); // nothing on it belongs to etcd's user
         await_back(&etcd, &quorate, "etcd-replace-member");
         assert_nothing_left(&machines);
     });
