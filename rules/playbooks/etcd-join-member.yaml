@@ -49,13 +49,28 @@ spec:
       wait:
         until: >-
           has(etcd.members[params.source].permanence)
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
           || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
         timeout: 20m
         poll: 500ms
+    - name: stays_down          # or is it only its host that boots? Nothing else is repaired while this run waits
+      when: 'has(etcd.members[params.member].closed) && etcd.members[params.member].closed'
+      wait:
+        until: >-
+          has(etcd.members[params.source].permanence)
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+        for: 30s
+        timeout: 20m
+        poll: 1s
     - name: source_lives
       expect:
         that: '!has(etcd.members[params.source].permanence)'
         message: "${params.source}, from which ${params.member} gets its data, is gone for good, too: what the other voters hold is the cluster now. Give this run up; the next one starts from the best of them."
+    - name: runs
+      expect:
+        that: '!etcd.members[params.member].closed'
+        message: "${params.member} ended before it had caught up: its own log says why"
     - name: one_cluster         # as a voter it could not be taken out again
       expect: {that: 'etcd.verdict != "unknown"', message: "${params.member} was not promoted: ${etcd.reason}."}
     - name: promote

@@ -1,5 +1,7 @@
 //! One member does not serve while the others hold the quorum.
 
+use std::time::Duration;
+
 use super::bed::{Bed, QUORUM, Setup, three};
 use crate::{
     domain::{
@@ -162,4 +164,18 @@ async fn beside_one_that_may_come_back_nobody_is_taken_out_and_it_is_said_what_t
     assert_eq!(bed.patient.effects_of("etcd.member_remove"), 0);
     let why = run.finished.unwrap().1.unwrap().message;
     assert!(why.contains("quorate attest"), "{why}");
+}
+
+/// Its data is the last thing that the new `m3` lacks when its process ends. Nothing else is repaired meanwhile.
+/// Rows: A2, E6.
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_ended_is_not_waited_for() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::Gone);
+    bed.patient.set_slow(Duration::from_secs(2));
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "m3 is started", async |bed| bed.patient.runs("m3")).await;
+    bed.patient.set("m3", State::Stopped);
+    let why = bed.until_rest(240).await.parked.unwrap().why;
+    assert!(why.contains("ended before it had caught up"), "{why}");
 }
