@@ -6,7 +6,9 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, TestDir, Tools, eventually},
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, TestDir, Tools, Unit, eventually,
+    },
     story::{
         CLUSTER, REPAIR, assert_rebuilt, automatic, await_run, await_seen, await_verdict, cli,
         identities, pids, runs, script, step as state,
@@ -165,4 +167,45 @@ fn whenever_quorate_is_killed_no_member_is_left_with_the_flag() {
     await_run(&quorate, &["succeeded"]);
     assert_eq!(runs(&quorate).len(), 1);
     assert_goes_on(&etcd, &quorate, before, revision);
+}
+
+/// The survivor's sshd is killed while the flag is at work there, and a machine boots while its member joins.
+/// Rows: E8, E22.
+#[test]
+fn a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots() {
+    let test =
+        "forced::a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", KEYS);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let quorate = setup.set("/clusters/0/etcd/allow", json!([ACCEPTED])).start();
+        await_seen(&quorate, revision);
+        let before = identities(&etcd)["m1"];
+        for member in ["m2", "m3"] {
+            etcd.stop(member);
+            etcd.wipe(member);
+        }
+        await_verdict(&quorate, "lost");
+        order(&quorate);
+        approve(&quorate);
+        let await_begun = |path| {
+            eventually(REPAIR, path, || {
+                !["absent", "pending"].contains(&&*state(&runs(&quorate)[0], path))
+            });
+        };
+        let shell = machines.shell().clone();
+        await_begun("rebuild.restore");
+        shell.run(1, "pkill -KILL -f '^sshd: quorate'");
+        await_begun("rebuild.rejoin[m2].join.args");
+        machines.power_cut(2);
+        machines.boot(2);
+        await_run(&quorate, &["succeeded"]);
+        assert_goes_on(&etcd, &quorate, before, revision);
+        assert!(
+            shell.ask(1, "pgrep -f 'force-new-[c]luster'").is_err(),
+            "the flag outlived its run"
+        );
+    });
 }

@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, eventually},
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
     members::{alert, begin},
     story::{
-        CLUSTER, attest, await_closed, await_run, await_verdict, cli, identities, incidents, pids,
-        runs,
+        CLUSTER, attest, automatic, await_closed, await_run, await_seen, await_verdict, cli,
+        identities, incidents, pids, runs,
     },
 };
 
@@ -67,4 +67,41 @@ fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
     // it votes: the cluster goes on without another one
     etcd.kill9("m2");
     eventually(GENEROUS, "it takes writes", || there.put("m3", "writable", "again").is_ok());
+}
+
+/// The same where it is met: a fourth machine has the unit, and has never run it.
+/// Rows: A21, E6, E23.
+#[test]
+fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
+    let test = "moved::a_member_whose_machine_is_gone_joins_on_another_one_over_ssh";
+    Hosts::with(4, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let setup =
+            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("2s"));
+        let mut quorate = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").start();
+        await_seen(&quorate, revision);
+        let [old, new] = [3, 4].map(|n| hosts.address(n).to_string());
+        let shell = machines.shell().clone();
+        for file in ["/lib/systemd/system/etcd.service", "/etc/default/etcd"] {
+            shell.write_file(4, file, shell.run(3, &format!("cat {file}")).replace(&old, &new));
+        }
+        shell.run(4, "systemctl enable etcd");
+        machines.power_cut(3);
+        quorate.edit(|config| {
+            *config = serde_json::from_str(&config.to_string().replace(&old, &new)).unwrap();
+        });
+        quorate.hang_up("the configuration was reloaded");
+        let m3 = etcd.member("m3");
+        let word = format!("quorate attest {CLUSTER} {} --gone", m3.peer);
+        eventually(GENEROUS, "it asks", || cli(&quorate, &["clusters", CLUSTER]).contains(&word));
+        attest(&quorate, &[&m3.peer]);
+        alert(&quorate);
+        assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-move-member");
+        let there = m3.client.replace(&old, &new);
+        let keys = format!("etcdctl --endpoints={there} get k --prefix --keys-only | grep -c k");
+        assert_eq!(shell.run(4, &keys), "50");
+        assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+    });
 }

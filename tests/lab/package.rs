@@ -76,7 +76,7 @@ fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
         let score = shell.run(1, "systemd-analyze security --no-pager quorate.service | tail -n 1");
         let exposure = score.split_whitespace().find_map(|word| word.parse::<f32>().ok());
         assert!(exposure.unwrap() < 2.0, "{score}");
-        println!("{score}");
+        eprintln!("{score}");
         let said = shell.run(
             1,
             "bash -c '. /usr/share/bash-completion/completions/quorate && complete -p quorate'",

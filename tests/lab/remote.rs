@@ -42,6 +42,11 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
             let said = doctor().stdout;
             said.contains("/etc/quorate/agent.yaml there does not allow") && said.contains(&data)
         });
+        eventually(GENEROUS, "that is counted", || {
+            quorate
+                .metric("quorate_evidence_unknown_total", &[("target", "data"), ("cause", "auth")])
+                > Some(0.0)
+        });
         narrow(shell, 2, &all);
         eventually(GENEROUS, "all is well", || doctor().code == 0);
         let revision = etcd.put_many("m1", "k", 100);
@@ -53,6 +58,13 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         alert(&quorate);
         await_run(&quorate, &["succeeded"]);
         assert_rebuilt(&etcd, &quorate, 100);
+        // somebody else answers under its address
+        let key = "/etc/ssh/ssh_host_ed25519_key";
+        let other = format!("rm {key}* && ssh-keygen -q -t ed25519 -N '' -f {key}");
+        shell.run(3, &format!("{other} && systemctl restart ssh && pkill -KILL -x quorate"));
+        eventually(GENEROUS, "h3 is refused", || {
+            doctor().stdout.contains("its host key is not the one")
+        });
     });
 }
 
