@@ -31,9 +31,9 @@ use crate::{
         questions::answer,
         remote::{
             boot_id,
-            frame::{self, Ask, BEAT, Hello, MAGIC, SILENCE, Said, Told},
+            briefing::Known,
+            frame::{self, Ask, BEAT, Hello, MAGIC, Reply, SILENCE, Told},
             machine_id,
-            patient::Known,
         },
     },
 };
@@ -52,7 +52,7 @@ pub async fn serve(
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
     to.write_all(MAGIC).await?;
-    frame::write(&mut to, &Said::Hello(hello())).await?;
+    frame::write(&mut to, &Reply::Hello(hello())).await?;
     let (say, said) = mpsc::unbounded_channel();
     let (known, asked) = (BTreeMap::new(), BTreeMap::new());
     let mut agent = Agent { allowed, say, known, answers: JoinSet::new(), asked };
@@ -77,7 +77,7 @@ fn hello() -> Hello {
 /// What one connection has under way.
 struct Agent {
     allowed: Arc<Allowed>,
-    say: mpsc::UnboundedSender<Said>,
+    say: mpsc::UnboundedSender<Reply>,
     known: BTreeMap<String, Result<Known, Failure>>,
     answers: JoinSet<()>,
     asked: BTreeMap<u64, CancellationToken>,
@@ -93,9 +93,9 @@ impl Agent {
                 return;
             }
             match told {
-                Told::Patient(patient) => {
-                    let name = patient.name().to_string();
-                    let known = Known::of(*patient);
+                Told::Briefing(briefing) => {
+                    let name = briefing.name().to_string();
+                    let known = Known::of(*briefing);
                     if known.as_ref().is_err_and(|failure| failure.kind != ErrorKind::Denied) {
                         return; // the other side believes that it told it: it has to begin anew
                     }
@@ -120,7 +120,7 @@ impl Agent {
         });
         let known = match known {
             Ok(known) => known,
-            Err(failure) => return drop(say.send(Said::Answer(id, Err(failure)))),
+            Err(failure) => return drop(say.send(Reply::Answer(id, Err(failure)))),
         };
         let cancelled = CancellationToken::new();
         self.asked.insert(id, cancelled.clone());
@@ -130,14 +130,14 @@ impl Agent {
                 // as it is now: a connection lasts for as long as the server
                 let limits = allowed()?;
                 let work = Box::pin(answer(&known, limits.as_ref(), ask, cancelled.clone()));
-                progress::told(work, |bytes| drop(say.send(Said::Progress(id, bytes)))).await
+                progress::told(work, |bytes| drop(say.send(Reply::Progress(id, bytes)))).await
             });
             let answer = answer.catch_unwind().await.unwrap_or_else(|_| {
                 let broke = "it broke off: a bug of quorate's; what it began may still run";
                 Err(Failure { still_running: true, ..Failure::new(ErrorKind::Other, broke) })
             });
             cancelled.cancel(); // it needs not be remembered any more
-            drop(say.send(Said::Answer(id, answer)));
+            drop(say.send(Reply::Answer(id, answer)));
         });
     }
 
@@ -153,11 +153,11 @@ impl Agent {
 
 /// Sends the answers, and signs of life between.
 async fn speak(
-    mut said: mpsc::UnboundedReceiver<Said>,
+    mut said: mpsc::UnboundedReceiver<Reply>,
     mut to: impl AsyncWrite + Unpin,
 ) -> io::Result<()> {
     loop {
-        let next = timeout(BEAT, said.recv()).await.unwrap_or(Some(Said::Beat));
+        let next = timeout(BEAT, said.recv()).await.unwrap_or(Some(Reply::Beat));
         let Some(next) = next else { return Ok(()) };
         frame::write(&mut to, &next).await?;
     }

@@ -10,7 +10,7 @@ use crate::{
     domain::rules::{action::Call, expr::Value},
     targets::{
         carry::Act,
-        remote::patient::Patient,
+        remote::briefing::Briefing,
         testing::{mk_call, mk_cluster, no_tools},
     },
 };
@@ -24,7 +24,7 @@ async fn create_agent(dir: &Path) -> DuplexStream {
     let (from, to) = split(theirs);
     tokio::spawn(serve(Arc::new(move || Ok(Some(limits.clone()))), from, to));
     assert!(frame::begins(&mut line).await.unwrap());
-    frame::write(&mut line, &Told::Patient(Box::new(Patient::of(&cluster).await))).await.unwrap();
+    frame::write(&mut line, &Told::Briefing(Box::new(Briefing::of(&cluster).await))).await.unwrap();
     line
 }
 
@@ -36,7 +36,7 @@ fn mk_order(call: Call) -> Told {
 /// `None` where the agent ends without one.
 async fn await_answer(line: &mut DuplexStream) -> Option<Result<Json, Failure>> {
     loop {
-        if let Said::Answer(_, answer) = frame::read(line).await.unwrap()? {
+        if let Reply::Answer(_, answer) = frame::read(line).await.unwrap()? {
             return Some(answer);
         }
     }

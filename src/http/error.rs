@@ -132,13 +132,13 @@ fn cut(text: &str, most: usize) -> Cow<'_, str> {
 
 /// What a refused request was told, for whoever logs it.
 #[derive(Clone, Debug)]
-pub(super) struct Said(pub(super) String);
+pub(super) struct Message(pub(super) String);
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let (status, code) = self.status();
         let message = self.message().into_owned();
-        let said = Said(message.clone());
+        let said = Message(message.clone());
         let mut error = ErrorView { code: code.into(), message, ..ErrorView::default() };
         match self {
             Self::Locked { path, proof } => (error.token_file, error.proof) = (Some(path), proof),

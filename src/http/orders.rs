@@ -26,7 +26,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use super::{
     API_BODY_MAX, ApiState,
     auth::Caller,
-    error::{Refusal, Said, shown},
+    error::{Message, Refusal, shown},
     serve::Client,
     views::Done,
 };
@@ -108,7 +108,7 @@ pub(super) async fn answered(mut request: Request, next: Next) -> Response {
     let client = request.extensions().get::<Client>().copied();
     request.extensions_mut().insert(heard.clone());
     let response = next.run(request).await;
-    if let Some(Said(message)) = response.extensions().get() {
+    if let Some(Message(message)) = response.extensions().get() {
         let reason = heard.0.get().map_or("", String::as_str);
         tracing::warn!(
             by,

@@ -15,7 +15,7 @@ use super::{
     host::{
         node::look::LookAtHost,
         questions::{IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
-        remote::{Limits, Question, frame::Ask, patient::Known},
+        remote::{Limits, Question, briefing::Known, frame::Ask},
     },
 };
 use crate::domain::{

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value as Json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::patient::Patient;
+use super::briefing::Briefing;
 use crate::domain::{base::time::Time, rules::action::Failure};
 
 /// How the agent begins. The number is that of this protocol: it changes with any of these messages.
@@ -27,7 +27,7 @@ pub const SILENCE: Duration = Duration::from_secs(12);
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Told {
     /// What the next questions about a cluster of this name are about.
-    Patient(Box<Patient>),
+    Briefing(Box<Briefing>),
     /// Answer this.
     Ask(Ask),
     /// Nobody waits for this answer any more: end what it started.
@@ -53,7 +53,7 @@ pub struct Ask {
 
 /// From the agent.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Said {
+pub enum Reply {
     /// Its first message.
     Hello(Hello),
     /// An answer.
@@ -134,14 +134,14 @@ mod tests {
     async fn a_message_comes_through_as_it_was_after_whatever_a_shell_printed() {
         let mut wire = b"Welcome to db1!\nquorate agent is here".to_vec();
         wire.extend_from_slice(MAGIC);
-        write(&mut wire, &Said::Answer(7, Ok("a\nb".into()))).await.unwrap();
-        write(&mut wire, &Said::Beat).await.unwrap();
+        write(&mut wire, &Reply::Answer(7, Ok("a\nb".into()))).await.unwrap();
+        write(&mut wire, &Reply::Beat).await.unwrap();
         let mut from = &wire[..];
         assert!(begins(&mut from).await.unwrap());
-        let first: Option<Said> = read(&mut from).await.unwrap();
-        assert!(matches!(first, Some(Said::Answer(7, Ok(Json::String(text)))) if text == "a\nb"));
-        assert!(matches!(read(&mut from).await.unwrap(), Some(Said::Beat)));
-        assert!(read::<Said>(&mut from).await.unwrap().is_none());
+        let first: Option<Reply> = read(&mut from).await.unwrap();
+        assert!(matches!(first, Some(Reply::Answer(7, Ok(Json::String(text)))) if text == "a\nb"));
+        assert!(matches!(read(&mut from).await.unwrap(), Some(Reply::Beat)));
+        assert!(read::<Reply>(&mut from).await.unwrap().is_none());
         assert!(!begins(&mut &b"bash: quorate: command not found\n"[..]).await.unwrap());
     }
 
@@ -150,6 +150,6 @@ mod tests {
         let long = "x".repeat(FRAME_MAX as usize);
         assert!(write(&mut Vec::new(), &long).await.is_err());
         let length = (FRAME_MAX + 1).to_be_bytes();
-        assert!(read::<Said>(&mut &length[..]).await.is_err());
+        assert!(read::<Reply>(&mut &length[..]).await.is_err());
     }
 }

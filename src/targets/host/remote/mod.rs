@@ -4,11 +4,11 @@
 //! behind its standard input and output. Whoever has a question for a host asks it by `ask` and need not
 //! know which. There is a closed list of questions; nothing of them is a command for a shell.
 
+pub mod briefing;
 pub mod frame;
 mod limits;
 mod link;
 mod open;
-pub mod patient;
 pub mod push;
 mod refusal;
 

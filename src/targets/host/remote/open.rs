@@ -20,8 +20,8 @@ use tokio::{
 
 use super::{
     Machine, Question,
-    frame::{self, Ask, BEAT, Hello, SILENCE, Said, Told},
-    patient::Patient,
+    briefing::Briefing,
+    frame::{self, Ask, BEAT, Hello, Reply, SILENCE, Told},
     refusal,
 };
 use crate::{
@@ -69,9 +69,9 @@ pub(super) struct Open {
     next: AtomicU64,
     asked: Mutex<Instant>,
     /// Clusters as they were read last.
-    read: Mutex<BTreeMap<ClusterName, (Instant, Patient)>>,
+    read: Mutex<BTreeMap<ClusterName, (Instant, Briefing)>>,
     /// Clusters as the agent was told last.
-    told: Mutex<BTreeMap<ClusterName, Patient>>,
+    told: Mutex<BTreeMap<ClusterName, Briefing>>,
 }
 
 #[derive(Debug)]
@@ -122,17 +122,17 @@ impl Open {
     }
 
     /// The cluster with the files that an agent needs of it, as they were read not long ago.
-    async fn patient(&self, cluster: &Cluster) -> Patient {
+    async fn briefing(&self, cluster: &Cluster) -> Briefing {
         let known = lock(&self.read).get(&cluster.name).cloned();
-        if let Some((at, patient)) = known
+        if let Some((at, briefing)) = known
             && at.elapsed() < FRESH
-            && patient.is_of(cluster)
+            && briefing.is_of(cluster)
         {
-            return patient;
+            return briefing;
         }
-        let patient = Patient::of(cluster).await;
-        lock(&self.read).insert(cluster.name.clone(), (Instant::now(), patient.clone()));
-        patient
+        let briefing = Briefing::of(cluster).await;
+        lock(&self.read).insert(cluster.name.clone(), (Instant::now(), briefing.clone()));
+        briefing
     }
 
     /// Asks, and waits for what comes.
@@ -142,7 +142,7 @@ impl Open {
         with: Json,
         limit: Duration,
     ) -> Heard {
-        let patient = self.patient(cluster).await;
+        let briefing = self.briefing(cluster).await;
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         let under_way = if Q::ACTS {
@@ -165,9 +165,9 @@ impl Open {
         {
             // one after the other: the agent answers for the cluster that it was told of last
             let mut told = lock(&self.told);
-            if told.get(&cluster.name) != Some(&patient) {
-                drop(self.to.send(Told::Patient(Box::new(patient.clone()))));
-                told.insert(cluster.name.clone(), patient);
+            if told.get(&cluster.name) != Some(&briefing) {
+                drop(self.to.send(Told::Briefing(Box::new(briefing.clone()))));
+                told.insert(cluster.name.clone(), briefing);
             }
             drop(self.to.send(Told::Ask(ask))); // where nobody takes it, the connection ends
         }
@@ -178,18 +178,18 @@ impl Open {
     async fn hear(&self, mut from: BufReader<ChildStdout>) {
         while let Ok(Ok(Some(said))) = timeout(SILENCE, frame::read(&mut from)).await {
             match said {
-                Said::Answer(id, answer) => {
+                Reply::Answer(id, answer) => {
                     let waiting = self.waiting().as_mut().and_then(|all| all.remove(&id));
                     if let Some(waiting) = waiting {
                         waiting.end(Some(answer));
                     }
                 }
-                Said::Progress(id, bytes) => {
+                Reply::Progress(id, bytes) => {
                     if let Some(waiting) = self.waiting().as_ref().and_then(|all| all.get(&id)) {
                         waiting.progress.set(bytes);
                     }
                 }
-                Said::Hello(_) | Said::Beat => {}
+                Reply::Hello(_) | Reply::Beat => {}
             }
         }
     }
@@ -284,8 +284,8 @@ async fn greeted(from: &mut BufReader<ChildStdout>) -> Option<Hello> {
         return None;
     }
     match frame::read(from).await.ok()?? {
-        Said::Hello(hello) => Some(hello),
-        Said::Answer(..) | Said::Progress(..) | Said::Beat => None,
+        Reply::Hello(hello) => Some(hello),
+        Reply::Answer(..) | Reply::Progress(..) | Reply::Beat => None,
     }
 }
 

@@ -28,7 +28,7 @@ use crate::{
 
 /// A cluster, as an agent has to know it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Patient {
+pub struct Briefing {
     name: ClusterName,
     etcd: Etcd,
     hosts: BTreeMap<HostName, Host>,
@@ -58,7 +58,7 @@ fn files(etcd: &mut Etcd) -> impl Iterator<Item = &mut PathBuf> {
     tls.chain(etcd.auth.iter_mut().map(|auth| &mut auth.password_file))
 }
 
-impl Patient {
+impl Briefing {
     /// What is told of a cluster. A file that cannot be read is left out: whoever needs it fails by it.
     pub(crate) async fn of(cluster: &Cluster) -> Self {
         let mut etcd = cluster.etcd.clone();
@@ -103,8 +103,8 @@ pub struct Known {
 
 impl Known {
     /// Makes files of what was told.
-    pub fn of(patient: Patient) -> Result<Self, Failure> {
-        let Patient { name, mut etcd, hosts, probe_timeout, files: secrets } = patient;
+    pub fn of(briefing: Briefing) -> Result<Self, Failure> {
+        let Briefing { name, mut etcd, hosts, probe_timeout, files: secrets } = briefing;
         let members = etcd.members.iter().map(|member| member.name.as_str());
         if let Some(odd) = members.chain([name.as_str()]).find(|name| !is_name(name)) {
             let message = format!("{odd:?} is not a name that can stand in a path");
@@ -157,9 +157,9 @@ mod tests {
         let ca_file = dir.path().join("ca");
         let mut cluster = sample::cluster(["m1"]);
         cluster.etcd.tls = Some(Tls { ca_file: ca_file.clone(), cert_file: None, key_file: None });
-        let patient = Patient::of(&cluster).await;
+        let briefing = Briefing::of(&cluster).await;
         fs::write(&ca_file, "of the host").unwrap();
-        let known = Known::of(patient).unwrap();
+        let known = Known::of(briefing).unwrap();
         let path = &known.cluster.etcd.tls.as_ref().unwrap().ca_file;
         assert!(path.ends_with("ca") && fs::read(path).is_err(), "{}", path.display());
     }
@@ -176,9 +176,9 @@ mod tests {
         cluster.etcd.tls = Some(Tls { ca_file: file("ca"), cert_file, key_file });
         let password_file = file("password");
         cluster.etcd.auth = Some(Auth { username: "root".into(), password_file });
-        let patient = Patient::of(&cluster).await;
-        assert!(!format!("{patient:?}").contains("of ours"), "no log has a secret");
-        let told = serde_json::to_string(&patient).unwrap();
+        let briefing = Briefing::of(&cluster).await;
+        assert!(!format!("{briefing:?}").contains("of ours"), "no log has a secret");
+        let told = serde_json::to_string(&briefing).unwrap();
         let known = Known::of(serde_json::from_str(&told).unwrap()).unwrap();
         drop(dir);
         let (tls, auth) = (known.cluster.etcd.tls.clone(), known.cluster.etcd.auth.clone());
