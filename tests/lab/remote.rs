@@ -1,5 +1,7 @@
 //! The main job where it is done: three machines with systemd, reached over ssh by somebody who may `sudo`.
 
+use std::fs;
+
 use serde_json::json;
 
 use crate::{
@@ -122,18 +124,26 @@ fn machines_without_quorate_get_the_server_s_own_over_ssh_where_nobody_narrowed_
     });
 }
 
-/// Two of three lose their disks.
+/// Two of three lose their disks. The third machine is reached by way of the first.
 fn rebuilt(test: &str, unit: Unit, with_tls: bool) {
     Hosts::with(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
         let layout = if with_tls { Layout::of(3).with_tls() } else { Layout::of(3) };
         let etcd = layout.by_systemd(unit, &machines).start();
         let revision = etcd.put_many("m1", "k", 200);
+        let ssh = machines.shell().config();
+        let jump = format!("Host h3 {}\n  ProxyJump h1\n", hosts.address(3));
+        fs::write(ssh, fs::read_to_string(ssh).unwrap() + &jump).unwrap();
         let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
         await_seen(&quorate, revision);
         try_route(&quorate);
         let told = quorate.cli(&["doctor", CLUSTER]);
         assert_eq!(told.code, 0, "{}{}", told.stdout, told.stderr);
+        assert!(
+            told.stdout.contains("copies are read in a network of their own"),
+            "{}",
+            told.stdout
+        );
         let before = identities(&etcd);
         for member in ["m2", "m3"] {
             etcd.stop(member);

@@ -35,7 +35,7 @@ use crate::{
     targets::{
         alertmanager,
         host::{
-            claim, data,
+            alone, claim, data,
             files::{self, blocking},
             force,
             places::Places,
@@ -80,8 +80,9 @@ impl Question for Examine {
         // a host without members is asked for other work, and needs none of etcd's tools
         if let Some(member) = members.first() {
             let tools = capable::read(cluster, &self.members, limit).await;
+            let copies = if tools.is_ok() { copies().await } else { String::new() };
             let tools = tools.map(|tools| {
-                format!("etcd {} and etcdutl {}", tools.etcd.version, tools.etcdutl.version)
+                format!("etcd {} and etcdutl {}{copies}", tools.etcd.version, tools.etcdutl.version)
             });
             let tools = tools.map_err(|amiss| amiss.why);
             found.push(Finding::new(Capability::Tools, &member.host, tools));
@@ -93,6 +94,17 @@ impl Question for Examine {
         });
         found.extend(join_all(each).await.into_iter().flatten());
         Ok(Examined { now: now(), found })
+    }
+}
+
+/// Where a copy of a silent member would be read, in words that may follow a sentence. Most repairs need none.
+async fn copies() -> String {
+    match alone::can_be().await {
+        Ok(()) => "; copies are read in a network of their own".into(),
+        Err(why) => format!(
+            "; copies get no network of their own ({}), so a silent member is read only while no other one answers: let quorate make network namespaces there",
+            why.message
+        ),
     }
 }
 

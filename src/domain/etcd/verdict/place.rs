@@ -33,7 +33,7 @@ pub(super) fn taken(
     // --force-new-cluster keeps the id
     let is_listed = |id: &EtcdId| set.members.values().any(|listed| listed.id == *id);
     let leader = status.leader.filter(|leader| !is_listed(leader))?;
-    Some(format!("an etcd serves whose leader is no member of this cluster ({leader})"))
+    Some(format!("an etcd serves whose leader is not a member of this cluster ({leader})"))
 }
 
 /// Whether nothing listens there and no process is shown. A learner's host has not earned its no yet.

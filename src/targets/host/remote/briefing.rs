@@ -92,7 +92,7 @@ impl Briefing {
     }
 }
 
-/// A patient on its host.
+/// A cluster, as it is known on its host.
 #[derive(Clone, Debug)]
 pub struct Known {
     /// The entry, as if quorate ran here.
