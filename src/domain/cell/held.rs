@@ -18,6 +18,7 @@ use crate::domain::{
     },
     run::{
         event::{Outcome, RunEvent, RunRecord},
+        parking,
         state::{Run, Stage},
     },
 };
@@ -59,11 +60,21 @@ impl Cell {
         let is_in_doubt = stages.any(|stage| matches!(stage, Stage::Doubted { .. }));
         is_lesser
             && !is_in_doubt
-            && run.unwind.is_none()
+            && (run.unwind.is_none() || only_fails_to_start(run))
             && run.plan.destroys != Destroys::Data
             && !self.setup.is_retired
             && self.claimed_by_another(look).is_none()
     }
+}
+
+/// Whether all that keeps a run from being taken back is a member that does not start: given up, it leaves one
+/// that is down on its own data, as any crash does.
+fn only_fails_to_start(run: &Run) -> bool {
+    let left = parking::left(run);
+    run.plan.destroys == Destroys::Nothing
+        && run.unwind.as_ref().is_some_and(|unwind| !unwind.is_given_up())
+        && !left.is_empty()
+        && left.iter().all(|(_, entry)| entry.call.traits.releases)
 }
 
 impl Draft {
@@ -86,7 +97,11 @@ impl Draft {
             return;
         }
         let undo = run.past_return.is_none();
-        let outcome = if undo { Outcome::Cancelled } else { Outcome::Failed };
+        let outcome = match (&run.unwind, undo) {
+            (Some(_), _) => Outcome::Parked, // given up
+            (None, true) => Outcome::Cancelled,
+            (None, false) => Outcome::Failed,
+        };
         let why =
             "it was parked while the cluster lost its quorum: a graver repair needs the cluster";
         let failure = Failure::new(ErrorKind::RefusedByGuard, why);

@@ -139,7 +139,7 @@ pub struct Unwind {
 }
 
 impl Unwind {
-    /// Whether a person gave the run up: somebody has looked already.
+    /// Whether the run was given up: by a person, who has looked already, or for a graver repair.
     pub fn is_given_up(&self) -> bool {
         self.outcome == Outcome::Parked
     }

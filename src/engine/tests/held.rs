@@ -68,3 +68,21 @@ async fn nothing_is_ended_while_the_cluster_is_paused() {
     bed.command(Order::Unpause("c1".into(), said())).await.unwrap();
     until_rebuilt(&bed).await;
 }
+
+/// Its undo is the start that failed, so it parks on its way back.
+/// Rows: A5, E21.
+#[tokio::test(start_paused = true)]
+async fn a_restart_whose_member_does_not_come_up_keeps_no_lost_quorum_from_being_repaired() {
+    let patient = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::Hung);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let run = bed.until_rest(1800).await;
+    assert!(run.parked.is_some() && run.unwind.is_some(), "{run:?}");
+    bed.patient.set("m2", State::Stopped);
+    bed.alert(QUORUM, &[], true).await;
+    bed.until(300, "it is given up", async |bed| bed.runs().await[0].finished.is_some()).await;
+    assert_eq!(ended(&bed.runs().await[0]), ("etcd-restart-member", Some(Outcome::Failed)));
+    bed.patient.heal("host.service.start");
+    bed.until(900, "m2 is started", async |bed| bed.patient.runs("m2")).await;
+}
