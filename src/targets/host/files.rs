@@ -114,9 +114,22 @@ pub(crate) fn exists(path: &Path) -> Result<bool, Failure> {
     }
 }
 
+/// Fails where a link stands on the way from `.quorate` to this. That lies in the member's directory, so etcd's
+/// user may put one there for root to follow. One that is put right after this look is not seen.
+pub(crate) fn must_be_no_link(path: &Path) -> Result<(), Failure> {
+    let mut ours = path.ancestors().take_while(|path| path.iter().any(|part| part == ".quorate"));
+    let Some(link) = ours.find(|path| path.is_symlink()) else { return Ok(()) };
+    let message = format!(
+        "{} is a link, and quorate makes none: it is not followed. Find out who put it there, and remove it",
+        link.display()
+    );
+    Err(Failure::new(ErrorKind::Denied, message))
+}
+
 /// Makes a directory and its missing parents, each with mode 0700 and the owner of the first
 /// directory that was there: a member that runs as its own user must be able to use them.
 pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
+    must_be_no_link(path)?;
     let mut missing: Vec<&Path> = Vec::new();
     let mut there = path;
     while !exists(there)? {
@@ -150,6 +163,7 @@ fn own(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
 
 /// Gives all that stands under `path` the owner of `like`.
 pub(crate) fn own_all(path: &Path, like: &Path) -> Result<(), Failure> {
+    must_be_no_link(path)?;
     let like = fs::metadata(like).map_err(|error| failure("looking at", like, &error))?;
     own(path, &like)?;
     if path.is_dir() {
@@ -202,6 +216,7 @@ pub(crate) fn sync_all(path: &Path, stop: &AtomicBool) -> Result<(), Failure> {
 
 /// Renames, durably. The target must not exist; its parents are made.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    must_be_no_link(from)?;
     if exists(to)? {
         let message = format!("{} is there already: look at it and move it away", to.display());
         return Err(Failure::new(ErrorKind::Conflict, message));
@@ -244,6 +259,7 @@ pub(crate) fn remove_own(path: &Path) -> Result<bool, Failure> {
     if !exists(path)? {
         return Ok(false);
     }
+    must_be_no_link(path)?;
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     removed.map_err(|error| failure("removing", path, &error))?;
     path.parent().map_or(Ok(()), sync_dir)?;

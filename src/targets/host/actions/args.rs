@@ -164,6 +164,7 @@ fn in_force(path: &Path) -> Result<Option<BTreeMap<String, String>>, Failure> {
 }
 
 fn text_of(path: &Path) -> Result<Option<String>, Failure> {
+    files::must_be_no_link(path)?;
     match std::fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -336,5 +337,21 @@ mod tests {
         assert!(refused.message.contains(".quorate/args holds --force-new-cluster"), "{refused}");
         assert!(!bench.reset().await, "the finalizer leaves it as it was found");
         assert_eq!(bench.in_force().unwrap(), own);
+    }
+
+    /// Rows: E16.
+    #[tokio::test]
+    async fn no_link_of_etcd_s_user_leads_to_files_of_others() {
+        let bench = Bench::with("");
+        let [ours, theirs] = ["m1/data/.quorate", "theirs"].map(|name| bench.dir.path().join(name));
+        let call = mk_call("host.service.reset_args", &[("member", Value::str("m1"))]);
+        fs::create_dir(&theirs).unwrap();
+        fs::write(theirs.join("args"), "--secret=1").unwrap();
+        std::os::unix::fs::symlink(&theirs, ours.join(call.run.to_string())).unwrap();
+        assert_eq!(act(&bench.cluster, &call).await.unwrap_err().kind, ErrorKind::Denied);
+        assert_eq!(bench.in_force().unwrap(), "");
+        fs::remove_dir_all(&ours).unwrap();
+        std::os::unix::fs::symlink(&theirs, &ours).unwrap();
+        assert_eq!(files::make_dir(&ours.join("old")).unwrap_err().kind, ErrorKind::Denied);
     }
 }

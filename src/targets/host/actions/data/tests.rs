@@ -190,7 +190,7 @@ async fn copies_go_to_the_backups_and_only_there() {
     assert_eq!(space.output.get("enough"), Some(&Value::Bool(true)));
 }
 
-/// The log cannot come back, as its place lies on another file system now; the rest must not come alone.
+/// The log cannot come back, as its place is a link to another file system now; the rest must not come alone.
 /// Rows: E22.
 #[tokio::test]
 async fn data_comes_back_whole_or_not_at_all() {
@@ -206,7 +206,7 @@ async fn data_comes_back_whole_or_not_at_all() {
     fs::remove_dir_all(&kept).unwrap();
     std::os::unix::fs::symlink(elsewhere.path().join(".quorate"), &kept).unwrap();
     let failure = bench.act("etcd.data_in", "from", "old").await.unwrap_err();
-    assert!(failure.message.contains("another file system"), "{failure}");
+    assert!(failure.message.contains("is a link"), "{failure}");
     let member = bench.dir.path().join("m1/data/member");
     assert!(!member.exists(), "a member without its log");
 }
