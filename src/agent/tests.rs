@@ -95,3 +95,13 @@ async fn an_agent_that_hears_nothing_ends() {
     let mut line = create_agent(dir.path()).await;
     assert_eq!(timeout(SILENCE + BEAT, await_answer(&mut line)).await, Ok(None));
 }
+
+/// Rows: E2.
+#[tokio::test]
+async fn a_member_is_given_no_setting_but_those_for_joining() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, expect) in [("log-outputs", Err(ErrorKind::Denied)), ("initial-cluster", Ok(()))] {
+        let args = [("member", Value::str("m1")), ("args", Value::map([(name, Value::str("/x"))]))];
+        assert_eq!(done(dir.path(), mk_call("host.service.set_args", &args)).await, expect);
+    }
+}

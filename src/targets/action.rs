@@ -79,6 +79,11 @@ pub(crate) trait Action: Send + Sync + Debug {
         Vec::new()
     }
 
+    /// The settings of etcd that it gives a member, by name.
+    fn settings(&self, _call: &Call) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Its own reading of what it is about to change.
     fn before<'a>(&'a self, _on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async { Ok(nothing()) })

@@ -135,6 +135,10 @@ impl Question for Act {
         programs(&self.0)
     }
 
+    fn settings(&self) -> Vec<String> {
+        action(&self.0).map(|action| action.settings(&self.0)).unwrap_or_default()
+    }
+
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Done, Failure> {
         let Self(call, before, known) = self;
         must_be_for_hosts(&call)?;

@@ -101,6 +101,7 @@ fn within<Q: Question>(
     } else {
         limits.allow(cluster, &question.members())?;
         question.programs().iter().try_for_each(|program| limits.program(program))?;
+        question.settings().iter().try_for_each(|name| limits.setting(name))?;
     }
     Ok(limits.narrowed(cluster))
 }

@@ -56,6 +56,11 @@ impl Action for SetArgs {
         &self.0
     }
 
+    fn settings(&self, call: &Call) -> Vec<String> {
+        let args = call.args.get("args").and_then(Value::as_map).into_iter().flatten();
+        args.map(|(name, _)| name.to_string()).collect()
+    }
+
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(args_before(on))
     }

@@ -13,7 +13,7 @@ use super::briefing::Briefing;
 use crate::domain::{base::time::Time, rules::action::Failure};
 
 /// How the agent begins. The number is that of this protocol: it changes with any of these messages.
-pub const MAGIC: &[u8] = b"\nquorate agent 1\n";
+pub const MAGIC: &[u8] = b"\nquorate agent 2\n";
 /// How much may come before it.
 const BEFORE_MAX: usize = 64 * 1024;
 /// The longest message: the largest answer is a look at a member's data, of some kilobytes.

@@ -87,6 +87,17 @@ impl Limits {
         self.must(is_known, "programs", &program.display())
     }
 
+    /// Whether a member may be given this setting. Others than those for joining name files, or open its doors.
+    pub(crate) fn setting(&self, name: &str) -> Result<(), Failure> {
+        if name.starts_with("initial-") {
+            return Ok(());
+        }
+        let file = self.file.display();
+        let message =
+            format!("with {file} there, a member is given --initial-… only, and not {name:?}");
+        Err(Failure::new(ErrorKind::Denied, message))
+    }
+
     fn must(&self, is: bool, list: &str, what: &dyn std::fmt::Display) -> Result<(), Failure> {
         if is {
             return Ok(());

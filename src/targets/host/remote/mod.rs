@@ -52,6 +52,11 @@ pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync + 'static 
         Vec::new()
     }
 
+    /// The settings of etcd that it gives a member.
+    fn settings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Answers it for this machine.
     fn answer(
         self,
