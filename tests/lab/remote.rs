@@ -219,6 +219,7 @@ fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
         let setup = automatic(&etcd).on_machines(&etcd, &machines);
         let quorate = setup.set("/watch/timeout", json!("3s")).start();
         await_seen(&quorate, revision);
+        quorate.cli(&["doctor", CLUSTER]);
         let before = identities(&etcd);
         for n in [2, 3] {
             machines.power_cut(n);
@@ -227,6 +228,8 @@ fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
             machines.shell().run(n, "systemctl stop etcd");
         }
         machines.shell().run(2, "systemctl disable etcd");
+        // a start needs no backups
+        machines.shell().run(3, "mount --bind -o ro /var/backups/etcd /var/backups/etcd");
         alert(&quorate);
         let run = await_run(&quorate, &["succeeded"]);
         assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");

@@ -37,7 +37,7 @@ use crate::{
         host::{
             alone, claim, data,
             files::{self, blocking},
-            force,
+            force, lock,
             places::Places,
             remote::{Question, ask, machine},
             service,
@@ -149,7 +149,7 @@ async fn about(
     let places = Places::new(cluster, member, RunId(uuid::Uuid::nil()));
     let (dir, backups) = (member.data_dir.clone(), cluster.etcd.backups.dir.clone());
     let factor = cluster.etcd.backups.min_free_factor;
-    let at = dir.clone();
+    let (at, lock) = (dir.clone(), places.lock().to_owned());
     let looked = files::looked(&dir, limit, move |_| {
         let state = data::read(&places)?.state;
         Ok((state, files::size(&at)?))
@@ -168,6 +168,7 @@ async fn about(
         files::make_dir(&backups)?;
         fs::File::create_new(&probe).map_err(|error| files::failure("writing", &probe, &error))?;
         files::remove_own(&probe)?;
+        lock::open(&lock)?;
         files::free(&backups)
     });
     let dir = cluster.etcd.backups.dir.display();

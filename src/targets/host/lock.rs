@@ -42,7 +42,12 @@ pub(crate) async fn take(path: &Path, patience: Duration) -> Result<File, Failur
     }
 }
 
-fn open(path: &Path) -> Result<File, Failure> {
+/// Opens it, and makes it where it is not there. One that is there needs no room and no disk that can be
+/// written: so it is made while all is well, and members can be started whatever became of the backups.
+pub(crate) fn open(path: &Path) -> Result<File, Failure> {
+    if let Ok(file) = File::open(path) {
+        return Ok(file);
+    }
     if let Some(dir) = path.parent() {
         make_dir(dir)?;
     }
