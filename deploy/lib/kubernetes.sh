@@ -30,8 +30,8 @@ find_kubernetes() {
     rm -rf "$kubernetes_dir"
     if command -v micromamba >/dev/null; then
         step "Kubernetes of conda-forge, unpacked into $kubernetes_dir" "1 min"
-        tries micromamba create -y -q -p "$kubernetes_dir" -c conda-forge kubernetes-server ||
-            die "micromamba could not install kubernetes-server"
+        tries micromamba create -y -q -p "$kubernetes_dir" -c conda-forge kubernetes-server kubernetes-client ||
+            die "micromamba could not install kubernetes-server and kubernetes-client"
     else
         need_go Kubernetes
         step "Kubernetes, built from source once and kept in $kubernetes_dir" "5–10 min on two cores"
@@ -40,7 +40,7 @@ find_kubernetes() {
             k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl} ||
             die "go could not build Kubernetes"
     fi
-    has_kubernetes "$kubernetes_bin" || die "there is no kube-apiserver in $kubernetes_bin"
+    has_kubernetes "$kubernetes_bin" || die "$kubernetes_bin lacks a part of the control plane, or kubectl"
     done_step
 }
 
