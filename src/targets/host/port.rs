@@ -81,7 +81,10 @@ pub(super) fn sockets(pid: u32) -> Vec<Socket> {
     let own = descriptors(pid);
     let tables = tables(pid);
     let rows = tables.iter().flat_map(|table| table.lines()).filter_map(Row::read);
-    rows.filter_map(|row| socket(&row, &own)).collect()
+    // the kernel prints a row again where its table changes between two reads
+    let found = rows.filter_map(|row| socket(&row, &own));
+    let by_fd: BTreeMap<i32, Socket> = found.map(|socket| (socket.fd, socket)).collect();
+    by_fd.into_values().collect()
 }
 
 /// The TCP sockets of the network that a process is in, as the kernel prints them.
