@@ -20,7 +20,7 @@ const RESPONSE: &str = "etcd-member-down";
 
 /// Of a member that is silent nobody waits longer than this grace allows.
 fn patient(etcd: &Etcd) -> Setup {
-    automatic(etcd).grace("{for: 4s, samples: 3, max_gap: 4s}").set("/watch/timeout", json!("1s"))
+    automatic(etcd).grace("{for: 6s, samples: 2, max_gap: 6s}").set("/watch/timeout", json!("4s"))
 }
 
 /// A cluster of three that quorate has seen well, with 50 keys.

@@ -79,7 +79,7 @@ fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", 50);
         let setup =
-            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("2s"));
+            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("4s"));
         let mut quorate = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").start();
         await_seen(&quorate, revision);
         let [old, new] = [3, 4].map(|n| hosts.address(n).to_string());

@@ -60,7 +60,7 @@ fn rebuilt_with_users(test: &str, count: u8, with_tls: bool) {
 /// Two machines lose their power. People say that they will not come back, and the third one is a cluster alone.
 fn left_alone(machines: &mut Machines<'_>, etcd: &Etcd) -> (Quorate, BTreeMap<String, (u64, u64)>) {
     let revision = etcd.put_many("m1", "k", 50);
-    let setup = automatic(etcd).on_machines(etcd, machines).set("/watch/timeout", json!("2s"));
+    let setup = automatic(etcd).on_machines(etcd, machines).set("/watch/timeout", json!("4s"));
     let soon = |text: &str| text.replace("cooldown: 5m", "cooldown: 1s");
     let setup = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("responses", soon);
     let quorate = setup.start();

@@ -81,7 +81,7 @@ mod written;
 /// Long enough for a slow machine with half a dozen clusters at once; a test that meets it has failed.
 pub(crate) const GENEROUS: Duration = Duration::from_mins(3);
 
-/// Waits until `condition` holds, asking 20 times a second; panics with `what` after `within`.
+/// Waits until `condition` holds, asking 20 times a second at first; panics with `what` after `within`.
 #[track_caller]
 pub(crate) fn eventually(within: Duration, what: &str, mut condition: impl FnMut() -> bool) {
     eventually_some(within, what, || condition().then_some(()));
@@ -100,7 +100,10 @@ pub(crate) fn eventually_some<T>(
             return value;
         }
         assert!(began.elapsed() < within, "not within {within:?}: {what}");
-        thread::sleep(Duration::from_millis(50));
+        // who has waited for long leaves the processors to what is waited for
+        thread::sleep(
+            (began.elapsed() / 20).clamp(Duration::from_millis(50), Duration::from_millis(150)),
+        );
     }
 }
 

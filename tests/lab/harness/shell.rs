@@ -39,10 +39,11 @@ impl Shell {
         fs::write(&known, keys).unwrap();
         // Made with the system that the machines boot from; users of all of them have it.
         let identity = Tools::host_root().join("home/quorate/.ssh/id_ed25519");
+        // The default exchange of keys takes many times the processor of this one.
         let common = format!(
             "Host *\n  User quorate\n  IdentityFile {}\n  IdentitiesOnly yes\n  \
              UserKnownHostsFile {}\n  StrictHostKeyChecking yes\n  BatchMode yes\n  \
-             ConnectTimeout 3\n",
+             ConnectTimeout 3\n  KexAlgorithms curve25519-sha256\n",
             identity.display(),
             known.display()
         );
