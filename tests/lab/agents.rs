@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::{
     harness::{Dice, GENEROUS, Layout, Quorate, eventually},
     story::{
-        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_run, await_seen,
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_seen,
         await_verdict, cli, cluster, identities, runs,
     },
 };
@@ -35,13 +35,15 @@ fn process(quorate: &Quorate, member: &str) -> Value {
 }
 
 /// Connections end at instants that a seed picks, also while a host acts. What was under way is found out
-/// over a new connection; what cannot be is left to a person, who looks and lets it go on.
+/// over a new connection; what cannot be is left to a person, who looks and lets it go on. Before its point of no
+/// return a run may turn back instead: then the next one does it.
 /// Rows: B8, E2.
 #[test]
 fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 300);
-    let mut quorate = automatic(&etcd).by_agents().start();
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 10s");
+    let mut quorate = automatic(&etcd).by_agents().edit_rules("responses", soon).start();
     await_seen(&quorate, revision);
     let before = identities(&etcd);
     etcd.destroy("m2");
@@ -56,14 +58,14 @@ fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
             kill_process(agent, Signal::KILL).ok();
         }
     }
-    let succeeded = loop {
-        let run = await_run(&quorate, &["succeeded", "parked"]);
-        if run["state"] == "succeeded" {
-            break run;
+    eventually(REPAIR, "a run succeeds", || {
+        let run = runs(&quorate).pop().unwrap();
+        if run["state"] == "parked" {
+            cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "looked at it"]);
         }
-        cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "looked at it"]);
-    };
-    assert!(succeeded["id"].is_string());
+        assert!(run["state"] != "failed" || run["outcome"] == "undone", "{run:#}");
+        run["state"] == "succeeded"
+    });
     assert_rebuilt(&etcd, &quorate, 300);
     assert_new_cluster(&etcd, &before);
 }

@@ -126,3 +126,27 @@ async fn the_point_of_no_return_is_never_tried_again_unasked() {
     let run = bed.until_rest(800).await;
     assert!(is_parked(&run) && run.past_return.is_some(), "{run:?}");
 }
+
+/// One look misses a host, just where a loop asks who is to be gone through.
+#[tokio::test(start_paused = true)]
+async fn what_a_loop_goes_through_is_read_again_until_it_is_known() {
+    let steps = r"
+    - name: missed
+      wait: {until: '!has(etcd.members.m1.data)', timeout: 5m, poll: 1s}
+    - name: each
+      foreach:
+        in: 'etcd.voters.filter(m, etcd.members[m].data == etcd.members.m1.data)'
+        as: m
+        do: [{name: look, host.service.look: {member: '${m}'}}]
+";
+    for (seconds, ends) in [(15, Outcome::Succeeded), (90, Outcome::Undone)] {
+        let bed = Bed::seen(three(), super::rest::small(steps)).await;
+        bed.lose_majority().await;
+        bed.until(300, "it runs", async |bed| !bed.runs().await.is_empty()).await;
+        bed.patient.set("m1", State::Unreachable);
+        bed.pass(seconds).await;
+        bed.patient.set("m1", BACK);
+        bed.pass(30).await;
+        assert_eq!(bed.runs().await[0].finished.as_ref().map(|end| end.0), Some(ends));
+    }
+}

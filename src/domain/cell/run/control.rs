@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{Draft, Moved, POLL, Wait, Waiting};
+use super::{
+    Draft, Moved, POLL, Wait, Waiting,
+    readings::{reads_nodes, reads_the_cluster},
+};
 use crate::domain::{
     base::{id::PlaybookName, time::Time},
     cell::{effect::Place, variables::missing},
@@ -79,11 +82,8 @@ impl Draft {
     }
 
     fn expand_loop(&mut self, run: &Run, at: &At<'_>, items: &Expr) -> Moved {
-        let fresh = self.fresh();
-        let Some(bindings) = self.bindings(run, Some(at), items.source(), fresh) else {
-            return false;
-        };
-        match items.eval(&bindings) {
+        let Some(found) = self.items(run, at, items) else { return false };
+        match found {
             Ok(value) => match in_order(&value, &run.plan) {
                 Ok(items) => {
                     self.record(run.id, RunEvent::ForeachStarted { step: at.path.clone(), items });
@@ -99,6 +99,26 @@ impl Draft {
             }
         }
         true
+    }
+
+    /// What a loop goes through; `None`: come again. A reading that one look missed is read again, as for `expect`.
+    fn items(&mut self, run: &Run, at: &At<'_>, items: &Expr) -> Option<Result<Value, EvalError>> {
+        let (now, wait) = (self.now, Wait::At(Place::Step(at.path.clone())));
+        let next = self.cell.driving.waits.get(&wait).map(|waiting| waiting.next);
+        if next.is_some_and(|next| !self.is_time(next)) {
+            return None;
+        }
+        let not_before = next.map_or(self.fresh(), |next| next.max(self.fresh()));
+        let found = items.eval(&self.bindings(run, Some(at), items.source(), not_before)?);
+        let waiting = self.cell.driving.waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
+        let may_change = reads_the_cluster(items.source()) || reads_nodes(items.source());
+        if found.is_ok() || !may_change || now.since(waiting.began) >= at.step.timeout {
+            return Some(found);
+        }
+        let next = now.after(POLL);
+        self.cell.driving.waits.insert(wait, Waiting { next, ..waiting });
+        self.wake_at(next);
+        None
     }
 
     pub(super) fn until(&mut self, run: &Run, at: &At<'_>, until: &Expr, item: &Arc<str>) -> Moved {

@@ -188,11 +188,11 @@ impl Draft {
     }
 }
 
-fn reads_the_cluster(source: &str) -> bool {
+pub(super) fn reads_the_cluster(source: &str) -> bool {
     source.contains("etcd.") || source.contains("hosts[")
 }
 
-fn reads_nodes(source: &str) -> bool {
+pub(super) fn reads_nodes(source: &str) -> bool {
     ["nodes", "api.", "hosts.of_node(", ".service["].iter().any(|name| source.contains(name))
 }
 
