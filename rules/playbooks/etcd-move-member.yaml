@@ -42,6 +42,10 @@ spec:
         message: "Where ${params.member} is to stand an etcd serves that is none of this cluster's. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
     - name: unit
       host.service.look: {member: "${params.member}"}
+    - name: writable
+      expect:
+        that: '!has(steps.unit.output.read_only)'
+        message: "${params.member} could not join: ${steps.unit.output.read_only} is on a read-only file system. Nothing was changed. The kernel log of its host says why; mend or replace that disk."
     - name: nobodys
       expect:
         that: >-

@@ -48,6 +48,10 @@ spec:
         message: "Until all voters are there etcd takes no new member. Nothing was changed. Bring back who is down, then ${params.member} joins."
     - name: unit
       host.service.look: {member: "${params.member}"}
+    - name: writable
+      expect:
+        that: '!has(steps.unit.output.read_only)'
+        message: "${params.member} could not join: ${steps.unit.output.read_only} is on a read-only file system. Nothing was changed. The kernel log of its host says why; mend or replace that disk."
     - name: nobodys
       expect:
         that: >-

@@ -15,6 +15,7 @@ mod by_hand;
 mod children;
 mod crash;
 mod degraded;
+mod disks;
 mod doctor;
 mod drains;
 mod durable;

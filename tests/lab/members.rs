@@ -19,7 +19,7 @@ use crate::{
 const RESPONSE: &str = "etcd-member-down";
 
 /// Of a member that is silent nobody waits longer than this grace allows.
-fn patient(etcd: &Etcd) -> Setup {
+pub(crate) fn patient(etcd: &Etcd) -> Setup {
     automatic(etcd).grace("{for: 6s, samples: 2, max_gap: 6s}").set("/watch/timeout", json!("4s"))
 }
 
@@ -57,7 +57,7 @@ fn await_back(etcd: &Etcd, quorate: &Quorate, playbook: &str) -> Value {
 
 /// A run succeeds, and three members have everything.
 #[track_caller]
-fn await_joined(etcd: &Etcd, quorate: &Quorate) -> Value {
+pub(crate) fn await_joined(etcd: &Etcd, quorate: &Quorate) -> Value {
     eventually(REPAIR, "a run succeeds", || {
         runs(quorate).last().is_some_and(|run| run["state"] == "succeeded")
     });

@@ -11,9 +11,12 @@ use std::{
 };
 
 use futures::future::join_all;
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxFlags, statvfs, statx};
 
-use super::{files::looked, places::Places};
+use super::{
+    files::{entries, looked},
+    places::Places,
+};
 use crate::domain::{
     base::id::{MemberName, RunId},
     inventory::{Cluster, Member},
@@ -43,6 +46,23 @@ pub(crate) async fn obstacles(
         looked(&one.data_dir, limit, move |_| Ok(in_the_way(&name, &places, &lies)))
     });
     join_all(found).await.into_iter().flat_map(Result::unwrap_or_default).collect()
+}
+
+/// Which of a member's directories lies, or would be made, on a file system that takes no write.
+pub(super) fn read_only(places: &Places) -> Option<PathBuf> {
+    let is_read_only = |dir: &&PathBuf| {
+        let found = dir.ancestors().find_map(|dir| statvfs(dir).ok());
+        found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+    };
+    [&places.data_dir].into_iter().chain(&places.wal_dir).find(is_read_only).cloned()
+}
+
+/// Whether a file system that nobody has used yet is mounted there.
+pub(super) fn is_new_volume(dir: &Path) -> bool {
+    let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));
+    let is_no_data = |entry: &PathBuf| entry.ends_with("lost+found") || entry.ends_with(".quorate");
+    both.is_some_and(|(here, around)| here != around)
+        && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
 }
 
 fn lies(path: &Path, follow: bool) -> Option<Lies> {

@@ -14,6 +14,9 @@ use crate::domain::{
     rules::action::{Call, ErrorKind, Failure},
 };
 
+/// In memory, and gone with a boot as the processes are. Only root writes there.
+const TOLD_ELSEWHERE: &str = "/run/quorate-told";
+
 /// The paths of one member in one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Places {
@@ -21,7 +24,7 @@ pub(crate) struct Places {
     pub(crate) wal_dir: Option<PathBuf>,
     backups: PathBuf,
     lock: PathBuf,
-    told: PathBuf,
+    told: [PathBuf; 2],
     run: String,
 }
 
@@ -40,8 +43,9 @@ impl Places {
         let backups = cluster.etcd.backups.dir.join(&run).join(member.name.as_str());
         let locks = cluster.etcd.backups.dir.join(".locks");
         let lock = locks.join(cluster.name.as_str()).join(member.name.as_str());
-        let told = cluster.etcd.backups.dir.join(".told");
-        let told = told.join(cluster.name.as_str()).join(member.name.as_str()).join("process");
+        let told = [cluster.etcd.backups.dir.join(".told"), TOLD_ELSEWHERE.into()];
+        let told = told
+            .map(|dir| dir.join(cluster.name.as_str()).join(member.name.as_str()).join("process"));
         // A WAL that is configured where it stands anyway is not separate.
         let wal_dir =
             member.wal_dir.clone().filter(|dir| !dir.starts_with(member.data_dir.join("member")));
@@ -92,8 +96,8 @@ impl Places {
         &self.lock
     }
 
-    /// Which process of the member was told to end, by whatever run.
-    pub(crate) fn told(&self) -> PathBuf {
+    /// Which process of the member was told to end, by whatever run; the second where the first takes no write.
+    pub(crate) fn told(&self) -> [PathBuf; 2] {
         self.told.clone()
     }
 

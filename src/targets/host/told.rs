@@ -14,13 +14,16 @@ use crate::domain::rules::action::Failure;
 
 /// Notes them. One that has ended meanwhile is no matter.
 pub(super) async fn note(places: &Places, pids: Vec<u32>) -> Result<(), Failure> {
-    let path = places.told();
+    let [usual, other] = places.told();
     blocking(move |_| {
         let lines: Vec<String> = pids.into_iter().filter_map(line).collect();
         if lines.is_empty() {
             return Ok(());
         }
-        files::write_atomic(&path, &(lines.join("\n") + "\n"))
+        let text = lines.join("\n") + "\n";
+        // a disk that is full of backups must not keep a member from being restarted
+        files::write_atomic(&usual, &text)
+            .or_else(|failure| files::write_atomic(&other, &text).or(Err(failure)))
     })
     .await
 }
@@ -32,17 +35,30 @@ fn line(pid: u32) -> Option<String> {
 
 /// Takes the note back: nothing was told.
 pub(super) async fn forget(places: &Places) -> Result<(), Failure> {
-    let path = places.told();
-    blocking(move |_| files::remove_own(&path).map(drop)).await
+    let [usual, other] = places.told();
+    blocking(move |_| {
+        let was_elsewhere = files::remove_own(&other) == Ok(true);
+        files::remove_own(&usual)
+            .map(drop)
+            .or_else(|failure| was_elsewhere.then_some(()).ok_or(failure))
+    })
+    .await
 }
 
 /// Whether the process of this pid was told to end.
 pub(super) async fn is_told(places: &Places, pid: u32) -> Result<bool, Failure> {
-    let path = places.told();
-    blocking(move |_| match fs::read_to_string(&path) {
-        Ok(noted) => Ok(line(pid).is_some_and(|line| noted.lines().any(|one| one == line))),
-        Err(error) if error.kind() == NotFound => Ok(false),
-        Err(error) => Err(failure("reading", &path, &error)),
+    let [usual, other] = places.told();
+    let has =
+        move |noted: String| line(pid).is_some_and(|line| noted.lines().any(|one| one == line));
+    blocking(move |_| {
+        if fs::read_to_string(other).is_ok_and(has) {
+            return Ok(true);
+        }
+        match fs::read_to_string(&usual) {
+            Ok(noted) => Ok(has(noted)),
+            Err(error) if error.kind() == NotFound => Ok(false),
+            Err(error) => Err(failure("reading", &usual, &error)),
+        }
     })
     .await
 }

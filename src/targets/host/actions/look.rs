@@ -23,7 +23,7 @@ use crate::{
         host::{
             actions::mask::masked,
             files::{self, blocking},
-            force,
+            force, mounts,
             process::{self, Hang},
             service::{Found, STATUS, disabled, found, left_by, seen_up},
         },
@@ -57,12 +57,13 @@ impl Look {
                 ("left_by", Type::Str),
                 ("disabled", Type::Bool),
                 ("data", Type::Word(DATA)),
+                ("read_only", Type::Str),
             ]),
             ..ActionSpec::new(
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, is masked or disabled, which earlier run left it so, where it is told to force a new cluster, and whether its data is there; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, is masked or disabled, which earlier run left it so, where it is told to force a new cluster, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -117,8 +118,11 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     // A disk that a process hangs on would keep us too.
     let data = match &hangs {
         Some(_) => None,
-        None => Some(blocking(move |_| files::state(&places)).await?),
+        None => {
+            Some(blocking(move |_| Ok((files::state(&places)?, mounts::read_only(&places)))).await?)
+        }
     };
+    let (data, read_only) = data.unzip();
     let masked = masked(&member.service, STATUS).await?;
     let left_by = left_by(member, on.call.run).await?;
     let disabled = disabled(member).await?;
@@ -131,6 +135,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(masked.map(|masked| ("masked", Value::Bool(masked))))
         .chain(left_by.map(|run| ("left_by", Value::str(run))))
         .chain(disabled.map(|disabled| ("disabled", Value::Bool(disabled))))
+        .chain(read_only.flatten().map(|dir| ("read_only", Value::str(dir.display().to_string()))))
         .chain(data.map(|data| ("data", Value::str(data.label()))));
     Ok(Done { output: Value::map(fields), changed: false })
 }

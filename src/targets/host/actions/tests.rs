@@ -149,7 +149,7 @@ fn ends_slowly(bench: &Bench) {
 /// Tells it to end, and is cut off while it does not.
 async fn cut_off_its_stop(bench: &Bench) {
     let call = mk_call("host.service.stop", &[("member", Value::str("m1"))]);
-    let told = On { cluster: &bench.cluster, call: &call }.places().unwrap().told();
+    let [told, _] = On { cluster: &bench.cluster, call: &call }.places().unwrap().told();
     let is_told = async {
         while !told.exists() {
             tokio::time::sleep(Duration::from_millis(10)).await;

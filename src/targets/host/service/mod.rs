@@ -278,12 +278,14 @@ pub(super) async fn set_args(
     }
 }
 
-/// Makes its data directory where that is missing and its manager tells whose it has to be: on a new disk all is
-/// root's.
+/// Makes its data directory where that is missing or a new volume, and its manager tells whose it has to be: on a
+/// new disk all is root's.
 pub(super) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(()) };
     let dir = member.data_dir.clone();
-    if files::blocking(move |_| files::exists(&dir)).await? {
+    if files::blocking(move |_| Ok(files::exists(&dir)? && !super::mounts::is_new_volume(&dir)))
+        .await?
+    {
         return Ok(());
     }
     systemd::make_for(unit, &member.data_dir).await
