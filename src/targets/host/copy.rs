@@ -6,6 +6,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom, Write},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
 };
@@ -67,6 +68,7 @@ fn make(parts: &[(PathBuf, &str)], to: &Path, stop: &AtomicBool) -> Result<(), F
 
 fn copy_tree(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     let meta = fs::metadata(from).map_err(|error| failure("looking at", from, &error))?;
+    must_be_data(from, &meta)?;
     if !meta.is_dir() {
         return copy_file(from, to, stop);
     }
@@ -75,6 +77,24 @@ fn copy_tree(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
         copy_tree(&entry, &to.join(entry.file_name().unwrap_or_default()), stop)?;
     }
     sync_dir(to)
+}
+
+/// etcd's own user may have put a link among its data, for root to follow: it must not lead to what is another's.
+/// A device or a pipe would be read for ever.
+fn must_be_data(path: &Path, behind: &fs::Metadata) -> Result<(), Failure> {
+    let itself = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
+    let what = if !behind.is_dir() && !behind.is_file() {
+        "neither a file nor a directory"
+    } else if itself.uid() != 0 && itself.uid() != behind.uid() {
+        "a link to what belongs to another user"
+    } else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} is {what}: it is not copied. Find out who put it there, and remove it",
+        path.display()
+    );
+    Err(Failure::new(ErrorKind::Denied, message))
 }
 
 /// The entries of a directory without what runs of ours keep there.
@@ -225,6 +245,19 @@ mod tests {
         fs::write(dir.path().join("data/member/db"), b"db").unwrap();
         fs::write(dir.path().join("data/.quorate/run_x/old/x"), b"ours").unwrap();
         dir
+    }
+
+    #[test]
+    fn a_link_among_the_data_leads_to_no_device_and_to_nothing_of_another_user() {
+        for target in ["/dev/null", "/etc/passwd"] {
+            let dir = mk_tree();
+            let link = dir.path().join("data/member/link");
+            std::os::unix::fs::symlink(target, &link).unwrap();
+            std::os::unix::fs::lchown(&link, Some(1), None).ok(); // who may not is not root anyway
+            let parts = [(dir.path().join("data"), "data")];
+            let copied = copy(&parts, &dir.path().join("b/backup"), &AtomicBool::new(false));
+            assert_eq!(copied.unwrap_err().kind, ErrorKind::Denied, "{target}");
+        }
     }
 
     #[test]
