@@ -21,8 +21,17 @@ spec:
     - name: ask
       approve: {show: [evidence, commands]}
 
+    - name: spare
+      expect:
+        that: '"NOSPACE" in etcd.alarms || etcd.verdict in ["healthy", "single"]'
+        message: >-
+          The cluster has room, and not all its voters: a member that is defragmented does not answer, and may be the one
+          too many. Nothing was changed. Bring back who is down first.
     - name: compact
       etcd.compact: {keep: "${params.keep}"}
+    - name: compacted
+      record:
+        note: "History was compacted. That stays so, however this run ends."
     - name: kept
       etcd.space: {}
     - name: compact_all

@@ -17,6 +17,12 @@ spec:
     max_lag: {type: int, default: 100, min: 0}    # revisions it may lack when it is promoted
   timeout: 1h
   steps:
+    - name: emptied             # a caller holds the member whose directory it emptied
+      expect:
+        that: >-
+          etcd.members[params.member].held
+          || !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
+        message: "${params.member} has data, and was not added: etcd-rejoin-member asks before it puts that aside."
     - name: add
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a

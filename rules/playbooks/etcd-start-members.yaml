@@ -50,6 +50,10 @@ spec:
           - name: process
             host.service.start: {member: "${m}"}
             timeout: 90s
+    - name: any_down
+      expect:
+        that: 'size(steps.start.output) + size(steps.start.failed) > 0'
+        message: No member is known to be down with its data in place, so there is nobody to start.
     - name: any_started
       expect:
         that: 'size(steps.start.output) > 0'

@@ -1,7 +1,5 @@
 //! Playbooks that a person has run.
 
-use std::collections::BTreeMap;
-
 use super::bed::{Bed, Setup, said, three};
 use crate::{
     domain::{
@@ -10,7 +8,7 @@ use crate::{
         incident::{decision::Reason, ledger::Ledger},
         inventory::Mode,
         journal::record::{Attribution, FollowUpKind},
-        rules::action::ErrorKind,
+        rules::{action::ErrorKind, expr::Value},
         run::{
             event::{ModeWord, Outcome},
             state::Run,
@@ -21,10 +19,19 @@ use crate::{
 };
 
 async fn run(bed: &Bed, playbook: &str, overrides: &[Reason]) -> Result<Reply, OrderError> {
+    run_with(bed, playbook, &[], overrides).await
+}
+
+pub(super) async fn run_with(
+    bed: &Bed,
+    playbook: &str,
+    params: &[(&str, &str)],
+    overrides: &[Reason],
+) -> Result<Reply, OrderError> {
     let by_hand = ByHand {
         cluster: "c1".into(),
         playbook: playbook.into(),
-        params: BTreeMap::new(),
+        params: params.iter().map(|(name, text)| ((*name).to_owned(), Value::str(*text))).collect(),
         said: said(),
         overrides: overrides.to_vec(),
     };
@@ -220,4 +227,25 @@ async fn what_changes_nothing_is_run_as_often_as_somebody_wants_also_where_nothi
         bed.until(60, "it is over", is_over).await;
     }
     assert_eq!(bed.patient.effects(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_playbook_that_does_not_fit_changes_nothing_and_says_why() {
+    let join = [("member", "m3"), ("source", "m1")];
+    for (playbook, params, m3, told) in [
+        ("etcd-free-space", &[][..], State::Stopped, "the one too many"),
+        ("etcd-join-member", &join, State::LeftOut, "m3 has data"),
+        ("etcd-start-members", &[], State::Up, "nobody to start"),
+    ] {
+        let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+        bed.patient.set("m3", m3);
+        bed.pass(600).await;
+        run_with(&bed, playbook, params, &[Reason::Tolerance]).await.unwrap();
+        let failure = bed.until_rest(300).await.finished.and_then(|end| end.1);
+        assert!(
+            failure.as_ref().is_some_and(|one| one.message.contains(told)),
+            "{playbook}: {failure:?}"
+        );
+        assert_eq!(bed.patient.effects(), []);
+    }
 }
