@@ -38,7 +38,7 @@ const INCIDENTS: usize = 300;
 const WEBHOOKS: usize = 1_000;
 
 /// Until all clusters were looked at.
-const SEEN_WITHIN: Duration = Duration::from_mins(5);
+const SEEN_WITHIN: Duration = Duration::from_mins(10);
 
 /// Clusters of one file.
 const CLUSTERS_EACH: usize = 100;

@@ -20,9 +20,9 @@ use tokio_util::sync::CancellationToken;
 /// A system that answers at all has done so by then.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Looks that wait for the silent where nothing is urgent. Each takes a quarter of a megabyte: of
+/// Looks that wait for the silent where nothing is urgent. Each takes a third of a megabyte: of
 /// thousands of silent clusters one after the other is looked at, and whoever has an incident at once.
-const CALM_MAX: usize = 256;
+const CALM_MAX: usize = 96;
 
 /// Places of looks of one urgency.
 #[derive(Clone, Debug)]
