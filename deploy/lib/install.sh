@@ -8,7 +8,7 @@
 # are set up to fetch. What Debian's own release lacks is unpacked into $QUORATE_CACHE, beside the system.
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
 # ALERTMANAGER_NEW and, with --tests, CARGO_DENY, GRAFANA_PYTHON and HOST_ROOT, each an absolute path. --control-plane adds
-# KUBERNETES (a folder) and KWOK, and does nothing else: they take minutes, and `tests/run` begins meanwhile.
+# KUBERNETES, CRDS (folders) and KWOK, and does nothing else: they take minutes, and `tests/run` begins meanwhile.
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -267,7 +267,7 @@ write_env() {
         [ -z "$host_root" ] || say "HOST_ROOT=$host_root"
     } >"$new"
     # What an earlier run found that looked for more stays known.
-    local later=KUBERNETES\|KWOK
+    local later=KUBERNETES\|KWOK\|CRDS
     [ "$tests" = no ] && later+=\|CARGO_DENY\|GRAFANA_PYTHON\|HOST_ROOT
     [ -r "$QUORATE_ENV" ] && grep -E "^($later)=" "$QUORATE_ENV" >>"$new"
     mv "$new" "$QUORATE_ENV"
@@ -287,10 +287,11 @@ control_plane() {
     lock lock-control-plane
     find_kubernetes
     find_kwok
+    find_definitions
     lock lock
     {
-        [ ! -r "$QUORATE_ENV" ] || grep -vE '^(KUBERNETES|KWOK)=' "$QUORATE_ENV"
-        printf '%s\n' "KUBERNETES=$kubernetes_bin" "KWOK=$kwok"
+        [ ! -r "$QUORATE_ENV" ] || grep -vE '^(KUBERNETES|KWOK|CRDS)=' "$QUORATE_ENV"
+        printf '%s\n' "KUBERNETES=$kubernetes_bin" "KWOK=$kwok" "CRDS=$crds"
     } >"$QUORATE_ENV.new"
     mv "$QUORATE_ENV.new" "$QUORATE_ENV"
     exec 9>&-

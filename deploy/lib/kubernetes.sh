@@ -44,18 +44,43 @@ find_kubernetes() {
     done_step
 }
 
-# kwok with the stages of its own module, which say how a node comes up.
+# kwok with the stages of its own module, which say how a node comes up. And kube-state-metrics beside it: of one module,
+# what both need is compiled once.
 find_kwok() {
     local module="$root/deploy/lib/go/kwok" key source
     key=$(sha256sum <"$module/go.sum" | cut -c1-12)
     kwok="$QUORATE_CACHE/kwok-$key/kwok"
     [ ! -x "$kwok" ] || return 0
     need_go kwok
-    step "kwok, built from source once and kept in ${kwok%/*}" "1–3 min on two cores"
-    build_go kwok "${kwok%/*}.new" '' sigs.k8s.io/kwok/cmd/kwok || die "go could not build kwok"
+    step "kwok and kube-state-metrics, built from source once and kept in ${kwok%/*}" "2–4 min on two cores"
+    build_go kwok "${kwok%/*}.new" '' sigs.k8s.io/kwok/cmd/kwok k8s.io/kube-state-metrics/v2 ||
+        die "go could not build kwok and kube-state-metrics"
     source=$(cd "$module" && go list -m -f '{{.Dir}}' sigs.k8s.io/kwok) || die "go does not find the module of kwok"
     cp -r --no-preserve=mode "$source/kustomize/stage" "${kwok%/*}.new/stage" || die "kwok has no stages in $source"
     rm -rf "${kwok%/*}"
     mv "${kwok%/*}.new" "${kwok%/*}"
+    done_step
+}
+
+# What other healers' objects look like, as their makers define them: MODULE@VERSION:FILE.
+definitions=(
+    sigs.k8s.io/cluster-api@v1.14.2:core/config/crd/bases/cluster.x-k8s.io_machines.yaml
+    github.com/argoproj/argo-cd/v3@v3.5.7:manifests/crds/application-crd.yaml
+    github.com/fluxcd/kustomize-controller@v1.9.6:config/crd/bases/kustomize.toolkit.fluxcd.io_kustomizations.yaml
+)
+
+find_definitions() {
+    local one source
+    crds="$QUORATE_CACHE/crds-$(sha256sum <<<"${definitions[*]}" | cut -c1-12)"
+    [ ! -d "$crds" ] || return 0
+    need_go "the definitions of other healers"
+    step "custom resource definitions of Cluster API, Argo CD and Flux, kept in $crds" "20 s"
+    mkdir -p "$crds.new"
+    for one in "${definitions[@]}"; do
+        (cd "$crds.new" && tries go mod download "${one%:*}") &&
+            source=$(cd "$crds.new" && go mod download -json "${one%:*}" | jq -r .Dir) &&
+            cp --no-preserve=mode "$source/${one#*:}" "$crds.new" || die "cannot fetch $one"
+    done
+    mv "$crds.new" "$crds"
     done_step
 }
