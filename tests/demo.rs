@@ -13,13 +13,14 @@ use std::{
 use serde_yaml::Value;
 use tempfile::TempDir;
 
-const COPIED: [&str; 7] = [
+const COPIED: [&str; 8] = [
     "alerts/etcd.yaml",
     "responses/api-server-down.yaml",
     "responses/etcd-leaderless.yaml",
     "responses/etcd-member-down.yaml",
     "responses/etcd-no-space.yaml",
     "responses/etcd-quorum-lost.yaml",
+    "responses/network-down.yaml",
     "responses/node-not-ready.yaml",
 ];
 

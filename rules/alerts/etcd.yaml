@@ -139,7 +139,7 @@ groups:
             that time, then `quorate ack LOSS --reason …`. Until then quorate makes no further repair that could lose data.
 
       - alert: QuorateWatchFinding
-        expr: quorate_watch_findings > 0
+        expr: quorate_watch_findings{kind!="marks"} > 0
         labels: {severity: critical}
         annotations:
           summary: After a rebuild, something is not as it was proven.
@@ -149,6 +149,17 @@ groups:
             stop them and this ends. Move their data aside and keep it: it may hold what counts as lost. Kind proof:
             the members do not hold the same, or could not be compared again: stop clients, compare by hand; it is
             proven once, so silence this then.
+
+      - alert: QuorateMarksLeft
+        expr: quorate_watch_findings{kind="marks"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A cordon, a taint or the pause of another healer outlives its repair.
+          description: >-
+            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the run. quorate takes it off by itself
+            while an API server answers, no run is open, and the cluster is neither paused nor only observed. If all that
+            is so, its log says why it is refused.
 
       - alert: QuorateClusterStopped
         expr: quorate_cluster_stopped > 0

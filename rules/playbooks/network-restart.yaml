@@ -1,7 +1,7 @@
 # Many nodes are not ready at once while the API answers: what they share is their network. Its daemon sets are
 # restarted as they stand there; nothing is fetched and no manifest applied.
 #
-#   find - ASK - restart each, kube-proxy last - the nodes are ready again
+#   find - ASK - restart the plugin - kube-proxy, where that did not help - the nodes are ready again
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -11,8 +11,12 @@ spec:
   destroys: nothing
   params:
     also: {type: list, default: []}     # daemon sets of a network that quorate does not know by name
-  timeout: 30m
+  timeout: 1h
   steps:
+    - name: needed
+      expect:
+        that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
+        message: No kubelet says that its node is not ready. Nothing was restarted.
     - name: network
       kubernetes.network: {also: "${params.also}"}
     - name: known
@@ -21,19 +25,32 @@ spec:
         message: No daemon set of a known network is there. Name yours in `also`. Nothing was restarted.
     - name: ask
       approve: {show: [evidence, commands]}
-    - name: restart
+    - name: still_needed        # the question may have stood for long
+      expect:
+        that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
+        message: The nodes came back meanwhile. Nothing was restarted.
+    - name: parts
       foreach:
-        in: 'steps.network.output.names'
-        as: name
+        in: '["plugin", "proxy"]'
+        as: part
+        until: '!nodes.exists(n, nodes[n].verdict == "not_ready")'
         do:
-          - name: rollout
-            kubernetes.rollout_restart:
-              kind: daemonset
-              namespace: "${steps.network.output.namespaces[name]}"
-              name: "${name}"
+          - name: restart
+            foreach:
+              in: 'steps.network.output.names.filter(name, (name == "kube-proxy") == (part == "proxy"))'
+              as: name
+              do:
+                - name: gitops          # refused while Argo CD or Flux rolls it out, or where nobody can tell
+                  kubernetes.pause_gitops: {kind: daemonset, namespace: "${steps.network.output.namespaces[name]}", name: "${name}"}
+                  finally: [{kubernetes.resume_gitops: {}}]
+                - name: rollout
+                  kubernetes.rollout_restart: {kind: daemonset, namespace: "${steps.network.output.namespaces[name]}", name: "${name}"}
+                - name: helps
+                  on_error: continue
+                  wait: {until: '!nodes.exists(n, nodes[n].verdict == "not_ready")', for: 10s, timeout: 10m, poll: 5s}
     - name: ready
-      wait:
-        until: 'nodes.all(n, !(nodes[n].verdict in ["not_ready", "unreachable"]))'
-        for: 10s
-        timeout: 10m
-        poll: 5s
+      expect:
+        that: '!nodes.exists(n, nodes[n].verdict == "not_ready")'
+        message: >-
+          The network was restarted, and ${size(nodes.filter(n, nodes[n].verdict == "not_ready"))} nodes are still not
+          ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.

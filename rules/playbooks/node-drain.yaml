@@ -1,6 +1,6 @@
 # A node is emptied: no new pods, and those that run there leave it, each as its disruption budget allows.
 #
-#   ASK - cordon - drain
+#   ASK - pause other healers - cordon - drain
 #
 # It stays cordoned at the end: somebody works on it next. Whoever is done uncordons it. A drain that fails is taken
 # back, and a cordon of somebody else's stays whatever happens. Pods whose kubelet nobody hears from never end by
@@ -15,10 +15,14 @@ spec:
   params:
     node: {type: node, required: true}
     allow: {type: list, default: []}    # as `kubernetes.drain` has it: emptydir, unmanaged
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
   timeout: 1h
   steps:
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: healers             # refused where another one is at work on the node, or cannot be kept from it
+      kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
+      finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}
       undo: [{kubernetes.uncordon: {node: "${params.node}"}}]

@@ -1,7 +1,7 @@
 # A node does not come back. Its pods leave it, and its machine is replaced: by Cluster API, or by a request to
 # whatever makes machines here.
 #
-#   ASK - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
+#   ASK - pause other healers - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
 #
 # With `hook` a request is put there, with the node's name and uid, and the node's machine is not deleted by quorate.
 # Where the node is silent and keeps pods, its volumes are taken from it only where its machine is proven off: by its
@@ -19,6 +19,7 @@ spec:
     off: {type: string}             # "power off by ipmitool, 14:02": who saw that the machine is off, and how
     hook: {type: string}            # https://…, asked by POST
     token_file: {type: string, default: /dev/null}    # the value of the header `authorization`
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
   timeout: 2h
   steps:
     - name: needed
@@ -31,6 +32,9 @@ spec:
       expect:
         that: '!nodes[params.node].ready'
         message: "${params.node} came back meanwhile, or nobody can tell. Nothing was done to it."
+    - name: healers             # refused where another one is at work on the node, or cannot be kept from it
+      kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
+      finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}
       undo: [{kubernetes.uncordon: {node: "${params.node}"}}]

@@ -1,6 +1,6 @@
 # A node is not ready, and its host answers: what is dead there is started anew, the container runtime or the kubelet.
 #
-#   look - would a restart help? - ASK - restart - ready, and heard of twice since
+#   look - would a restart help? - ASK - pause other healers - restart - ready, and heard of twice since
 #
 # Its containers run on meanwhile. A full disk, a certificate that ended and a unit that somebody masked are told and not
 # restarted away. A kubelet that reports once that it is ready has proven nothing: it does so before it knows better.
@@ -11,7 +11,9 @@ metadata:
   description: Restart the kubelet, or the container runtime where that is dead, of one node that is not ready.
 spec:
   destroys: nothing
-  params: {node: {type: node, required: true}}
+  params:
+    node: {type: node, required: true}
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
   timeout: 20m
   steps:
     - name: look
@@ -39,6 +41,10 @@ spec:
       expect:
         that: '!nodes[params.node].ready'
         message: "${params.node} came back meanwhile, or nobody can tell. Nothing was restarted."
+
+    - name: healers             # refused where another one is at work on the node, or cannot be kept from it
+      kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
+      finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
 
     - name: runtime
       when: 'steps.look.output.trouble == "runtime"'

@@ -19,7 +19,7 @@ spec:
   confirm: 'api.verdict in ["down", "degraded"]'
 
   # What is known of nodes stands still without an API server, and is old for a while after.
-  inhibits: [node-not-ready]
+  inhibits: [node-not-ready, network-down]
   quarantine:
     until: 'nodes.all(n, has(nodes[n].lease_fresh))'
     at_least: 1m

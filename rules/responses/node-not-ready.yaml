@@ -28,3 +28,13 @@ spec:
     - playbook: node-restart-kubelet
       with: {node: "${subject.node}"}
       when: 'hosts[nodes[subject.node].host].reachable'      # nobody gets to a host that is off
+    # It does not come back. `mode: propose`: a person is asked, also in a cluster that repairs by itself.
+    - playbook: node-replace
+      mode: propose
+      after: 15m
+      with: {node: "${subject.node}"}
+      when: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+    - playbook: node-drain
+      mode: propose
+      after: 15m
+      with: {node: "${subject.node}"}

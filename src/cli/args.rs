@@ -114,6 +114,22 @@ pub(crate) enum Verb {
     /// Started by the server itself, in place of a tool or a service's command.
     #[command(hide = true)]
     Child(Child),
+    /// Started by the server itself, in place of ssh: leads to the agent in a node's pod.
+    #[command(hide = true)]
+    Pod(Pod),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Pod {
+    #[arg(long)]
+    pub(crate) namespace: String,
+    #[arg(long)]
+    pub(crate) node: String,
+    /// Without one: what a pod of the cluster is given.
+    #[arg(long)]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    #[arg(long)]
+    pub(crate) context: Option<String>,
 }
 
 #[derive(Debug, Args)]

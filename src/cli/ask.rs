@@ -57,7 +57,8 @@ pub(super) fn ask(verb: Verb, server: &Server, out: &mut Out) -> Result<(), Fail
         | Verb::Agent(_)
         | Verb::Version
         | Verb::Completions { .. }
-        | Verb::Child(_) => Ok(()),
+        | Verb::Child(_)
+        | Verb::Pod(_) => Ok(()),
     }
 }
 

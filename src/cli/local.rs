@@ -1,4 +1,4 @@
-//! The verbs that ask no server: `serve`, `check`, `agent`, and `child`, which only those two call.
+//! The verbs that ask no server: `serve`, `check`, `agent`, and `child` and `pod`, which only those call.
 
 use std::{
     fs::File,
@@ -12,17 +12,20 @@ use std::{
 
 use super::{
     Failed,
-    args::{Agent, Check, CheckFormat, Child, LogFormat, Serve},
+    args::{Agent, Check, CheckFormat, Child, LogFormat, Pod, Serve},
     out::{Out, complain_frames},
     render::diagnostics::{Format, diagnostics, first, summary},
 };
 use crate::{
     app::{self, Origin},
     config::{self, Config},
-    domain::rules::{
-        Rules,
-        action::{ErrorKind, Failure},
-        diagnostic::{Diagnostic, Severity},
+    domain::{
+        inventory::Kubernetes,
+        rules::{
+            Rules,
+            action::{ErrorKind, Failure},
+            diagnostic::{Diagnostic, Severity},
+        },
     },
     targets::{self, catalogue::catalogue},
     telemetry::log,
@@ -58,11 +61,7 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
-    let pipe = |fd: BorrowedFd<'_>| {
-        fd.try_clone_to_owned().map(|fd| tokio::fs::File::from(File::from(fd)))
-    };
-    let pipes = pipe(io::stdin().as_fd()).and_then(|from| Ok((from, pipe(io::stdout().as_fd())?)));
-    let (from, to) = pipes.map_err(|error| Failed::No(error.to_string()))?;
+    let (from, to) = pipes()?;
     let named = agent.config.clone();
     let allowed = Arc::new(move || {
         let limits = config::agent(named.as_deref().unwrap_or(Path::new(LIMITS)));
@@ -143,4 +142,25 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
     let failing = checked.count(Severity::Error) > 0
         || (check.strict && checked.count(Severity::Warning) > 0);
     if failing { Err(Failed::No(String::new())) } else { Ok(()) }
+}
+
+/// `quorate pod`.
+pub(super) fn pod(Pod { namespace, node, kubeconfig, context }: Pod) -> Result<(), Failed> {
+    let way =
+        kubeconfig.map_or(Kubernetes::InCluster, |file| Kubernetes::Kubeconfig { file, context });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
+    let (from, to) = pipes()?;
+    let ended = runtime.block_on(targets::relay_to_pod(way, (&namespace, &node), from, to));
+    runtime.shutdown_background(); // a read of the standard input may never end
+    ended.map_err(|failure| Failed::No(failure.message))
+}
+
+/// Standard input and output, without buffers.
+fn pipes() -> Result<(tokio::fs::File, tokio::fs::File), Failed> {
+    let pipe = |fd: BorrowedFd<'_>| {
+        fd.try_clone_to_owned().map(|fd| tokio::fs::File::from(File::from(fd)))
+    };
+    let pipes = pipe(io::stdin().as_fd()).and_then(|from| Ok((from, pipe(io::stdout().as_fd())?)));
+    pipes.map_err(|error| Failed::No(error.to_string()))
 }

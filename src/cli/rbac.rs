@@ -13,8 +13,9 @@ use crate::{
     config,
     domain::rules::{
         Rules,
-        action::{Catalogue, Verbs},
+        action::{ActionSpec, ArgType, Catalogue, Verbs},
         has_errors,
+        playbook::model::{ActionCall, Arg},
     },
     targets::{KUBERNETES_ALWAYS, catalogue::catalogue},
 };
@@ -32,35 +33,46 @@ pub(super) fn rbac(rbac: &Rbac, out: &mut Out) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Verbs on one kind of object, and what needs them.
-type Needs = BTreeMap<(&'static str, &'static str), (BTreeSet<&'static str>, BTreeSet<String>)>;
+/// A group, a resource, and the name of the only object that is meant.
+type Objects = (&'static str, &'static str, Option<&'static str>);
 
 fn role(rules: &Rules, catalogue: &Catalogue) -> String {
-    let mut needs = Needs::new();
-    let mut need = |all: &[Verbs], who: &str| {
-        for Verbs { group, resource, verbs } in all {
-            let (known, whose) = needs.entry((*group, *resource)).or_default();
-            known.extend(verbs.iter().copied());
-            whose.insert(who.to_owned());
-        }
+    let mut needs: BTreeMap<Objects, (BTreeSet<&str>, BTreeSet<&str>)> = BTreeMap::new();
+    let mut need = |Verbs { group, resource, name, verbs }: Verbs, who| {
+        let (known, whose) = needs.entry((group, resource, name)).or_default();
+        known.extend(verbs);
+        whose.insert(who);
     };
-    need(KUBERNETES_ALWAYS, "always");
+    for verbs in KUBERNETES_ALWAYS {
+        need(*verbs, "always");
+    }
     for playbook in rules.playbooks.values() {
-        for action in playbook.actions() {
-            let row = catalogue.get(action).expect("a playbook that was read calls known actions");
-            need(row.verbs, playbook.name.as_str());
+        for call in playbook.calls() {
+            let row = catalogue.get(call.action.as_str());
+            let row = row.expect("a playbook that was read calls known actions");
+            let needed = row.verbs.iter().filter(|verbs| !is_ruled_out(verbs, row, call));
+            needed.for_each(|verbs| need(*verbs, playbook.name.as_str()));
         }
     }
+    let list = |words: BTreeSet<&str>| words.into_iter().collect::<Vec<_>>().join(", ");
     let mut text = String::from(HEAD);
-    for ((group, resource), (verbs, whose)) in needs {
-        let list = |words: BTreeSet<&str>| words.into_iter().collect::<Vec<_>>().join(", ");
-        let whose = whose.into_iter().collect::<Vec<_>>().join(", ");
-        let group = if group.is_empty() { "''" } else { group };
+    for ((group, resource, name), (verbs, whose)) in needs {
+        let (whose, group) = (list(whose), if group.is_empty() { "''" } else { group });
+        let name = name.map_or_else(String::new, |name| format!("    resourceNames: [{name}]\n"));
         writeln!(text, "  # {whose}\n  - apiGroups: [{group}]\n    resources: [{resource}]")
-            .and_then(|()| writeln!(text, "    verbs: [{}]", list(verbs)))
+            .and_then(|()| writeln!(text, "{name}    verbs: [{}]", list(verbs)))
             .expect("writing to a string cannot fail");
     }
     text
+}
+
+/// Whether an argument chooses among kinds of objects, and the playbook spells out another one than this.
+fn is_ruled_out(verbs: &Verbs, row: &ActionSpec, call: &ActionCall) -> bool {
+    let kind = verbs.resource.trim_end_matches('s');
+    row.args.iter().any(|arg| {
+        matches!(&arg.ty, ArgType::Word(kinds) if kinds.contains(&kind))
+            && matches!(call.args.get(arg.name), Some(Arg::Template(given)) if given.is_literal() && given.source() != kind)
+    })
 }
 
 const HEAD: &str = "\

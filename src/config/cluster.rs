@@ -49,15 +49,16 @@ pub(super) fn read(
     let ssh = ssh.unwrap_or_default();
     let agent = fields.get("agent").and_then(|node| word(node, &["installed", "push"], sink));
     let push = agent == Some("push");
+    let section = fields.get("kubernetes").map(|node| kubernetes::read(node, shared.folder, sink));
+    let kubernetes::Section { way: kubernetes, management, services: common } =
+        section.unwrap_or_default();
+    let ways = hosts::Ways { ssh, push, kubernetes: kubernetes.as_ref() };
     let hosts_at = fields.need("hosts", sink);
-    let mut hosts = hosts_at.map(|node| hosts::read(node, &ssh, push, sink)).unwrap_or_default();
+    let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
     let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
-    let kubernetes = fields.get("kubernetes");
-    let kubernetes = kubernetes.and_then(|node| {
-        let (way, common) = kubernetes::read(node, shared.folder, sink);
-        services::spread(&mut hosts, &common);
-        way
-    });
+    if let Some(common) = &common {
+        services::spread(&mut hosts, common);
+    }
     if let (Some(node), Some(etcd)) = (hosts_at, &etcd) {
         services::check(&hosts, &etcd.members, &head(sink.text(), &node.span), sink);
     }
@@ -89,6 +90,7 @@ pub(super) fn read(
         etcd: etcd?,
         hosts,
         kubernetes,
+        management,
         prometheus,
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),

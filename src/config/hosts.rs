@@ -11,7 +11,7 @@ use super::{
 };
 use crate::domain::{
     base::id::HostName,
-    inventory::{Host, Transport},
+    inventory::{Host, Kubernetes, Transport},
     rules::{
         codes,
         yaml::{
@@ -37,6 +37,9 @@ const OPTIONS: &[&str] = &[
 ];
 /// Where the package puts the program.
 const PROGRAM: &str = "/usr/bin/quorate";
+
+/// Where `deploy/kubernetes/agent` puts its pods.
+const AGENTS: &str = "quorate-agent";
 
 /// How ssh is called for all hosts of a cluster.
 #[derive(Debug, Default)]
@@ -93,28 +96,33 @@ fn plain_word<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
     None
 }
 
-/// Reads the hosts; `push`: quorate goes to those that are reached by ssh, and name no `path` of their own.
-pub(super) fn read(
-    node: &Node,
-    ssh: &Ssh<'_>,
-    push: bool,
-    sink: &mut Sink<'_>,
-) -> BTreeMap<HostName, Host> {
+/// What the hosts of a cluster are reached with.
+#[derive(Debug)]
+pub(super) struct Ways<'n> {
+    pub(super) ssh: Ssh<'n>,
+    /// Whether quorate goes to those that are reached by ssh, and name no `path` of their own.
+    pub(super) push: bool,
+    pub(super) kubernetes: Option<&'n Kubernetes>,
+}
+
+/// Reads the hosts.
+pub(super) fn read(node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> BTreeMap<HostName, Host> {
     let Some(mut fields) = Fields::of(node, sink) else { return BTreeMap::new() };
     let mut hosts = BTreeMap::new();
     for (key, value) in fields.rest() {
         name(&key.name, &key.span, sink);
-        if let Some(host) = host(value, ssh, push, sink) {
+        if let Some(host) = host(&key.name, value, ways, sink) {
             hosts.insert(HostName::from(key.name.as_str()), host);
         }
     }
     hosts
 }
 
-fn host(node: &Node, ssh: &Ssh<'_>, push: bool, sink: &mut Sink<'_>) -> Option<Host> {
+fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option<Host> {
     let mut fields = Fields::of(node, sink)?;
     let address = fields.get("address").map(|node| address(node, sink));
     let zone = fields.get("zone").and_then(|node| text(node, sink));
+    let provider_id = fields.get("provider_id").and_then(|node| text(node, sink));
     let transport = fields.need("transport", sink);
     let path = fields.get("path").map(|node| plain_word(node, sink));
     let before = fields.get("become").map(|node| words(node, sink));
@@ -128,7 +136,7 @@ fn host(node: &Node, ssh: &Ssh<'_>, push: bool, sink: &mut Sink<'_>) -> Option<H
         let message = "a control plane needs an `address`: its API server is asked there";
         sink.add(&codes::MISSING_KEY, &node.span, message);
     }
-    let push = push && path.is_none();
+    let push = ways.push && path.is_none();
     let path = path.unwrap_or(Some(PROGRAM))?;
     let mut agent = before.unwrap_or_else(|| Some(Vec::new()))?;
     if !push {
@@ -141,10 +149,12 @@ fn host(node: &Node, ssh: &Ssh<'_>, push: bool, sink: &mut Sink<'_>) -> Option<H
         let command = fields.need("command", sink);
         fields.finish(sink);
         Transport::Agent(command.and_then(|node| argv(node, sink))?)
+    } else if transport.get("pod").is_some() {
+        Transport::Pod(pod(name, transport, ways.kubernetes, sink)?)
     } else if word(transport, &["local", "ssh"], sink)? == "local" {
         Transport::Local
     } else if let Some(address) = address {
-        let command = ssh.command(address, agent);
+        let command = ways.ssh.command(address, agent);
         if push { Transport::Push(command) } else { Transport::Agent(command) }
     } else {
         if is_missing {
@@ -153,9 +163,38 @@ fn host(node: &Node, ssh: &Ssh<'_>, push: bool, sink: &mut Sink<'_>) -> Option<H
         }
         return None;
     };
-    let [address, zone] = [address, zone].map(|text| text.map(str::to_owned));
+    let [address, provider_id, zone] =
+        [address, provider_id, zone].map(|text| text.map(str::to_owned));
     let services = services.unwrap_or_default();
-    Some(Host { address, zone, control_plane, transport, services })
+    Some(Host { address, provider_id, zone, control_plane, transport, services })
+}
+
+/// `{pod: {namespace: N, node: NAME}}` as a command: quorate itself, which stands where ssh would.
+fn pod(
+    host: &str,
+    transport: &Node,
+    way: Option<&Kubernetes>,
+    sink: &mut Sink<'_>,
+) -> Option<Vec<String>> {
+    let mut outer = Fields::of(transport, sink)?;
+    let inner = outer.need("pod", sink);
+    outer.finish(sink);
+    let mut fields = Fields::of(inner?, sink)?;
+    let mut argv = vec!["/proc/self/exe".to_owned(), "pod".to_owned()];
+    for (key, usual) in [("namespace", AGENTS), ("node", host)] {
+        let given = fields.get(key).and_then(|node| text(node, sink));
+        argv.push(format!("--{key}={}", given.unwrap_or(usual)));
+    }
+    fields.finish(sink);
+    if way.is_none() {
+        let message = "a host that is reached by a pod needs `kubernetes` in its cluster's entry";
+        sink.add(&codes::MISSING_KEY, &transport.span, message);
+    }
+    if let Kubernetes::Kubeconfig { file, context } = way? {
+        argv.push(format!("--kubeconfig={}", file.display()));
+        argv.extend(context.iter().map(|context| format!("--context={context}")));
+    }
+    Some(argv)
 }
 
 fn address<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
@@ -204,7 +243,8 @@ mod tests {
         let root = super::super::files::document(&mut sink, "a test").unwrap();
         let folder = Folder(Path::new("/"));
         let ssh = Ssh::read(root.get("ssh").unwrap(), &folder, &mut sink);
-        let hosts = read(root.get("hosts").unwrap(), &ssh, push, &mut sink);
+        let hosts =
+            read(root.get("hosts").unwrap(), &Ways { ssh, push, kubernetes: None }, &mut sink);
         let found = sink.finish().into_iter().map(|one| one.message);
         (hosts.into_values().map(|host| host.transport).collect(), found.collect())
     }
@@ -262,6 +302,7 @@ mod tests {
             ("{h1: {address: '-oProxyCommand=x', transport: ssh}}", "not an address"),
             ("{h1: {address: a, transport: ssh, become: ['sudo;id']}}", "through a shell"),
             ("{h1: {address: a, transport: ssh, path: '/x y'}}", "through a shell"),
+            ("{h1: {transport: {pod: {}}}}", "needs `kubernetes`"),
             ("{h1: {transport: ssh}}", "needs an `address`"),
             ("{h1: {transport: {command: [ssh, h1]}}}", "absolute path"),
         ] {

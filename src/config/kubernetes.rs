@@ -18,15 +18,26 @@ use crate::{
     targets,
 };
 
-/// One of `{kubeconfig: F, context: C}` and `{in_cluster: true}`, and the services that are not as usual.
-pub(super) fn read(
-    node: &Node,
-    folder: &Folder<'_>,
-    sink: &mut Sink<'_>,
-) -> (Option<Kubernetes>, Services) {
-    let Some(mut fields) = Fields::of(node, sink) else { return (None, Services::new()) };
+/// What stands there.
+#[derive(Debug, Default)]
+pub(super) struct Section {
+    pub(super) way: Option<Kubernetes>,
+    pub(super) management: Option<Kubernetes>,
+    /// Those that are not as usual.
+    pub(super) services: Option<Services>,
+}
+
+/// One of `{kubeconfig: F, context: C}` and `{in_cluster: true}`; the same under `management`; `services`.
+pub(super) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Section {
+    let Some(mut fields) = Fields::of(node, sink) else { return Section::default() };
     let services = fields.get("services").map(|node| services::read(node, sink));
-    (way(fields, folder, sink), services.unwrap_or_default())
+    let management = fields.get("management").and_then(|node| Fields::of(node, sink));
+    let management = management.and_then(|fields| way(fields, folder, sink));
+    Section {
+        way: way(fields, folder, sink),
+        management,
+        services: Some(services.unwrap_or_default()),
+    }
 }
 
 fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Kubernetes> {

@@ -72,6 +72,8 @@ pub struct Cluster {
     pub hosts: BTreeMap<HostName, Host>,
     /// How its Kubernetes is asked, where it holds one.
     pub kubernetes: Option<Kubernetes>,
+    /// The cluster from which Cluster API and Argo CD manage it, where that is another one.
+    pub management: Option<Kubernetes>,
     /// Its Prometheus.
     pub prometheus: Option<Endpoint>,
     /// Its Alertmanager.
@@ -258,6 +260,9 @@ pub struct Backups {
 pub struct Host {
     /// Its address; without one a `local` host stands nowhere.
     pub address: Option<String>,
+    /// What its node has as `spec.providerID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider_id: Option<String>,
     /// The zone it is in.
     pub zone: Option<String>,
     /// Whether an API server runs there.
@@ -274,7 +279,14 @@ impl Host {
     /// One of which nothing but the way there is known.
     pub fn by(transport: Transport) -> Self {
         let services = BTreeMap::new();
-        Self { address: None, zone: None, control_plane: false, transport, services }
+        Self {
+            address: None,
+            provider_id: None,
+            zone: None,
+            control_plane: false,
+            transport,
+            services,
+        }
     }
 }
 
@@ -297,6 +309,8 @@ pub enum Transport {
     Agent(Vec<String>),
     /// By this one, behind which a program is named: quorate's own, copied there where it is missing.
     Push(Vec<String>),
+    /// By this one, which leads through the cluster's API server and the node's kubelet into a pod there.
+    Pod(Vec<String>),
 }
 
 impl Cluster {
@@ -317,6 +331,7 @@ impl Cluster {
                 allow: Vec::new(),
             },
             kubernetes: None,
+            management: None,
             prometheus: None,
             alertmanager: None,
             control_targets: Vec::new(),

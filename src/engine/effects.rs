@@ -160,6 +160,7 @@ impl Performer {
                     self.prove(name, target, follow_up, (proving, proof), leash);
                 }
             }
+            Effect::Unmark(follow_up, calls) => self.unmark(name, target, follow_up, calls, leash),
             Effect::Examine(at_rest) => {
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
                 let work = async move {

@@ -76,7 +76,7 @@ impl State {
                 ));
             }
             scrape_losses(cell, &mut scrape);
-            for kind in [FollowUpKind::Proof, FollowUpKind::Zombies] {
+            for kind in [FollowUpKind::Proof, FollowUpKind::Zombies, FollowUpKind::Marks] {
                 let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
                 scrape.watch_findings.push((name.clone(), label(kind), found as u64));
             }
@@ -147,6 +147,7 @@ fn label(kind: FollowUpKind) -> &'static str {
         FollowUpKind::Proof => "proof",
         FollowUpKind::Zombies => "zombies",
         FollowUpKind::Leftovers => "leftovers",
+        FollowUpKind::Marks => "marks",
     }
 }
 

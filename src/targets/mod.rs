@@ -33,7 +33,7 @@ pub use self::{
         child::{bind_children_by, verb as child},
         remote::{self, Limits},
     },
-    kubernetes::ALWAYS as KUBERNETES_ALWAYS,
+    kubernetes::{ALWAYS as KUBERNETES_ALWAYS, pod::relay as relay_to_pod},
 };
 
 use std::{fmt::Debug, time::Duration};

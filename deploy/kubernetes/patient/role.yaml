@@ -8,10 +8,10 @@ rules:
   - apiGroups: ['']
     resources: [namespaces]
     verbs: [get]
-  # always, node-drain, node-replace
+  # always, node-drain, node-replace, node-restart-kubelet
   - apiGroups: ['']
     resources: [nodes]
-    verbs: [delete, get, list, patch, watch]
+    verbs: [get, list, patch, watch]
   # node-drain, node-replace
   - apiGroups: ['']
     resources: [pods]
@@ -24,23 +24,32 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     verbs: [get, list, patch]
-  # network-restart
+  # node-drain, node-replace, node-restart-kubelet
   - apiGroups: [apps]
-    resources: [deployments]
-    verbs: [get, patch]
+    resources: [daemonsets]
+    resourceNames: [kured]
+    verbs: [get, list, patch]
   # network-restart
-  - apiGroups: [apps]
-    resources: [statefulsets]
-    verbs: [get, patch]
-  # node-replace
+  - apiGroups: [argoproj.io]
+    resources: [applications]
+    verbs: [get, list, patch]
+  # node-drain, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machines]
-    verbs: [delete, get]
-  # always
+    verbs: [delete, get, list, patch]
+  # always, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    verbs: [list]
+    verbs: [create, delete, get, list, patch]
   # always
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, get, patch]
+  # network-restart
+  - apiGroups: [helm.toolkit.fluxcd.io]
+    resources: [helmreleases]
+    verbs: [get, list, patch]
+  # network-restart
+  - apiGroups: [kustomize.toolkit.fluxcd.io]
+    resources: [kustomizations]
+    verbs: [get, list, patch]

@@ -10,6 +10,7 @@ use super::{
 use crate::domain::{
     base::time::Time,
     incident::{decision, guard::Guard, ledger::Subject},
+    inventory::Mode,
     journal::health::Part,
     rules::{
         playbook::model::Arg,
@@ -31,7 +32,8 @@ pub(super) struct Aim<'c> {
     pub(super) response: Option<&'c Arc<Response>>,
     /// What that is about.
     pub(super) subject: Subject,
-    about: About,
+    /// Its fault domain.
+    pub(super) about: About,
 }
 
 impl<'c> Aim<'c> {
@@ -47,6 +49,12 @@ impl<'c> Aim<'c> {
     /// The guards of its response; none that hold anything back where there is no response.
     pub(super) fn limits(&self) -> Guards {
         self.response.map_or_else(decision::no_guards, |response| response.guards.clone())
+    }
+
+    /// Whether its response has a person asked before this playbook, whatever the cluster's mode.
+    pub(super) fn always_asks(&self, plan: &Plan) -> bool {
+        let mut rungs = self.response.iter().flat_map(|response| &response.ladder);
+        rungs.any(|rung| rung.playbook == plan.playbook && rung.mode == Some(Mode::Propose))
     }
 
     /// What its fault domain has against it; `by_person`: without what a person weighs.
@@ -72,6 +80,7 @@ impl<'c> Aim<'c> {
         let part = match self.about {
             About::Etcd => Part::Etcd,
             About::Api => Part::Api,
+            About::Network => return None,
             About::Node => Part::Node(self.subject.labels.first()?.1.as_str().into()),
         };
         cell.state.health.get(&part).map(|ill| ill.since)
@@ -81,10 +90,11 @@ impl<'c> Aim<'c> {
     pub(super) fn evidence(&self, cell: &Cell) -> Option<String> {
         let (verdict, why) = match self.about {
             About::Etcd => return None,
-            About::Node | About::Api => self.domain().verdict(cell, &self.subject),
+            About::Node | About::Api | About::Network => self.domain().verdict(cell, &self.subject),
         };
         let mut names = self.subject.labels.iter().map(|(label, name)| format!("{label} {name}"));
-        Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| "API servers".into())))
+        let whole = if self.about == About::Api { "API servers" } else { "nodes" };
+        Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| whole.into())))
     }
 }
 

@@ -54,6 +54,7 @@ impl Draft {
         let is_weighed = weighed.iter().any(|guard| {
             guard.decision(self.now).is_some_and(|decision| decision.action == Action::Ask)
         });
+        let asks = aim.always_asks(&plan);
         let pause = guards::pause_text(&self.cell, self.now);
         plan.ordered = Some(Ordered {
             response: aim.response.map(|response| response.name.clone()),
@@ -68,7 +69,7 @@ impl Draft {
             format!(", despite {}", despite.join(", "))
         };
         // one look is no grace: what destroys something asks once more, whatever the mode
-        let is_unasked = plan.destroys == Destroys::Nothing && !is_weighed;
+        let is_unasked = plan.destroys == Destroys::Nothing && !is_weighed && !asks;
         let mode = if is_unasked { self.cell.inventory().mode } else { Mode::Propose };
         let event = RunEvent::RunStarted {
             incident: None,

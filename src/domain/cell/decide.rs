@@ -18,7 +18,6 @@ use crate::domain::{
         decision::{Action, Decision, Reason},
         ledger::{Attempt, Subject},
     },
-    inventory::Mode,
     journal::record::{AttemptRecord, Record},
     rules::{
         playbook::model::Destroys,
@@ -169,7 +168,7 @@ impl Draft {
         let run = RunId(self.cell.ids.make(self.now));
         let playbook = rung.playbook.clone();
         self.write_incident(id, IncidentEvent::Dispatched { run, playbook, rung: index });
-        let mode = if rung.is_unasked { Mode::Auto } else { self.cell.inventory().mode };
+        let mode = rung.mode.unwrap_or(self.cell.inventory().mode);
         let event = RunEvent::RunStarted {
             incident: Some(id),
             plan: Arc::new(plan),

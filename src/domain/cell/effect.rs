@@ -37,6 +37,8 @@ pub enum Effect {
     Examine(Vec<MemberName>),
     /// Compare all members again; brings back `Proved`.
     Prove(FollowUp, Call),
+    /// Take off what a run left on Kubernetes objects; brings back `Unmarked`.
+    Unmark(FollowUp, Vec<Call>),
     /// Give a sign of life of a run that has claimed the cluster; brings back nothing but a `Wake`.
     Renew(RunId),
     /// Answer a person.

@@ -73,6 +73,7 @@ pub fn domain_of(about: About) -> &'static dyn FaultDomain {
         About::Etcd => &Etcd,
         About::Node => &Node,
         About::Api => &Api,
+        About::Network => &Network,
     }
 }
 
@@ -326,5 +327,67 @@ impl FaultDomain for Api {
         let said =
             |seen: &NodesSeen| (seen.servers.verdict.label().into(), seen.servers.reason.clone());
         cell.nodes_seen().map_or_else(|| unseen(cell), said)
+    }
+}
+
+/// What the nodes of a cluster share. It has no readings of its own: how many nodes that are not ready speak against
+/// it, a response's `confirm` says.
+#[derive(Debug)]
+struct Network;
+
+impl Network {
+    fn nodes(cell: &Cell) -> Option<&node::Judgement> {
+        cell.nodes_seen()?.nodes.as_ref().filter(|nodes| nodes.unread.is_none())
+    }
+}
+
+impl FaultDomain for Network {
+    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
+        Self::nodes(cell).map(|_| true)
+    }
+
+    fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
+        cell.inventory().kubernetes.is_some()
+    }
+
+    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
+        None
+    }
+
+    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+        whole(cell, response)
+    }
+
+    /// While many nodes are away, `max_unhealthy_nodes` holds the repair of each back.
+    fn is_in_question(&self, _: &Cell) -> bool {
+        false
+    }
+
+    fn confirms(&self, _: Option<&Observation>, _: Destroys) -> Option<bool> {
+        None
+    }
+
+    fn is_back(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
+        Self::nodes(cell).is_some()
+    }
+
+    fn guards(&self, cell: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
+        vec![node_guards::etcd(cell)]
+    }
+
+    fn came_back(&self) -> &'static str {
+        "too few nodes are not ready by now to blame what they share"
+    }
+
+    fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
+        let Some(nodes) = Self::nodes(cell) else {
+            let unread = |_| ("unknown".into(), "the nodes cannot be read".into());
+            return cell.nodes_seen().map_or_else(|| unseen(cell), unread);
+        };
+        let counts = nodes.counts();
+        let mut ill = [node::Verdict::NotReady, node::Verdict::Unreachable].into_iter();
+        let verdict = ill.find(|one| counts.contains_key(one)).unwrap_or(node::Verdict::Ready);
+        let counts = counts.iter().map(|(verdict, count)| format!("{count} {}", verdict.label()));
+        (verdict.label().into(), counts.collect::<Vec<_>>().join(", "))
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn after(run: &Run, kind: FollowUpKind, now: Time) -> Option<Record> 
             (due, due.after(PROOF_WITHIN))
         }
         FollowUpKind::Zombies => (now, now.after(ZOMBIES_FOR)),
-        FollowUpKind::Leftovers => (now, now), // ends when the cluster is whole
+        FollowUpKind::Leftovers | FollowUpKind::Marks => (now, now), // they end when nothing is left
     };
     Some(Record::FollowUpSet(FollowUp { run: run.id, kind, from, until, cluster_id }))
 }
@@ -40,6 +40,7 @@ impl Draft {
         for follow_up in due.cloned().collect::<Vec<_>>() {
             match follow_up.kind {
                 FollowUpKind::Proof => self.start_proof(follow_up),
+                FollowUpKind::Marks => self.start_unmarking(follow_up),
                 FollowUpKind::Zombies => {
                     if let Some(report) = self.zombies(&follow_up) {
                         self.write(Record::FollowUpReported(report));

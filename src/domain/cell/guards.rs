@@ -351,7 +351,8 @@ pub(super) fn by_hand(
     if ignores(Reason::Cooldown) {
         guards.cooldown = Duration::ZERO;
     }
-    if ignores(Reason::Tolerance) {
+    // what is left to people anyway they may do to one that is well, as a drain
+    if ignores(Reason::Tolerance) || aim.always_asks(plan) {
         guards.tolerance = Duration::ZERO;
     }
     if ignores(Reason::Attempts) {

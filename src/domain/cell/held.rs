@@ -78,9 +78,23 @@ fn only_fails_to_start(run: &Run) -> bool {
 }
 
 impl Draft {
+    /// Gives up a run that waits for an API server, which may in turn wait for the next run.
+    fn end_if_only_marks_are_left(&mut self) {
+        let run = self.cell.state.open_run();
+        let Some(run) = run.filter(|run| self.cell.is_parked_by_marks(run, self.now)) else {
+            return;
+        };
+        let why = "no API server answers, and its repair must not wait: what is left is taken back once one does";
+        let failure = Failure::new(ErrorKind::Unavailable, why);
+        let undo = run.past_return.is_none();
+        let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
+        self.write(Record::Run(RunRecord { run: run.id, event }));
+    }
+
     /// Ends a parked run of less weight once the quorum has been gone for long enough; not while somebody has
     /// paused the cluster, who may be at work on it.
     pub(super) fn end_if_held(&mut self) {
+        self.end_if_only_marks_are_left();
         let Some(look) = self.cell.sight.look.clone() else { return };
         if !look.judgement.lacks_quorum() {
             self.cell.sight.without_quorum = None;

@@ -34,7 +34,7 @@ impl Cell {
                 let planes = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
                 planes.map(|(name, _)| name.clone()).collect()
             }
-            Some(About::Etcd) | None => Vec::new(),
+            Some(About::Etcd | About::Network) | None => Vec::new(),
         }
     }
 

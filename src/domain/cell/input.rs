@@ -49,6 +49,8 @@ pub enum Input {
     Examined(Vec<Finding>),
     /// A follow-up's repeated proof is complete: whether all members hold the same, if it can be told.
     Proved(FollowUp, Option<bool>),
+    /// Whether all that a run had left on Kubernetes objects is taken off now.
+    Unmarked(FollowUp, bool),
     /// A person wants something.
     Ordered(Ticket, Order),
     /// Works by something else from now on.

@@ -50,6 +50,7 @@ mod incidents;
 pub mod input;
 mod leftovers;
 mod looks;
+mod marks;
 mod node_guards;
 mod nodes;
 pub mod order;
@@ -187,6 +188,8 @@ pub struct Sight {
     reconciling: bool,
     reconcile_due: Time,
     proving: bool,
+    /// Runs whose marks are being taken off.
+    unmarking: BTreeSet<RunId>,
     /// What a repair needs, as it was last tried.
     pub examination: Examination,
     /// The API servers and nodes.
@@ -244,6 +247,7 @@ impl Cell {
             reconciling: false,
             reconcile_due: now,
             proving: false,
+            unmarking: BTreeSet::new(),
             examination: Examination::default(),
             nodes: NodeSight::default(),
             awaited: Vec::new(),
@@ -386,6 +390,7 @@ impl Draft {
             Input::Called(answer) => self.take_answer(answer),
             Input::Reconciled => self.cell.sight.reconciling = false,
             Input::Examined(found) => self.examined(found),
+            Input::Unmarked(follow_up, is_done) => self.unmarked(follow_up, *is_done),
             Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
             Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
             Input::Reload(setup) => self.reload(setup.clone()),

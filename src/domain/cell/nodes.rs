@@ -125,7 +125,7 @@ impl Draft {
     pub(super) fn is_of_nodes(&self, about: About) -> bool {
         match about {
             About::Etcd => false,
-            About::Node | About::Api => self.cell.inventory().kubernetes.is_some(),
+            About::Node | About::Api | About::Network => self.cell.inventory().kubernetes.is_some(),
         }
     }
 
@@ -217,9 +217,11 @@ impl Draft {
         } else if was_away {
             sight.back_at = Some(now);
         }
-        let leases = evidence.and_then(|evidence| evidence.leases.as_ref()?.value());
-        if let Some(leases) = leases.filter(|_| servers.is_answering()) {
-            beats.hear(leases, began, now);
+        let leases = evidence.and_then(|evidence| evidence.leases.as_ref());
+        match leases.map(|read| read.value().filter(|_| servers.is_answering())) {
+            Some(Some(leases)) => beats.hear(leases, began, now),
+            Some(None) => beats.age(began),
+            None => beats.forget(), // nobody lists them any more: what they showed would stand for ever
         }
         let unread = match read {
             _ if !servers.is_answering() => Some(servers.reason.clone()),
@@ -243,7 +245,12 @@ impl Draft {
         let look = self.cell.look();
         let hosts = self.cell.inventory().hosts.iter().map(|(name, host)| {
             let seen = look.and_then(|look| look.evidence.hosts.get(name));
-            (name, seen.and_then(|seen| seen.machine), host.address.as_deref())
+            (
+                name,
+                seen.and_then(|seen| seen.machine),
+                host.address.as_deref(),
+                host.provider_id.as_deref(),
+            )
         });
         place::hosts_of(nodes, hosts)
     }

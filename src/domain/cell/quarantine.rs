@@ -55,7 +55,9 @@ fn is_held(
         (Quarantined::No, _) | (_, About::Etcd) => false,
         // no node is heard as long as they are away
         (Quarantined::Since(since), About::Api) => now.since(since) < rule.at_least,
-        (Quarantined::Due | Quarantined::Since(_), About::Api | About::Node) => true,
+        (Quarantined::Due | Quarantined::Since(_), About::Api | About::Node | About::Network) => {
+            true
+        }
     }
 }
 

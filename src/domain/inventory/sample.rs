@@ -36,6 +36,7 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
             allow: Vec::new(),
         },
         kubernetes: None,
+        management: None,
         prometheus: None,
         alertmanager: None,
         control_targets: vec!["http://prometheus:9090".into()],

@@ -173,7 +173,10 @@ impl ClusterState {
 
     /// A cluster that was built anew has nothing of what was looked out for in the old one.
     fn follow(&mut self, follow_up: &FollowUp) {
-        self.follow_ups.retain(|old| old.cluster_id == follow_up.cluster_id);
+        let is_of_etcd = |one: &FollowUp| one.kind != FollowUpKind::Marks;
+        self.follow_ups.retain(|old| {
+            old.cluster_id == follow_up.cluster_id || !is_of_etcd(old) || !is_of_etcd(follow_up)
+        });
         let kept: Vec<RunId> = self.follow_ups.iter().map(|old| old.run).collect();
         self.findings.retain(|(run, _), _| *run == follow_up.run || kept.contains(run));
         self.follow_ups.push(follow_up.clone());
@@ -239,7 +242,8 @@ impl ClusterState {
     pub fn run_rests(&self, run: &Run) -> bool {
         let incident = run.incident.and_then(|id| self.incidents.get(&id));
         let is_listed = |follow_up: &FollowUp| {
-            follow_up.kind == FollowUpKind::Leftovers && follow_up.run == run.id
+            matches!(follow_up.kind, FollowUpKind::Leftovers | FollowUpKind::Marks)
+                && follow_up.run == run.id
         };
         run.finished.is_some()
             && incident.is_none_or(|incident| self.rests(incident))

@@ -59,6 +59,8 @@ pub enum FollowUpKind {
     Zombies,
     /// That nothing is left of what a repair that was given up left to be done by hand.
     Leftovers,
+    /// That what a run had to leave on Kubernetes objects is taken off.
+    Marks,
 }
 
 /// One record.

@@ -46,9 +46,7 @@ pub enum Pulse {
 impl Heartbeats {
     /// Takes in all leases as they were listed. The list was asked for at `began` and complete at `now`.
     pub fn hear(&mut self, leases: &[Lease], began: Time, now: Time) {
-        if began.since(self.heard) > GAP_MAX {
-            self.forget();
-        }
+        self.age(began);
         let before = std::mem::take(&mut self.beats);
         let beats = leases.iter().map(|lease| {
             let Lease { renewed, lasts, .. } = *lease;
@@ -66,6 +64,13 @@ impl Heartbeats {
         });
         self.beats = beats.collect();
         self.heard = began;
+    }
+
+    /// Forgets all where no list has come for too long.
+    pub fn age(&mut self, now: Time) {
+        if now.since(self.heard) > GAP_MAX {
+            self.forget();
+        }
     }
 
     /// Forgets all: nobody could renew anything, and what stood still then says nothing.

@@ -1,4 +1,5 @@
-//! Which host of the inventory a node stands on: by what identifies its system, else by its address.
+//! Which host of the inventory a node stands on: by what identifies its system, else by its provider's id, else
+//! by its address.
 //!
 //! Machines that were made from one image may share the first. Then, and where a host was never reached,
 //! the address decides; where that is shared too, nothing does.
@@ -10,16 +11,19 @@ use uuid::Uuid;
 use super::evidence::Nodes;
 use crate::domain::base::id::{HostName, NodeName};
 
-/// What is known of a host: the machine that answered there, and the address in the inventory.
-pub type Known<'a> = (&'a HostName, Option<Uuid>, Option<&'a str>);
+/// What is known of a host: the machine that answered there, and its address and provider id in the inventory.
+pub type Known<'a> = (&'a HostName, Option<Uuid>, Option<&'a str>, Option<&'a str>);
 
 /// The host of each node that has one.
 pub fn hosts_of<'a>(
     nodes: &Nodes,
     hosts: impl Iterator<Item = Known<'a>> + Clone,
 ) -> BTreeMap<NodeName, HostName> {
-    let machines = only(hosts.clone().filter_map(|(name, machine, _)| Some((machine?, name))));
-    let addresses = only(hosts.filter_map(|(name, _, address)| Some((address?, name))));
+    let machines = only(hosts.clone().filter_map(|(name, machine, ..)| Some((machine?, name))));
+    let providers = only(hosts.clone().filter_map(|(name, .., id)| Some((id?, name))));
+    let provided =
+        only(nodes.iter().filter_map(|(name, node)| Some((node.provider_id.as_deref()?, name))));
+    let addresses = only(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
     let twins = only(nodes.iter().filter_map(|(name, node)| Some((node.machine?, name))));
     // a machine that came back under another name has left its address to the old one, too
     let pairs = nodes
@@ -29,9 +33,11 @@ pub fn hosts_of<'a>(
     let found = nodes.iter().filter_map(|(name, node)| {
         let machine = node.machine.filter(|machine| twins.get(machine) == Some(&Some(name)));
         let by_machine = machine.and_then(|machine| *machines.get(&machine)?);
+        let id = node.provider_id.as_deref().filter(|id| provided.get(id) == Some(&Some(name)));
+        let by_provider = id.and_then(|id| *providers.get(id)?);
         let own = node.addresses.iter().filter(|at| homes.get(&***at) == Some(&Some(name)));
         let mut at = own.filter_map(|address| *addresses.get(&**address)?);
-        Some((name.clone(), by_machine.or_else(|| at.next())?.clone()))
+        Some((name.clone(), by_machine.or(by_provider).or_else(|| at.next())?.clone()))
     });
     found.collect()
 }
@@ -75,7 +81,7 @@ mod tests {
         .collect();
         let names: Vec<HostName> = hosts.iter().map(|(name, ..)| (*name).into()).collect();
         let known = names.iter().zip(hosts);
-        let known = known.map(|(name, (_, id, at))| (name, id.map(Uuid::from_u128), *at));
+        let known = known.map(|(name, (_, id, at))| (name, id.map(Uuid::from_u128), *at, None));
         let found = hosts_of(&nodes, known);
         assert_eq!(found.get("n1").map(HostName::as_str), at, "{machine:?} {hosts:?}");
     }
@@ -90,7 +96,7 @@ mod tests {
             })
         };
         let host = HostName::from("a");
-        let hosts = || [(&host, None, Some("10.0.0.1"))].into_iter();
+        let hosts = || [(&host, None, Some("10.0.0.1"), None)].into_iter();
         let one: Nodes = [("n1".into(), node())].into_iter().collect();
         assert_eq!(hosts_of(&one, hosts()).len(), 1);
         let two: Nodes = [("n1".into(), node()), ("n2".into(), node())].into_iter().collect();

@@ -131,6 +131,8 @@ pub struct Verbs {
     pub group: &'static str,
     /// The resource, with its subresource where that is meant: `pods/eviction`.
     pub resource: &'static str,
+    /// The one object that is meant, where it is always called so.
+    pub name: Option<&'static str>,
     /// As a role has them: `get`, `patch`.
     pub verbs: &'static [&'static str],
 }

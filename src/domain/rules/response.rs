@@ -10,6 +10,7 @@ use super::{expr::Expr, playbook::model::Arg};
 use crate::domain::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
+    inventory::Mode,
 };
 
 pub mod parse;
@@ -24,11 +25,13 @@ pub enum About {
     Node,
     /// Its API servers.
     Api,
+    /// What its nodes share: the network plugin, and kube-proxy.
+    Network,
 }
 
 impl About {
     /// Every fault domain.
-    pub const ALL: [Self; 3] = [Self::Etcd, Self::Node, Self::Api];
+    pub const ALL: [Self; 4] = [Self::Etcd, Self::Node, Self::Api, Self::Network];
 
     /// The word in YAML.
     pub fn label(self) -> &'static str {
@@ -36,6 +39,7 @@ impl About {
             Self::Etcd => "etcd",
             Self::Node => "node",
             Self::Api => "api",
+            Self::Network => "network",
         }
     }
 
@@ -221,8 +225,8 @@ pub struct Rung {
     pub after: Duration,
     /// False or unknown: passed over.
     pub when: Option<Expr>,
-    /// Whether it runs unasked in a cluster that proposes, too; only where it destroys nothing.
-    pub is_unasked: bool,
+    /// In place of the cluster's: `propose` always asks; `auto`, only where it destroys nothing, does not.
+    pub mode: Option<Mode>,
     /// The playbook's parameters.
     pub with: BTreeMap<String, Arg>,
 }

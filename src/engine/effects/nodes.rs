@@ -17,13 +17,18 @@ use crate::{
             input::{Input, NodesLooked},
         },
         inventory::Cluster,
+        journal::record::FollowUp,
+        rules::{action::Call, expr::Value},
     },
     engine::{leash::Leash, narrate::count_nodes},
-    targets::Target,
+    targets::{Deadline, Target},
 };
 
 /// Before nodes are followed again after a bug broke that off: it may well come again.
 const AGAIN: Duration = Duration::from_mins(1);
+
+/// Limit of taking off all that one run left.
+const UNMARK: Duration = Duration::from_mins(1);
 
 impl Performer {
     /// One look. Its places are its own: API servers that hang take none from a look at etcd.
@@ -52,6 +57,31 @@ impl Performer {
             Input::NodesLooked(lanes.pass(was_silent, &hurry, look).await.ok().flatten())
         };
         self.spawn(name, leash.looks.clone(), Duration::MAX, work, |_| Input::NodesLooked(None));
+    }
+
+    /// Takes off what a run left. One call that fails keeps no other from being made.
+    pub(super) fn unmark(
+        &self,
+        name: &ClusterName,
+        target: Arc<dyn Target>,
+        follow_up: FollowUp,
+        calls: Vec<Call>,
+        leash: &Leash,
+    ) {
+        let (untold, cluster) = (follow_up.clone(), name.clone());
+        let work = async move {
+            let (deadline, mut is_done) = (Deadline::after(UNMARK), true);
+            for call in calls {
+                if let Err(failure) = target.act(&call, &Value::Null, &deadline).await {
+                    tracing::warn!(%cluster, run.id = %call.run, "{} is tried again: {failure}", call.action);
+                    is_done = false;
+                }
+            }
+            Input::Unmarked(follow_up, is_done)
+        };
+        self.spawn(name, leash.looks.clone(), UNMARK, work, move |_| {
+            Input::Unmarked(untold, false)
+        });
     }
 
     /// Keeps the nodes of a cluster at hand, where it has any, until what is returned is dropped.

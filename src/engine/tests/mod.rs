@@ -20,6 +20,7 @@ mod healer;
 mod held;
 mod in_doubt;
 mod laws;
+mod marks;
 mod modes;
 mod moved;
 mod node_runs;

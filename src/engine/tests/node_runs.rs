@@ -8,8 +8,8 @@ use crate::{
         cell::order::{ByHand, OrderError},
         incident::ledger::Ledger,
         inventory::Mode,
-        rules::expr::Value,
-        run::event::Outcome,
+        rules::{action::ErrorKind, expr::Value},
+        run::{event::Outcome, state::Run},
     },
     engine::commands::{CommandError, Order},
     sim::NodeState,
@@ -139,4 +139,38 @@ async fn another_node_under_the_same_name_is_not_the_one_to_repair() {
         assert_eq!(outcome, Outcome::Cancelled);
         assert!(failure.as_ref().unwrap().message.contains(said), "{failure:?}");
     }
+}
+
+/// Rows: C14, E24.
+#[tokio::test(start_paused = true)]
+async fn many_nodes_at_once_lead_to_their_network_and_to_none_of_their_hosts() {
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Auto)).await;
+    for node in ["n2", "n3", "n4"] {
+        bed.patient.set_node(node, NodeState::NotReady);
+        bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
+    }
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    let run = bed.until_rest(300).await;
+    assert_eq!(run.finished.map(|end| end.0), Some(Outcome::Succeeded));
+    let done: Vec<String> = bed.patient.effects().into_iter().map(|effect| effect.0).collect();
+    assert_eq!(done, ["kubernetes.rollout_restart"], "the plugin helped: kube-proxy is left alone");
+}
+
+/// Rows: C8, C10, C12, C14.
+#[tokio::test(start_paused = true)]
+async fn where_no_restart_helps_a_person_is_asked_whether_to_drain_and_that_is_one_attempt() {
+    let patient = three().nodes(["n1", "n2", "n3", "n4"]);
+    let patient = patient.fail_from("host.service.restart", 1, ErrorKind::Tool);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    bed.until(1500, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    assert_eq!(bed.patient.restraints(), [""; 0]);
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.pass(120).await;
+    let ends: Vec<_> = bed.runs().await.into_iter().map(|run| run.finished.unwrap().0).collect();
+    assert_eq!(ends, [Outcome::Undone, Outcome::Succeeded]);
+    assert_eq!(bed.patient.restraints(), ["n4 is cordoned"]);
+    let ledger = bed.known(|state| state.ledgers.values().next().cloned()).await.unwrap();
+    assert_eq!((ledger.attempts(), ledger.last_success().is_some()), (1, true));
 }

@@ -144,3 +144,13 @@ async fn a_run_waits_for_a_node_by_what_is_seen_since_it_asked() {
     assert_eq!(run.finished.map(|(outcome, ..)| outcome), Some(Outcome::Succeeded));
     assert!(bed.now().since(began).as_secs() <= 6, "each poll looks anew");
 }
+
+/// Rows: C17.
+#[tokio::test(start_paused = true)]
+async fn what_leases_showed_during_an_incident_does_not_outlive_it() {
+    let bed = seen().await;
+    bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
+    bed.until(600, "it closes", async |bed| bed.closed().await.is_some()).await;
+    bed.patient.set_node("n2", NodeState::Dead);
+    check(&bed, 90, "up", ["ready", "unreachable", "ready", "ready"]).await;
+}

@@ -59,7 +59,7 @@ impl HealthView {
             row.reason = Some(format!("{}: {}", ill.is.verdict, ill.is.why));
         }
         for (subject, ledger) in cell.state.ledgers.iter().filter(|(_, one)| one.attempts() > 0) {
-            let part = part_of(cell, subject);
+            let Some(part) = part_of(cell, subject) else { continue };
             all.entry(part.clone()).or_insert_with(|| Self::of(&part)).add(ledger);
         }
         all.into_values().collect()
@@ -67,12 +67,13 @@ impl HealthView {
 }
 
 /// What was repaired for a subject; of a response that is not loaded any more its labels tell.
-fn part_of(cell: &Cell, subject: &Subject) -> Part {
+fn part_of(cell: &Cell, subject: &Subject) -> Option<Part> {
     let response = cell.response(subject.response.as_str());
     let node = subject.labels.first().map(|(_, name)| Part::Node(name.as_str().into()));
     match response.map(|response| response.about) {
-        Some(About::Api) => Part::Api,
-        Some(About::Etcd) => Part::Etcd,
-        Some(About::Node) | None => node.unwrap_or(Part::Etcd),
+        Some(About::Api) => Some(Part::Api),
+        Some(About::Network) => None, // each of its nodes has a row
+        Some(About::Etcd) => Some(Part::Etcd),
+        Some(About::Node) | None => node.or(Some(Part::Etcd)),
     }
 }

@@ -52,6 +52,7 @@ impl Life {
             // and what a repair needs is there
             Effect::Reconcile
             | Effect::LookAtNodes(_)
+            | Effect::Unmark(..)
             | Effect::Examine(_)
             | Effect::Renew(_)
             | Effect::Answer(..)

@@ -78,8 +78,23 @@ pub(super) fn drain(world: &mut World, call: &Call) -> Result<Done, Failure> {
     Ok(done([uid(call), ("evicted", evicted), ("stuck", Value::list(stuck))], !had))
 }
 
-pub(super) fn rollout_restart(world: &World) -> Result<Done, Failure> {
-    api(world).map(|()| done([], true))
+/// It helps all whose kubelets run.
+pub(super) fn rollout_restart(world: &mut World) -> Result<Done, Failure> {
+    api(world)?;
+    for node in world.kubernetes.nodes.values_mut().filter(|node| node.state == NodeState::NotReady)
+    {
+        node.state = NodeState::Ready;
+    }
+    Ok(done([], true))
+}
+
+/// Nothing here is deployed from Git.
+pub(super) fn pause_gitops(world: &World) -> Result<Done, Failure> {
+    api(world).map(|()| done([("paused", Value::list(Vec::new()))], false))
+}
+
+pub(super) fn resume_gitops(world: &World) -> Result<Done, Failure> {
+    api(world).map(|()| done([], false))
 }
 
 pub(super) fn network(world: &World) -> Result<Done, Failure> {

@@ -29,7 +29,7 @@ use crate::{
             certificate::Certificate,
             evidence::DataState,
         },
-        inventory::{Cluster, Member},
+        inventory::{Cluster, Member, Transport},
         rules::action::Failure,
     },
     targets::{
@@ -263,9 +263,22 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
     } else {
         Err(format!("is {skew} ms from ours: let both follow one time server"))
     };
-    let host_is = Finding::new(Capability::Host, host, Ok("can be reached".to_owned()));
+    let host_is = Finding::new(Capability::Host, host, reached(cluster, host));
     let clock = Finding::new(Capability::Clock, host, clock);
     [host_is, clock].into_iter().chain(examined.found).collect()
+}
+
+/// What it is worth that a host answers today.
+fn reached(cluster: &Cluster, name: &HostName) -> Result<String, String> {
+    let host = cluster.hosts.get(name).filter(|host| matches!(host.transport, Transport::Pod(_)));
+    let Some(host) = host else { return Ok("can be reached".to_owned()) };
+    let text = "can be reached by its pod, so only while an API server, its kubelet and its container runtime answer";
+    if host.control_plane || cluster.etcd.members.iter().any(|member| member.host == *name) {
+        return Err(format!(
+            "{text}: neither a lost quorum nor the last API server can be repaired that way. Use `transport: ssh`"
+        ));
+    }
+    Ok(format!("{text}: a kubelet that is dead cannot be started that way"))
 }
 
 async fn answers(cluster: &Cluster, member: &Member) -> Finding {

@@ -1,13 +1,16 @@
 //! The ways to the API servers of a cluster, made anew from time to time.
 
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
 use tokio::time::timeout;
 
-use super::client::{Ways, late};
+use super::client::{Way, Ways, late};
 use crate::{
     domain::{
         base::id::HostName,
@@ -31,6 +34,8 @@ pub(super) struct Access {
     /// Of one question.
     pub(super) limit: Duration,
     ways: Mutex<Option<(Instant, Arc<Ways>)>>,
+    /// How often the way by which nodes are read has failed.
+    turns: AtomicUsize,
 }
 
 impl Access {
@@ -39,12 +44,33 @@ impl Access {
         let way = cluster.kubernetes.clone()?;
         let planes = cluster.hosts.iter().filter(|(_, host)| host.control_plane);
         let planes = planes.filter_map(|(name, host)| Some((name.clone(), host.address.clone()?)));
-        let limit = cluster.probe_timeout.max(LIMIT_MIN);
-        Some(Self { way, planes: planes.collect(), limit, ways: Mutex::default() })
+        Some(Self { planes: planes.collect(), ..Self::to(way, cluster.probe_timeout) })
+    }
+
+    /// To whichever one a kubeconfig leads.
+    pub(super) fn to(way: Kubernetes, limit: Duration) -> Self {
+        Self {
+            way,
+            planes: Vec::new(),
+            limit: limit.max(LIMIT_MIN),
+            ways: Mutex::default(),
+            turns: AtomicUsize::new(0),
+        }
     }
 
     fn known(&self) -> MutexGuard<'_, Option<(Instant, Arc<Ways>)>> {
         self.ways.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The way by which nodes and leases are read: the kubeconfig's, until that fails.
+    pub(super) fn current<'w>(&self, ways: &'w Ways) -> &'w Way {
+        let nth = self.turns.load(Ordering::Relaxed) % ways.all().count();
+        ways.all().nth(nth).unwrap_or(&ways.named)
+    }
+
+    /// That way has failed: another control plane may answer.
+    pub(super) fn turn(&self) {
+        self.turns.fetch_add(1, Ordering::Relaxed);
     }
 
     /// What we show may have been renewed.

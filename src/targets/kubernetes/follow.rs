@@ -79,6 +79,7 @@ impl Following {
                 Err(silence) => {
                     // also a version may be gone, or never have been: a restored etcd can be behind it
                     version = None;
+                    access.turn();
                     self.0.send_modify(|followed| followed.trouble = Some(silence));
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE[1]);
@@ -94,7 +95,7 @@ impl Following {
         version: &mut Option<String>,
     ) -> Result<(), Silence> {
         let (ways, limit) = (access.ways().await?, access.limit);
-        let client = &ways.named.client;
+        let client = &access.current(&ways).client;
         let from = match version.take() {
             Some(version) => version,
             None => self.list(client, limit).await?,

@@ -19,6 +19,7 @@ mod follow;
 mod leases;
 mod node;
 mod objects;
+pub(crate) mod pod;
 mod servers;
 
 use std::{fmt, time::Instant};
@@ -43,10 +44,15 @@ use crate::domain::{
 
 /// What is asked of the API whatever is repaired: by looks, and to tell people beside a node.
 pub const ALWAYS: &[Verbs] = &[
-    Verbs { group: "", resource: "nodes", verbs: &["get", "list", "watch"] },
-    Verbs { group: "", resource: "namespaces", verbs: &["get"] },
-    Verbs { group: "coordination.k8s.io", resource: "leases", verbs: &["list"] },
-    Verbs { group: "events.k8s.io", resource: "events", verbs: &["get", "create", "patch"] },
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "list", "watch"] },
+    Verbs { group: "", resource: "namespaces", name: None, verbs: &["get"] },
+    Verbs { group: "coordination.k8s.io", resource: "leases", name: None, verbs: &["list"] },
+    Verbs {
+        group: "events.k8s.io",
+        resource: "events",
+        name: None,
+        verbs: &["get", "create", "patch"],
+    },
 ];
 
 /// One cluster's Kubernetes.
@@ -108,7 +114,7 @@ impl Kubernetes {
 
     async fn leases(&self, ways: &Ways, now: Now<'_>) -> Reading<Vec<Lease>> {
         let (began, limit) = (Instant::now(), self.access.limit);
-        let leases = timeout(limit, leases::list(&ways.named.client, limit)).await;
+        let leases = timeout(limit, leases::list(&self.access.current(ways).client, limit)).await;
         reading(leases.unwrap_or_else(|_| Err(late(limit))), began, now)
     }
 }

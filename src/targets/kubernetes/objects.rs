@@ -32,7 +32,7 @@ const TRIES: usize = 8;
 /// One API server that answered.
 #[derive(Clone)]
 pub(super) struct Server {
-    client: Client,
+    pub(super) client: Client,
     limit: Duration,
 }
 
@@ -110,6 +110,19 @@ pub(super) async fn find(cluster: &Cluster, path: &str) -> Result<(Server, Json)
         let message = format!("{}: its entry in the inventory names no Kubernetes", cluster.name);
         return Err(Refusal::ours(Failure::new(ErrorKind::Invalid, message)));
     };
+    find_by(&access, path).await
+}
+
+/// The same in the cluster that manages this one, which may be itself.
+pub(super) async fn find_above(cluster: &Cluster, path: &str) -> Result<(Server, Json), Refusal> {
+    match cluster.management.clone() {
+        Some(way) => find_by(&Access::to(way, cluster.probe_timeout), path).await,
+        None => find(cluster, path).await,
+    }
+}
+
+/// The same by these ways.
+pub(super) async fn find_by(access: &Access, path: &str) -> Result<(Server, Json), Refusal> {
     let ways = access.ways().await.map_err(|silence| Refusal::of(&silence, path))?;
     let asked = ways.all().map(|way| {
         let server = Server { client: way.client.clone(), limit: access.limit };

@@ -18,7 +18,7 @@ use crate::domain::{
         playbook::{arguments, model::Entry},
     },
     run::{
-        event::{EntryKey, RunEvent},
+        event::{EntryKey, List, RunEvent},
         state::{Run, Stage, StepRun},
         todo::At,
     },
@@ -79,7 +79,10 @@ impl Draft {
             self.doubt(run, key, wrong);
             return true;
         }
-        let node = args.get("node").and_then(Value::as_str);
+        // what takes off only this run's own marks harms no other node, and not all of them stood on the node
+        let is_own = self.cell.unmarking(run, &(key.clone(), entry), self.now).is_some();
+        let node =
+            args.get("node").and_then(Value::as_str).filter(|_| !is_own || key.list == List::Undo);
         if let Some(why) = node.and_then(|node| self.cell.replaced(&run.plan, node)) {
             self.record(run.id, RunEvent::EntrySkipped { entry: key, why });
             return true;

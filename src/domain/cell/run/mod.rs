@@ -39,6 +39,7 @@ use crate::domain::{
     rules::{
         action::{ErrorKind, Failure},
         playbook::model::Destroys,
+        response::About,
     },
     run::{
         event::{Outcome, RunEvent, RunRecord},
@@ -201,6 +202,7 @@ impl Draft {
             }
         }
         self.look_out_for_leftovers(run);
+        self.look_out_for_marks(run);
         self.record(run.id, RunEvent::RunFinished { outcome, failure });
         self.run_ended(run.id, outcome);
         self.look_soon();
@@ -217,8 +219,8 @@ impl Draft {
         // what is parked waits for a person, whatever the cluster does meanwhile; and what destroys
         // nothing and has begun to change something may be why the cluster is back
         let has_begun = run.plan.destroys == Destroys::Nothing && has_changed(run);
-        let is_open =
-            run.is_active() && run.past_return.is_none() && run.unwind.is_none() && !has_begun;
+        let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
+        let is_open = may_turn && !has_begun;
         let gives_back = is_open && run.plan.destroys == Destroys::Data && !run.quiesced.is_empty();
         let (id, incident) = (run.id, run.incident);
         if gives_back && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive()) {
@@ -233,12 +235,17 @@ impl Draft {
         let answers = incident.and_then(|id| Some(&self.incident(id)?.subject.response));
         let gives_way =
             answers.is_some_and(|response| inhibited(&self.cell, response, self.now).is_some());
+        // nothing about nodes or API servers comes to an end without etcd, whoever began it and however far it is
+        let is_stranded = may_turn
+            && aim.about != About::Etcd
+            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
         let needless = &mut self.cell.sight.needless;
-        *needless = if (is_back || gives_way) && is_open { *needless + 1 } else { 0 };
+        *needless =
+            if ((is_back || gives_way) && is_open) || is_stranded { *needless + 1 } else { 0 };
         if *needless < 2 {
             return;
         }
-        let why = if gives_way {
+        let why = if gives_way || is_stranded {
             "a graver incident of this cluster goes first"
         } else {
             domain.came_back()

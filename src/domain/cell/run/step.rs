@@ -281,7 +281,7 @@ impl Draft {
     pub(super) fn resolve(&mut self, run: &Run, at: &At<'_>) -> Moved {
         let place = Place::Step(at.path.clone());
         if let Some(under_way) = self.cell.driving.under_way.get(&place) {
-            if matches!(under_way, UnderWay::Acting) && run.unwind.is_some() && is_ours_alone(at) {
+            if matches!(under_way, UnderWay::Acting) && run.unwind.is_some() && is_cut_off(at) {
                 self.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
             }
             return false;
@@ -439,11 +439,12 @@ impl Draft {
     }
 }
 
-/// Whether a step touches nothing but our own files and removes what it made: on the way back nobody
-/// wants its result, and a copy may take minutes.
-fn is_ours_alone(at: &At<'_>) -> bool {
+/// Whether a step touches nothing but our own files and removes what it made, or consists of requests to an API
+/// server: on the way back nobody wants its result, and a copy may take minutes, a drain half an hour.
+fn is_cut_off(at: &At<'_>) -> bool {
     matches!(&at.step.kind, StepKind::Action(action)
-        if action.traits.on_resume == OnResume::Rerun && !action.traits.changes.is_of_cluster())
+        if action.traits.on_resume == OnResume::Rerun 
+            && (!action.traits.changes.is_of_cluster() || action.traits.changes == Changes::Nodes))
 }
 
 /// The entry of a plan.

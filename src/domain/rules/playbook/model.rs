@@ -3,11 +3,7 @@
 //! Expressions and templates are compiled and typed; names are resolved. Text that a person wrote
 //! stays with it ([`Playbook::text`]): the plan stores it, so that a run never depends on the file.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -79,16 +75,14 @@ impl Playbook {
         self.steps.iter().all(reads)
     }
 
-    /// The names of all actions that a run of it may call.
-    pub fn actions(&self) -> BTreeSet<&str> {
-        fn named<'p>(steps: &'p [Step], to: &mut BTreeSet<&'p str>) {
+    /// All calls that a run of it may make.
+    pub fn calls(&self) -> Vec<&ActionCall> {
+        fn named<'p>(steps: &'p [Step], to: &mut Vec<&'p ActionCall>) {
             for step in steps {
                 let entries = step.undo.iter().chain(&step.finally);
-                to.extend(entries.map(|entry| entry.call.action.as_str()));
+                to.extend(entries.map(|entry| &entry.call));
                 match &step.kind {
-                    StepKind::Action(call) => {
-                        to.insert(&call.action);
-                    }
+                    StepKind::Action(call) => to.push(call),
                     StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => {
                         named(steps, to);
                     }
@@ -100,7 +94,7 @@ impl Playbook {
                 }
             }
         }
-        let mut all = BTreeSet::new();
+        let mut all = Vec::new();
         named(&self.steps, &mut all);
         all
     }

@@ -56,7 +56,7 @@ pub struct Places {
 pub struct RungPlaces {
     /// The playbook's name.
     pub playbook: Range<usize>,
-    /// `mode`.
+    /// `mode`, where that is `auto`.
     pub mode: Option<Range<usize>>,
     /// Values by parameter name.
     pub with: BTreeMap<String, Range<usize>>,
@@ -254,14 +254,14 @@ fn rung(node: &Node, schema: &Schema, sink: &mut Sink<'_>, places: &mut Places) 
     let playbook = fields.need("playbook", sink);
     let after = fields.get("after").and_then(|node| duration(node, &SPAN, sink));
     let when = fields.get("when").map(|node| condition(node, schema, sink));
-    let mode = fields.get("mode");
-    let is_unasked = mode.is_some_and(|node| word(node, &[Mode::Auto.label()], sink).is_some());
+    let (written, words) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
+    let mode = written.and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let with = fields.get("with");
     fields.finish(sink);
     let playbook = playbook?;
     let name = Names::Kebab.read(playbook, sink)?;
     let mut place = RungPlaces { playbook: playbook.span.clone(), ..RungPlaces::default() };
-    place.mode = mode.map(|node| node.span.clone());
+    place.mode = written.filter(|_| mode == Some(Mode::Auto)).map(|node| node.span.clone());
     let mut params = BTreeMap::new();
     if let Some(mut fields) = with.and_then(|node| Fields::of(node, sink)) {
         for (key, value) in fields.rest() {
@@ -275,7 +275,7 @@ fn rung(node: &Node, schema: &Schema, sink: &mut Sink<'_>, places: &mut Places) 
     };
     places.rungs.push(place);
     let after = after.unwrap_or(Duration::ZERO);
-    Some(Rung { playbook: PlaybookName::from(name), after, when, is_unasked, with: params })
+    Some(Rung { playbook: PlaybookName::from(name), after, when, mode, with: params })
 }
 
 fn param(node: &Node, schema: &Schema, sink: &mut Sink<'_>) -> Option<Arg> {

@@ -92,11 +92,11 @@ fn what_a_response_says_about_others_is_checked() {
 
 #[test]
 fn a_rung_runs_unasked_only_where_it_destroys_nothing() {
-    with("after: 3m", "after: 3m, mode: propose", &[("Q104", 12, 38)]);
+    with("after: 3m", "after: 3m, mode: observe", &[("Q104", 12, 38)]);
     let playbook = with_steps("    - {name: look, etcd.look: {}}\n");
     let response = GOOD.replace("after: 3m", "after: 3m, mode: auto");
     let rules = check(&format!("{response}---\n{playbook}"), &[]);
-    assert!(rules.responses["r"].ladder[0].is_unasked);
+    assert_eq!(rules.responses["r"].ladder[0].mode, Some(crate::domain::inventory::Mode::Auto));
     let harmful = playbook.replace("destroys: nothing", "destroys: member\n  verify: 'true'");
     check(&format!("{response}---\n{harmful}"), &[("Q306", 12, 38)]);
 }

@@ -75,7 +75,7 @@ const OF_NODES: [&str; 5] =
 const CALLED: [&str; 1] = ["etcd-join-member"];
 
 /// Actions that do the same work again when they are run again: they clean up after themselves.
-const REPEATABLE: [&str; 14] = [
+const REPEATABLE: [&str; 15] = [
     "etcd.claim",
     "etcd.unclaim",
     "etcd.snapshot",
@@ -89,6 +89,7 @@ const REPEATABLE: [&str; 14] = [
     "etcd.move_leader",
     "kubernetes.cordon",
     "kubernetes.drain",
+    "kubernetes.pause_healers",
     "kubernetes.rollout_restart",
 ];
 
@@ -192,8 +193,11 @@ impl Case {
         if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
             bed.patient.set_node("n3", NodeState::Dead);
         }
+        if self.playbook == "network-restart" {
+            bed.patient.set_node("n3", NodeState::NotReady);
+        }
         if self.playbook == "node-replace" {
-            bed.pass(120).await;
+            bed.pass(240).await;
         }
         if self.playbook == "api-server-restart" {
             bed.patient.set_plane("h-m1", PlaneState::Stopped);

@@ -161,7 +161,7 @@ fn attempt(way: Transport) -> Attempt {
     let connects = tokio::spawn(async move {
         let mut holds = AGAIN;
         let connected = match &way {
-            Transport::Agent(command) => {
+            Transport::Agent(command) | Transport::Pod(command) => {
                 let connected = timeout(SILENCE, connect(command)).await;
                 connected.unwrap_or_else(|_| Err(late(SILENCE)))
             }

@@ -16,7 +16,8 @@ use crate::{
 
 /// Whose cordon it is: the run's.
 const OURS: &str = "quorate.dev/cordoned-by";
-const VERBS: &[Verbs] = &[Verbs { group: "", resource: "nodes", verbs: &["get", "patch"] }];
+const VERBS: &[Verbs] =
+    &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
 
 /// `kubernetes.cordon`.
 #[derive(Debug)]

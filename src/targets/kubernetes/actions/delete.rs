@@ -16,7 +16,7 @@ use crate::{
     },
     targets::{
         action::{Action, Doing, On, arg},
-        kubernetes::objects::find,
+        kubernetes::objects::{Refusal, Server, find, find_above},
     },
 };
 
@@ -34,10 +34,11 @@ impl Delete {
             output: Type::record([("uid", Type::Str), ("path", Type::Str)]),
             is_final: true,
             verbs: &[
-                Verbs { group: "", resource: "nodes", verbs: &["get", "delete"] },
+                Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] },
                 Verbs {
                     group: "cluster.x-k8s.io",
                     resource: "machines",
+                    name: None,
                     verbs: &["get", "delete"],
                 },
             ],
@@ -61,7 +62,7 @@ impl Action for Delete {
         Box::pin(async move {
             let subject = Subject::of(on).await?;
             let (path, object) = match on.call.text("what") {
-                Some("machine") => machine(&subject).await?,
+                Some("machine") => machine(on, &subject).await?,
                 Some(_) | None => (subject.path.clone(), subject.object.clone()),
             };
             let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
@@ -72,7 +73,7 @@ impl Action for Delete {
     fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (path, uid) = target(before)?;
-            let (server, object) = match find(on.cluster, path).await {
+            let (server, object) = match read(on, path).await {
                 Err(refusal) if refusal.is_absent() => return Ok(deleted(before, false)),
                 found => found?,
             };
@@ -87,7 +88,7 @@ impl Action for Delete {
     fn probe<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Probed> {
         Box::pin(async move {
             let (path, uid) = target(before)?;
-            Ok(match find(on.cluster, path).await {
+            Ok(match read(on, path).await {
                 Ok((_, object)) if is_there(&object, uid) => {
                     Probed::not_done(format!("{path} is there"))
                 }
@@ -108,6 +109,14 @@ impl Action for Delete {
     }
 }
 
+/// Reads what is to be deleted, in the cluster that has it.
+async fn read(on: On<'_>, path: &str) -> Result<(Server, Json), Refusal> {
+    match on.call.text("what") {
+        Some("machine") => find_above(on.cluster, path).await,
+        Some(_) | None => find(on.cluster, path).await,
+    }
+}
+
 /// Whether it is this one, and nobody deletes it.
 fn is_there(object: &Json, uid: &str) -> bool {
     object["metadata"]["uid"] == uid && object["metadata"]["deletionTimestamp"].is_null()
@@ -123,14 +132,14 @@ fn target(before: &Value) -> Result<(&str, &str), Failure> {
     text("path").zip(text("uid")).ok_or_else(unread)
 }
 
-/// The machine of a node, where this cluster manages it.
-async fn machine(subject: &Subject) -> Result<(String, Json), Failure> {
+/// The machine of a node.
+async fn machine(on: On<'_>, subject: &Subject) -> Result<(String, Json), Failure> {
     let refused = |why: &str| Err(Failure::new(ErrorKind::NotFound, why));
-    match Machine::of(subject).await? {
-        Machine::Here(path, object) => Ok((path, object)),
-        Machine::Elsewhere => {
-            refused("its machine is managed from another cluster: delete it there")
-        }
+    match Machine::of(on.cluster, subject).await? {
+        Machine::Found(Subject { path, object, .. }) => Ok((path, object)),
+        Machine::Elsewhere => refused(
+            "its machine is managed from another cluster: name that as `kubernetes.management`",
+        ),
         Machine::None => refused("no machine of Cluster API is noted on the node"),
     }
 }

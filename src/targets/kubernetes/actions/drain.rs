@@ -55,10 +55,10 @@ impl Drain {
                 ("stuck", Type::list(Type::Str)),
             ]),
             verbs: &[
-                Verbs { group: "", resource: "nodes", verbs: &["get"] },
-                Verbs { group: "", resource: "pods", verbs: &["list"] },
-                Verbs { group: "", resource: "pods/eviction", verbs: &["create"] },
-                Verbs { group: "apps", resource: "daemonsets", verbs: &["get"] },
+                Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
+                Verbs { group: "", resource: "pods", name: None, verbs: &["list"] },
+                Verbs { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
+                Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
             ],
             timeout: Duration::from_mins(10),
             ..ActionSpec::new(

@@ -5,16 +5,17 @@
 //! themselves; the others are marks that stay until they are taken back, and so are only taken by a step that
 //! takes them back whatever happens.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use jiff::Timestamp;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::{
     hold::{Hold, holder},
     kured, lease,
     machine::Machine,
-    subject::{Subject, annotation, node, owned, owners, uid, word},
+    marks::{mark, unmark},
+    subject::{Subject, annotation, node, uid, word},
 };
 use crate::{
     domain::{
@@ -34,8 +35,6 @@ use crate::{
 
 /// Longer than any repair of a node: after that even what nobody took back is over.
 const LASTS: Duration = Duration::from_hours(3);
-/// Which of the marks are of which run.
-const OURS: &str = "quorate.dev/paused-by";
 /// What keeps the cluster autoscaler from taking a node away.
 const AUTOSCALER: (&str, &str) = ("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true");
 /// The same for karpenter, save for its own repair.
@@ -71,12 +70,23 @@ impl Pause {
 }
 
 const VERBS: &[Verbs] = &[
-    Verbs { group: "", resource: "nodes", verbs: &["get", "patch"] },
-    Verbs { group: "apps", resource: "daemonsets", verbs: &["get", "list", "patch"] },
-    Verbs { group: "cluster.x-k8s.io", resource: "machines", verbs: &["get", "patch"] },
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] },
+    Verbs {
+        group: "apps",
+        resource: "daemonsets",
+        name: Some("kured"),
+        verbs: &["get", "list", "patch"],
+    },
+    Verbs {
+        group: "cluster.x-k8s.io",
+        resource: "machines",
+        name: None,
+        verbs: &["get", "list", "patch"],
+    },
     Verbs {
         group: "coordination.k8s.io",
         resource: "leases",
+        name: None,
         verbs: &["get", "create", "patch", "delete"],
     },
 ];
@@ -88,9 +98,9 @@ impl Action for Pause {
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
-            let (subject, run) = (Subject::of(on).await?, on.call.run.to_string());
+            let subject = Subject::of(on).await?;
             let hold = Hold { holder: holder(on.call.run), now: Timestamp::now(), lasts: LASTS };
-            let paused = pause(&subject, &hold, &run, &despite(on.call)).await;
+            let paused = pause(on, &subject, &hold).await;
             // whoever was at work in the moment of the pause shows by now
             let paused = match paused {
                 Ok(paused) => {
@@ -101,7 +111,7 @@ impl Action for Pause {
             };
             let paused = match paused {
                 Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
-                Err(failure) => return Err(given_up(&subject, &hold, &run, failure).await),
+                Err(failure) => return Err(given_up(on, failure).await),
             };
             let until =
                 hold.now.saturating_add(jiff::SignedDuration::try_from(LASTS).unwrap_or_default());
@@ -118,8 +128,8 @@ impl Action for Pause {
 }
 
 /// Takes back what was paused until a failure.
-async fn given_up(subject: &Subject, hold: &Hold, run: &str, failure: Failure) -> Failure {
-    let Err(left) = resume(subject, &hold.holder, run).await else { return failure };
+async fn given_up(on: On<'_>, failure: Failure) -> Failure {
+    let Err(left) = resume(on).await else { return failure };
     let message = format!("{failure}. What was paused until then may be so still: {left}");
     Failure { message, ..failure }
 }
@@ -141,13 +151,9 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
 }
 
 /// Pauses all there are; who they are.
-async fn pause(
-    subject: &Subject,
-    hold: &Hold,
-    run: &str,
-    despite: &[&str],
-) -> Result<Vec<&'static str>, Failure> {
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<&'static str>, Failure> {
     must_be_idle(subject)?;
+    let (run, despite) = (&on.call.run.to_string(), despite(on.call));
     let mut paused = Vec::new();
     if lease::take(subject, hold).await? {
         paused.push("medik8s");
@@ -165,19 +171,20 @@ async fn pause(
         marks.push(KARPENTER);
         paused.push("karpenter");
     }
-    mark(subject, &subject.path, &subject.object, &marks, run).await?;
+    mark(subject, &marks, run).await?;
     paused.push("cluster-autoscaler");
-    match Machine::of(subject).await? {
-        Machine::Here(path, machine) => {
+    match Machine::of(on.cluster, subject).await? {
+        Machine::Found(machine) => {
+            // as it is with the mark: what its health check found until then is still acted on
+            let machine = mark(&machine, &[MACHINE], run).await?;
             if let Some(why) = is_remediated(&machine) {
                 return Err(refused(format!("Cluster API works on the node's machine: {why}")));
             }
-            mark(subject, &path, &machine, &[MACHINE], run).await?;
             paused.push("cluster-api");
         }
         Machine::Elsewhere if !despite.contains(&"cluster-api") => {
             return Err(refused(
-                "Cluster API manages the node from another cluster, where nobody here can pause it: pause its health check there, and say so by `despite: [cluster-api]`",
+                "Cluster API manages the node from another cluster: name that as `kubernetes.management`, or pause its health check there and say so by `despite: [cluster-api]`",
             ));
         }
         Machine::Elsewhere | Machine::None => {}
@@ -191,64 +198,38 @@ fn is_remediated(machine: &Json) -> Option<&'static str> {
         return Some("it is being deleted");
     }
     let conditions = machine["status"]["conditions"].as_array().into_iter().flatten();
+    let is_paused =
+        conditions.clone().any(|one| one["type"] == "Paused" && one["status"] == "True");
+    if is_paused || annotation(machine, "cluster.x-k8s.io/paused").is_some() {
+        return Some("somebody has paused it, as for a move of its cluster");
+    }
     let mut failed =
         conditions.filter(|one| one["type"] == "OwnerRemediated" && one["status"] == "False");
     failed.next().map(|_| "its health check has asked for another one")
 }
 
-/// Puts annotations on an object, and notes which were not there.
-async fn mark(
-    subject: &Subject,
-    path: &str,
-    object: &Json,
-    marks: &[(&str, &str)],
-    run: &str,
-) -> Result<bool, Failure> {
-    let put = |object: &Json| {
-        let mut ours = owners(object, OURS);
-        let new = marks.iter().filter(|(key, _)| annotation(object, key).is_none());
-        let mut annotations: BTreeMap<&str, Json> =
-            new.map(|(key, value)| (*key, json!(value))).collect();
-        if annotations.is_empty() {
-            return Ok(None);
-        }
-        ours.extend(annotations.keys().map(|key| ((*key).to_owned(), run.to_owned())));
-        annotations.insert(OURS, owned(&ours));
-        Ok(Some(json!({"metadata": {"annotations": annotations}})))
-    };
-    subject.server.change(path, object.clone(), put).await
-}
-
-/// Takes off those that this run put there.
-async fn unmark(subject: &Subject, path: &str, object: &Json, run: &str) -> Result<bool, Failure> {
-    let take_off = |object: &Json| {
-        let (own, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            owners(object, OURS).into_iter().partition(|(_, owner)| owner == run);
-        let mut annotations: BTreeMap<&str, Json> =
-            own.keys().map(|key| (key.as_str(), Json::Null)).collect();
-        if annotations.is_empty() {
-            return Ok(None);
-        }
-        annotations.insert(OURS, owned(&others));
-        Ok(Some(json!({"metadata": {"annotations": annotations}})))
-    };
-    subject.server.change(path, object.clone(), take_off).await
-}
-
 /// Takes back all that this run paused. One that fails keeps no other from it.
-async fn resume(subject: &Subject, holder: &str, run: &str) -> Result<bool, Failure> {
-    let machine = async {
-        match Machine::of(subject).await? {
-            Machine::Here(path, machine) => unmark(subject, &path, &machine, run).await,
-            Machine::Elsewhere | Machine::None => Ok(false),
+async fn resume(on: On<'_>) -> Result<bool, Failure> {
+    let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
+    let (server, _) = find(on.cluster, "/version").await?;
+    let mut all = vec![kured::give_back(&server, &holder).await];
+    let mut machine = Machine::None;
+    // with a node goes what stood on it and its lease, and nothing else
+    match Subject::if_there(on).await {
+        Ok(Some(node)) => {
+            all.extend([unmark(&node, &run).await, lease::give_back(&node, &holder).await]);
+            machine = Machine::of(on.cluster, &node).await.unwrap_or(Machine::None);
         }
+        Ok(None) => {}
+        Err(failure) => all.push(Err(failure)),
+    }
+    let machines = match machine {
+        Machine::Found(machine) => vec![machine],
+        Machine::Elsewhere | Machine::None => Machine::all(on.cluster).await?,
     };
-    let all = [
-        machine.await,
-        unmark(subject, &subject.path, &subject.object, run).await,
-        kured::give_back(&subject.server, holder).await,
-        lease::give_back(subject, holder).await,
-    ];
+    for machine in machines {
+        all.push(unmark(&machine, &run).await);
+    }
     all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }
 
@@ -277,15 +258,7 @@ impl Action for Resume {
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
-        Box::pin(async move {
-            let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
-            if let Some(subject) = Subject::if_there(on).await? {
-                return Ok(done(resume(&subject, &holder, &run).await?));
-            }
-            // with a node all goes that stood on it, and the lock of kured is of no node
-            let (server, _) = find(on.cluster, "/version").await?;
-            Ok(done(kured::give_back(&server, &holder).await?))
-        })
+        Box::pin(async move { resume(on).await.map(done) })
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {

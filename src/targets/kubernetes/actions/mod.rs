@@ -5,15 +5,18 @@
 mod cordon;
 mod delete;
 mod drain;
+mod gitops;
 mod healers;
 mod hold;
 mod kured;
 mod lease;
 mod machine;
+mod marks;
 mod pods;
 mod rollout;
 mod subject;
 mod taint;
+mod workload;
 
 use crate::targets::action::Action;
 
@@ -30,5 +33,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(delete::Delete::new()),
         Box::new(healers::Pause::new()),
         Box::new(healers::Resume::new()),
+        Box::new(gitops::Pause::new()),
+        Box::new(gitops::Resume::new()),
     ]
 }

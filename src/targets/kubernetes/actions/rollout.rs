@@ -5,21 +5,23 @@
 
 use serde_json::{Value as Json, json};
 
-use super::subject::{kubectl, word};
+use super::{
+    subject::{kubectl, word},
+    workload,
+};
 use crate::{
     domain::rules::{
         action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
         expr::{Type, Value},
     },
     targets::{
-        action::{Action, Doing, On, arg, optional},
-        kubernetes::objects::{find, name},
+        action::{Action, Doing, On, optional},
+        kubernetes::objects::find,
     },
 };
 
 /// What kubectl notes there, too.
 const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
-const KINDS: &[&str] = &["daemonset", "deployment", "statefulset"];
 
 /// `kubernetes.rollout_restart`.
 #[derive(Debug)]
@@ -28,15 +30,26 @@ pub(super) struct Restart(ActionSpec);
 impl Restart {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![
-                arg("kind", ArgType::Word(KINDS), "What it is."),
-                arg("namespace", ArgType::Text, "Its namespace."),
-                arg("name", ArgType::Text, "Its name."),
-            ],
+            args: workload::args(),
             verbs: &[
-                Verbs { group: "apps", resource: "daemonsets", verbs: &["get", "patch"] },
-                Verbs { group: "apps", resource: "deployments", verbs: &["get", "patch"] },
-                Verbs { group: "apps", resource: "statefulsets", verbs: &["get", "patch"] },
+                Verbs {
+                    group: "apps",
+                    resource: "daemonsets",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
+                Verbs {
+                    group: "apps",
+                    resource: "deployments",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
+                Verbs {
+                    group: "apps",
+                    resource: "statefulsets",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
             ],
             ..ActionSpec::new(
                 "kubernetes.rollout_restart",
@@ -58,16 +71,19 @@ impl Action for Restart {
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
-        let of = |name, hole| word(on.call, name, hole);
-        let what = format!("{}/{}", of("kind", "<kind>"), of("name", "<name>"));
-        vec![kubectl(&["-n", of("namespace", "<namespace>"), "rollout", "restart", &what])]
+        let what = workload::shown(on.call);
+        vec![kubectl(&[
+            "-n",
+            word(on.call, "namespace", "<namespace>"),
+            "rollout",
+            "restart",
+            &what,
+        ])]
     }
 }
 
 async fn restart(on: On<'_>) -> Result<Done, Failure> {
-    let text = |name| on.call.text(name).unwrap_or_default();
-    let (namespace, own) = (name(text("namespace"))?, name(text("name"))?);
-    let path = format!("/apis/apps/v1/namespaces/{namespace}/{}s/{own}", text("kind"));
+    let path = workload::path(on.call)?;
     let (server, object) = find(on.cluster, &path).await?;
     // the time of the step: once more is no second restart
     let at = on.call.started_at.to_string();
@@ -110,6 +126,17 @@ const NETWORKS: &[&str] = &[
     "rke2-canal",
     "weave-net",
 ];
+/// Where their makers put them. Elsewhere anybody may call a daemon set so.
+const NAMESPACES: &[&str] = &[
+    "calico-system",
+    "cilium",
+    "cilium-system",
+    "kube-flannel",
+    "kube-ovn",
+    "kube-system",
+    "openshift-ovn-kubernetes",
+    "ovn-kubernetes",
+];
 const PROXY: &str = "kube-proxy";
 
 /// `kubernetes.network`.
@@ -118,14 +145,14 @@ pub(super) struct Network(ActionSpec);
 
 impl Network {
     pub(super) fn new() -> Self {
-        let also = "Names of more daemon sets that are part of it.";
+        let also = "Names of more daemon sets that are part of it, in whatever namespace.";
         Self(ActionSpec {
             args: vec![optional("also", ArgType::List(Box::new(ArgType::Text)), also)],
             output: Type::record([
                 ("names", Type::list(Type::Str)),
                 ("namespaces", Type::map(Type::Str)),
             ]),
-            verbs: &[Verbs { group: "apps", resource: "daemonsets", verbs: &["list"] }],
+            verbs: &[Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }],
             ..ActionSpec::new(
                 "kubernetes.network",
                 Changes::Nothing,
@@ -145,7 +172,7 @@ impl Action for Network {
         Box::pin(async move {
             let (_, mut sets) = find(on.cluster, "/apis/apps/v1/daemonsets").await?;
             let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-            Ok(Done { output: network(&sets, &also(on.call)), changed: false })
+            Ok(Done { output: network(&sets, &also(on.call))?, changed: false })
         })
     }
 }
@@ -156,17 +183,24 @@ fn also(call: &Call) -> Vec<&str> {
 }
 
 /// Those of the network, each with its namespace.
-fn network(sets: &[Json], also: &[&str]) -> Value {
+fn network(sets: &[Json], also: &[&str]) -> Result<Value, Failure> {
     let found = sets.iter().filter_map(|set| {
         let name = set["metadata"]["name"].as_str()?;
-        let is_part = NETWORKS.contains(&name) || name == PROXY || also.contains(&name);
-        is_part.then_some((name, set["metadata"]["namespace"].as_str()?))
+        let space = set["metadata"]["namespace"].as_str()?;
+        let is_usual = (NETWORKS.contains(&name) || name == PROXY) && NAMESPACES.contains(&space);
+        (is_usual || also.contains(&name)).then_some((name, space))
     });
     let mut found: Vec<(&str, &str)> = found.collect();
     found.sort_unstable_by_key(|(name, _)| (*name == PROXY, *name));
+    if let Some([(name, one), (_, other)]) = found.windows(2).find(|two| two[0].0 == two[1].0) {
+        let message = format!(
+            "both {one} and {other} have a daemon set {name}: restart the right one by hand"
+        );
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
     let names = found.iter().map(|(name, _)| Value::str(*name)).collect();
     let namespaces = Value::map(found.iter().map(|(name, space)| (*name, Value::str(*space))));
-    Value::map([("names", Value::list(names)), ("namespaces", namespaces)])
+    Ok(Value::map([("names", Value::list(names)), ("namespaces", namespaces)]))
 }
 
 #[cfg(test)]
@@ -183,9 +217,11 @@ mod tests {
             set("calico-node", "calico-system"),
             set("calico-node-logs", "x"),
             set("own-cni", "net"),
+            set("calico-node", "tenant"),
         ];
+        assert_eq!(network(&sets, &["calico-node"]).unwrap_err().kind, ErrorKind::Conflict);
         let names = |also: &[&str]| {
-            let network = network(&sets, also).to_json();
+            let network = network(&sets, also).unwrap().to_json();
             (network["names"].clone(), network["namespaces"]["calico-node"].clone())
         };
         assert_eq!(names(&[]), (json!(["calico-node", "kube-proxy"]), json!("calico-system")));

@@ -27,7 +27,7 @@ pub(super) fn uid() -> ArgSpec {
     optional("uid", ArgType::Text, help)
 }
 
-/// A node, and the server that told of it.
+/// A node, or another object, and the server that told of it.
 pub(super) struct Subject {
     pub(super) server: Server,
     pub(super) path: String,
@@ -65,6 +65,19 @@ impl Subject {
             }
             Some(_) | None => Ok(Ok(subject)),
         }
+    }
+
+    /// An object of a list over all namespaces.
+    pub(super) fn listed(
+        server: &Server,
+        group: &str,
+        resource: &str,
+        object: Json,
+    ) -> Result<Self, Failure> {
+        let [namespace, own] = ["namespace", "name"]
+            .map(|key| name(object["metadata"][key].as_str().unwrap_or_default()));
+        let path = format!("{group}/namespaces/{}/{resource}/{}", namespace?, own?);
+        Ok(Self { server: server.clone(), path, object })
     }
 
     pub(super) fn uid(&self) -> &str {

@@ -26,7 +26,8 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// A cloud's word that the machine is off.
 const SHUT_DOWN: &str = "node.cloudprovider.kubernetes.io/shutdown";
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
-const VERBS: &[Verbs] = &[Verbs { group: "", resource: "nodes", verbs: &["get", "patch"] }];
+const VERBS: &[Verbs] =
+    &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
 
 fn args() -> Vec<ArgSpec> {
     vec![

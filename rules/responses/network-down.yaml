@@ -1,0 +1,26 @@
+# Many kubelets say at once that their nodes are not ready, and the API answers: no single node is to blame.
+apiVersion: quorate/v1
+kind: Response
+metadata:
+  name: network-down
+  description: Many nodes are not ready at once while the API and etcd are well.
+spec:
+  about: network
+  subject: [cluster]
+  signals:
+    not_ready: '{alertname="KubeNodeNotReady", node!=""}'
+  when: 'signals.not_ready.firing > 2'
+  memory: 30m
+  stale_after: 8h5m
+
+  grace: {for: 2m, samples: 8, max_gap: 30s}
+  # More than `node-not-ready` repairs one by one. Not those that are silent: their kubelets would restart no pod.
+  confirm: 'size(nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "not_ready")) * 100 > size(nodes) * 40'
+
+  guards:
+    cooldown: 30m
+    backoff: {initial: 10m, factor: 2, max: 1h, jitter: 0.1}
+    attempts: {max: 2, per: 24h, then: escalate}
+
+  ladder:
+    - {playbook: network-restart, mode: propose}      # it reaches the nodes that work, too

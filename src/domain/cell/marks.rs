@@ -1,0 +1,110 @@
+//! What a run put on Kubernetes objects and could not take off: cordons, taints, pauses of other healers.
+//!
+//! They go only through an API server, and that may be waiting for the next run. So such a run ends without, and a
+//! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
+//! bears the run's own name, so it harms nothing however late and however often it comes.
+
+use std::collections::BTreeMap;
+
+use super::{Cell, Draft, NodesSeen, effect::Effect, guards};
+use crate::domain::{
+    base::{id::EtcdId, time::Time},
+    inventory::Mode,
+    journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
+    rules::{
+        action::{Call, Changes},
+        bindings::{self, Bindings},
+        playbook::model::{Destroys, Entry, StepKind},
+    },
+    run::{
+        event::EntryKey,
+        parking,
+        state::{Run, Stage},
+        values,
+    },
+};
+
+impl Cell {
+    /// The call that takes a step's mark off, where this entry is one and needs no reading of the cluster.
+    pub(super) fn unmarking(
+        &self,
+        run: &Run,
+        (key, entry): &(EntryKey, &Entry),
+        now: Time,
+    ) -> Option<Call> {
+        let StepKind::Action(marks) = &run.plan.step(&key.step)?.kind else { return None };
+        let spec = self.setup.catalogue.get(marks.action.as_str())?;
+        let is_wanted = entry.when.is_none() || run.entries.get(key).is_some_and(|row| row.started);
+        if spec.changes != Changes::Nodes || spec.undo != Some(&entry.call.action) || !is_wanted {
+            return None;
+        }
+        let mut values = values::names(run, &key.step.scope());
+        values.insert("cluster".into(), bindings::cluster_value(self.inventory()));
+        let bindings = Bindings { values, cluster: self.inventory().clone(), now };
+        let args = entry.call.args.iter();
+        let args = args.map(|(name, arg)| Some((name.clone(), arg.fill(&bindings).ok()?)));
+        let args = args.collect::<Option<BTreeMap<_, _>>>()?;
+        Some(Call { action: entry.call.action.clone(), args, run: run.id, started_at: now })
+    }
+
+    /// All such calls that a run has not made, for its last step first.
+    fn unmarkings(&self, run: &Run, now: Time) -> Vec<Call> {
+        parking::left(run).iter().rev().filter_map(|left| self.unmarking(run, left, now)).collect()
+    }
+
+    /// Whether a run is parked with nothing left but marks, while no API server answers.
+    pub(super) fn is_parked_by_marks(&self, run: &Run, now: Time) -> bool {
+        let left = parking::left(run).len();
+        run.parked.is_some()
+            && run.plan.destroys == Destroys::Nothing
+            && self.nodes_seen().is_some_and(|seen| !seen.servers.is_answering())
+            && !run.steps.values().any(|row| matches!(row.stage, Stage::Doubted { .. }))
+            && left > 0
+            && left == self.unmarkings(run, now).len()
+    }
+}
+
+impl Draft {
+    /// Notes that a run ends with marks left.
+    pub(super) fn look_out_for_marks(&mut self, run: &Run) {
+        let left = self.cell.unmarkings(run, self.now);
+        if run.unwind.is_none() || left.is_empty() {
+            return;
+        }
+        let (run, kind, now) = (run.id, FollowUpKind::Marks, self.now);
+        let cluster_id = EtcdId::default(); // a rebuilt etcd holds them, too
+        self.write(Record::FollowUpSet(FollowUp { run, kind, from: now, until: now, cluster_id }));
+        let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
+        let text = format!(
+            "{run} ended without {}: that is tried again whenever an API server answers, until it is done",
+            left.join(", ")
+        );
+        let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
+        self.write(Record::FollowUpReported(report));
+    }
+
+    /// Has them taken off, where that can be done now. An open run may rely on one that it found in place.
+    pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
+        let answers = |seen: &NodesSeen| seen.servers.is_answering();
+        let may = self.cell.nodes_seen().is_some_and(answers)
+            && self.cell.state.open_run().is_none()
+            && self.cell.inventory().mode != Mode::Observe
+            && guards::pause_text(&self.cell, self.now).is_none();
+        let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };
+        let calls = self.cell.unmarkings(run, self.now);
+        if self.cell.sight.unmarking.insert(follow_up.run) {
+            self.effects.push(Effect::Unmark(follow_up, calls));
+        }
+    }
+
+    /// What came of that; what failed is tried again after the next look.
+    pub(super) fn unmarked(&mut self, follow_up: &FollowUp, is_done: bool) {
+        let (run, kind) = (follow_up.run, follow_up.kind);
+        self.cell.sight.unmarking.remove(&run);
+        if is_done {
+            let text = format!("what {run} had left on Kubernetes objects is taken off");
+            let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
+            self.write(Record::FollowUpReported(report));
+        }
+    }
+}

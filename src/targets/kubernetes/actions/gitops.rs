@@ -1,0 +1,230 @@
+//! `kubernetes.pause_gitops` and `kubernetes.resume_gitops`: Argo CD and Flux put nothing back while a run changes
+//! a workload.
+//!
+//! The workload itself says who deploys it. One who is named there and cannot be found is not paused, and keeps
+//! the run away.
+
+use serde_json::Value as Json;
+
+use super::{
+    marks::{SUSPEND, mark, unmark},
+    subject::{Subject, annotation},
+    workload,
+};
+use crate::{
+    domain::rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+        expr::{Type, Value},
+    },
+    targets::{
+        action::{Action, Doing, On, done},
+        kubernetes::objects::{find, find_above, name},
+    },
+};
+
+/// A namespace, where that is told, and a name.
+type Named<'w> = (Option<&'w str>, &'w str);
+
+/// One kind of object that deploys others.
+struct Deployer {
+    name: &'static str,
+    /// The path of its group.
+    group: &'static str,
+    resource: &'static str,
+    pause: (&'static str, &'static str),
+    /// Which of them a workload names.
+    of: fn(&Json) -> Option<Named<'_>>,
+}
+
+const DEPLOYERS: [Deployer; 3] = [
+    Deployer {
+        name: "argo-cd",
+        group: "/apis/argoproj.io/v1alpha1",
+        resource: "applications",
+        pause: ("argocd.argoproj.io/skip-reconcile", "true"),
+        of: application,
+    },
+    Deployer {
+        name: "flux",
+        group: "/apis/kustomize.toolkit.fluxcd.io/v1",
+        resource: "kustomizations",
+        pause: SUSPEND,
+        of: |workload| labelled(workload, "kustomize"),
+    },
+    Deployer {
+        name: "flux-helm",
+        group: "/apis/helm.toolkit.fluxcd.io/v2",
+        resource: "helmreleases",
+        pause: SUSPEND,
+        of: |workload| labelled(workload, "helm"),
+    },
+];
+
+const PAUSES: &[&str] = &["get", "list", "patch"];
+const VERBS: &[Verbs] = &[
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
+    Verbs { group: "apps", resource: "deployments", name: None, verbs: &["get"] },
+    Verbs { group: "apps", resource: "statefulsets", name: None, verbs: &["get"] },
+    Verbs { group: "argoproj.io", resource: "applications", name: None, verbs: PAUSES },
+    Verbs { group: "helm.toolkit.fluxcd.io", resource: "helmreleases", name: None, verbs: PAUSES },
+    Verbs {
+        group: "kustomize.toolkit.fluxcd.io",
+        resource: "kustomizations",
+        name: None,
+        verbs: PAUSES,
+    },
+];
+
+/// `NAME:…`, and `NAMESPACE_NAME:…` of an application outside of Argo CD's own namespace.
+fn application(workload: &Json) -> Option<Named<'_>> {
+    let (own, _) = annotation(workload, "argocd.argoproj.io/tracking-id")?.split_once(':')?;
+    Some(own.split_once('_').map_or((None, own), |(namespace, own)| (Some(namespace), own)))
+}
+
+fn labelled<'w>(workload: &'w Json, by: &str) -> Option<Named<'w>> {
+    let label =
+        |key| workload["metadata"]["labels"][format!("{by}.toolkit.fluxcd.io/{key}")].as_str();
+    Some((label("namespace"), label("name")?))
+}
+
+impl Deployer {
+    /// Those that a query finds, in the cluster and in the one that manages it.
+    async fn list(&self, on: On<'_>, query: &str) -> Result<Vec<Subject>, Failure> {
+        let path = format!("{}/{}{query}", self.group, self.resource);
+        let mut lists = vec![find(on.cluster, &path).await];
+        if on.cluster.management.is_some() {
+            lists.push(find_above(on.cluster, &path).await);
+        }
+        let mut all = Vec::new();
+        for list in lists {
+            let (server, mut list) = match list {
+                Err(refusal) if refusal.is_absent() => continue,
+                list => list?,
+            };
+            for object in list["items"].as_array_mut().map(std::mem::take).unwrap_or_default() {
+                all.push(Subject::listed(&server, self.group, self.resource, object)?);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Pauses the one that a workload names; whether it names one.
+    async fn pause(&self, on: On<'_>, workload: &Json) -> Result<bool, Failure> {
+        let Some((namespace, own)) = (self.of)(workload) else { return Ok(false) };
+        let mut found =
+            self.list(on, &format!("?fieldSelector=metadata.name%3D{}", name(own)?)).await?;
+        found.retain(|one| namespace.is_none_or(|it| one.object["metadata"]["namespace"] == it));
+        let refused = |why: &str| {
+            let message = format!("{} deploys it by {}/{own}, {why}", self.name, self.resource);
+            Err(Failure::new(ErrorKind::Conflict, message))
+        };
+        let deployer = match &found[..] {
+            [one] => mark(one, &[self.pause], &on.call.run.to_string()).await?,
+            [] => {
+                return refused(
+                    "which is not here: name the cluster that has it as `kubernetes.management`",
+                );
+            }
+            _ => return refused("and several are called so: none was paused"),
+        };
+        // no pause stops what has begun
+        let status = &deployer["status"];
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        if status["operationState"]["phase"] == "Running"
+            || conditions.any(|one| one["type"] == "Reconciling" && one["status"] == "True")
+        {
+            return refused("and is at work on that right now");
+        }
+        Ok(true)
+    }
+}
+
+/// `kubernetes.pause_gitops`.
+#[derive(Debug)]
+pub(super) struct Pause(ActionSpec);
+
+impl Pause {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            args: workload::args(),
+            output: Type::record([("paused", Type::list(Type::Str))]),
+            undo: Some("kubernetes.resume_gitops"),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.pause_gitops",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Pauses what deploys a workload, of Argo CD or Flux; refused where that is at work or cannot be found.",
+            )
+        })
+    }
+}
+
+impl Action for Pause {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let (_, workload) = find(on.cluster, &workload::path(on.call)?).await?;
+            let mut paused = Vec::new();
+            for deployer in &DEPLOYERS {
+                paused.extend(
+                    deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)),
+                );
+            }
+            let changed = !paused.is_empty();
+            Ok(Done { output: Value::map([("paused", Value::list(paused))]), changed })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        vec![format!("pause Argo CD or Flux [where they deploy {:?}]", workload::shown(on.call))]
+    }
+}
+
+/// `kubernetes.resume_gitops`.
+#[derive(Debug)]
+pub(super) struct Resume(ActionSpec);
+
+impl Resume {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            verbs: &VERBS[3..],
+            ..ActionSpec::new(
+                "kubernetes.resume_gitops",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Takes back every `kubernetes.pause_gitops` of this run, whatever became of the workloads; what others paused stays so.",
+            )
+        })
+    }
+}
+
+impl Action for Resume {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let (run, mut all) = (on.call.run.to_string(), Vec::new());
+            for deployer in &DEPLOYERS {
+                match deployer.list(on, "").await {
+                    Ok(found) => {
+                        for one in found {
+                            all.push(unmark(&one, &run).await);
+                        }
+                    }
+                    Err(failure) => all.push(Err(failure)),
+                }
+            }
+            all.into_iter().try_fold(false, |changed, one| Ok(changed | one?)).map(done)
+        })
+    }
+
+    fn commands(&self, _: On<'_>) -> Vec<String> {
+        vec!["resume Argo CD and Flux [where this run paused them]".to_owned()]
+    }
+}

@@ -1,0 +1,75 @@
+//! The way to an agent where there is no ssh: into its pod on the node, as `kubectl exec` goes.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::{
+    Api,
+    api::{AttachParams, AttachedProcess},
+};
+use serde_json::Value as Json;
+use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite};
+
+use super::{
+    access::Access,
+    client::silence,
+    objects::{find_by, name},
+};
+use crate::domain::{
+    inventory::Kubernetes,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// The daemon set of `deploy/kubernetes/agent`, and the command of its image that starts an agent on the node.
+const AGENT: &str = "quorate-agent";
+/// Limit of finding the pod.
+const LIMIT: Duration = Duration::from_secs(8);
+/// Most bytes kept of what the agent complains.
+const KEPT: u64 = 4096;
+
+/// Passes bytes to the agent of a node and back, until either side ends.
+pub async fn relay(
+    way: Kubernetes,
+    (namespace, node): (&str, &str),
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+) -> Result<(), Failure> {
+    let mut agent = start(way, name(namespace)?, name(node)?).await?;
+    let broken = |why: String| {
+        Failure::new(ErrorKind::Unavailable, format!("the agent on {node} ended: {why}"))
+    };
+    let pipes = agent.stdin().zip(agent.stdout()).zip(agent.stderr());
+    let ((mut input, mut output), mut errors) =
+        pipes.ok_or_else(|| broken("it has no pipes".into()))?;
+    let mut said = String::new();
+    let complaints = async {
+        (&mut errors).take(KEPT).read_to_string(&mut said).await.ok();
+        io::copy(&mut errors, &mut io::sink()).await // unread, they would hold its answers up
+    };
+    tokio::select! {
+        _ = io::copy(&mut from, &mut input) => return Ok(()),
+        _ = async { tokio::join!(io::copy(&mut output, &mut to), complaints) } => {}
+    }
+    if let Some(status) = agent.take_status().filter(|_| said.is_empty()) {
+        said = status.await.and_then(|status| status.message).unwrap_or_default();
+    }
+    Err(broken(said.trim().to_owned()))
+}
+
+async fn start(way: Kubernetes, namespace: &str, node: &str) -> Result<AttachedProcess, Failure> {
+    let path = format!(
+        "/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io%2Fname%3D{AGENT}\
+         &fieldSelector=spec.nodeName%3D{node},status.phase%3DRunning"
+    );
+    let (server, pods) = find_by(&Access::to(way, LIMIT), &path).await?;
+    let stays = |pod: &&Json| pod["metadata"]["deletionTimestamp"].is_null();
+    let pod = pods["items"].as_array().into_iter().flatten().find(stays);
+    let Some(pod) = pod.and_then(|pod| pod["metadata"]["name"].as_str()) else {
+        let message =
+            format!("no pod of {namespace}/{AGENT} runs on {node}: apply deploy/kubernetes/agent");
+        return Err(Failure::new(ErrorKind::NotFound, message));
+    };
+    let pods: Api<Pod> = Api::namespaced(server.client, namespace);
+    let started = pods.exec(pod, [AGENT], &AttachParams::default().stdin(true)).await;
+    started.map_err(|error| silence(&error).failure(&format!("exec in {namespace}/{pod}")))
+}
