@@ -24,7 +24,7 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         let stop = json!({
             "apiVersion": "quorate/v1", "kind": "Playbook",
             "metadata": {"name": "stop", "description": "Stop m3."},
-            "spec": {"destroys": "nothing", "steps": [{"name": "ask", "approve": {}},
+            "spec": {"destroys": "nothing", "steps": [{"name": "ask", "approve": {"show": ["commands"]}},
                 {"name": "stop", "host.service.stop": {"member": "m3"},
                 "undo": [{"host.service.start": {"member": "m3"}}]}]},
         });

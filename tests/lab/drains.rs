@@ -22,17 +22,22 @@ use serde_json::{Value as Json, json};
 use crate::harness::{GENEROUS, Kubernetes, Layout, eventually, use_ring, wait_for};
 
 /// A run's hands on a cluster, without quorate.
-struct Hands {
+pub(crate) struct Hands {
     cluster: Arc<dyn Target>,
     run: RunId,
 }
 
 impl Hands {
-    fn on(kubernetes: &Kubernetes) -> Self {
+    pub(crate) fn on(kubernetes: &Kubernetes) -> Self {
+        Self::managed(kubernetes, None)
+    }
+
+    pub(crate) fn managed(kubernetes: &Kubernetes, from: Option<&Kubernetes>) -> Self {
         use_ring();
-        let file = kubernetes.kubeconfig().clone();
+        let way =
+            |to: &Kubernetes| Way::Kubeconfig { file: to.kubeconfig().clone(), context: None };
         let mut cluster = sample::cluster_of("c1", Vec::new());
-        cluster.kubernetes = Some(Way::Kubeconfig { file, context: None });
+        (cluster.kubernetes, cluster.management) = (Some(way(kubernetes)), from.map(way));
         Self { cluster: target(Arc::new(cluster)), run: RunId(uuid::Uuid::now_v7()) }
     }
 
@@ -53,13 +58,13 @@ impl Hands {
         })
     }
 
-    fn try_(&self, action: &str, args: &[(&str, &str)]) -> Result<Done, Failure> {
+    pub(crate) fn try_(&self, action: &str, args: &[(&str, &str)]) -> Result<Done, Failure> {
         self.try_for(GENEROUS, &self.call(action, args))
     }
 
     /// Whether there was anything to do.
     #[track_caller]
-    fn changes(&self, action: &str, args: &[(&str, &str)]) -> bool {
+    pub(crate) fn changes(&self, action: &str, args: &[(&str, &str)]) -> bool {
         self.try_(action, args).unwrap().changed
     }
 }
@@ -77,7 +82,7 @@ fn pods_of(kubernetes: &Kubernetes, node: &str) -> Vec<Json> {
 
 /// Two pods of a deployment that all land on one node.
 #[track_caller]
-fn deploy(kubernetes: &Kubernetes, name: &str, node: &str) {
+pub(crate) fn deploy(kubernetes: &Kubernetes, name: &str, node: &str) {
     let labels = json!({"app": name});
     let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}]});
     let template = json!({"metadata": {"labels": labels}, "spec": spec});

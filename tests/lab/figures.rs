@@ -1,6 +1,7 @@
-//! What quorate takes on machines that are reached over ssh, beside a person's script over the same ssh.
+//! What quorate takes on machines that are reached over ssh, beside a person's script over the same ssh; and with
+//! thousands of nodes.
 //!
-//! `benches/run hosts` runs it with the release build, and holds the figures against their goals.
+//! `benches/run hosts nodes` runs them with the release build, and holds the figures against their goals.
 
 use std::{
     env,
@@ -15,7 +16,11 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, Webhook, eventually},
+    harness::{
+        Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Quorate, Shell, Unit, Webhook,
+        eventually,
+    },
+    roles::{order, watching},
     story::{
         CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
         await_verdict, incidents, resolve, runs,
@@ -155,4 +160,48 @@ fn of_three_machines_over_ssh() {
         figure("by_hand_ms", began.elapsed());
         assert_eq!(etcd.count_keys("m3", "k"), Some(i64::from(KEYS)));
     });
+}
+
+/// Nodes that are ready and have leases, each as large as one with fifty images. Nobody renews them.
+fn add_nodes(kubernetes: &Kubernetes, numbers: std::ops::RangeInclusive<usize>) {
+    let image = |n| json!({"names": [format!("images.example/app-{n}@sha256:{n:064}"), format!("images.example/app-{n}:1")]});
+    let images: Vec<Value> = (0..50).map(image).collect();
+    let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "images": images});
+    for n in numbers {
+        let metadata = json!({"name": format!("n{n}")});
+        kubernetes.make("/api/v1/nodes", &json!({"metadata": metadata, "status": status}));
+        let spec =
+            json!({"leaseDurationSeconds": 3600, "renewTime": format!("{:.6}", Timestamp::now())});
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        kubernetes.make(leases, &json!({"metadata": metadata, "spec": spec}));
+    }
+}
+
+/// Drains a node; how many requests that took, beside those for the leases that looks list meanwhile.
+fn drain(kubernetes: &Kubernetes, quorate: &Quorate, node: &str) -> String {
+    let before = kubernetes.requests().len();
+    order(quorate, &["node-drain", &format!("--set=node={node}")]);
+    await_run(quorate, &["succeeded"]);
+    let all = kubernetes.requests().split_off(before);
+    all.iter().filter(|path| !path.contains("kube-node-lease")).count().to_string()
+}
+
+#[test]
+fn of_five_thousand_nodes() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::bare(&etcd);
+    add_nodes(&kubernetes, 1..=5);
+    let mut quorate = watching(&etcd, &kubernetes);
+    tell("few_requests", &drain(&kubernetes, &quorate, "n2"));
+    quorate.sigterm();
+    add_nodes(&kubernetes, 6..=5000);
+    let began = Instant::now();
+    quorate.start();
+    eventually(GENEROUS, "all have a verdict", || {
+        quorate.metric("quorate_nodes", &[("verdict", "ready")]) == Some(5000.0)
+    });
+    figure("verdicts_ms", began.elapsed());
+    tell("many_requests", &drain(&kubernetes, &quorate, "n3"));
+    let resident = quorate.metric("process_resident_memory_bytes", &[]).unwrap();
+    tell("resident_mb", &format!("{:.0}", resident / 1_048_576.0));
 }

@@ -11,8 +11,11 @@ use std::{
 use serde_json::json;
 
 use crate::{
-    harness::{GENEROUS, Kubernetes, Layout, Setup, TestDir, Tools, eventually, repository},
-    story::{CLUSTER, cluster},
+    harness::{
+        GENEROUS, Hosts, Kubernetes, Layout, Machines, PROGRAM, Setup, TestDir, Tools, eventually,
+        eventually_some, repository,
+    },
+    story::{CLUSTER, cluster, script},
 };
 
 /// The command line of Kubernetes, as an administrator has it.
@@ -86,5 +89,52 @@ fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
     eventually(GENEROUS, "the API server is up, and the node ready", || {
         let view = cluster(&quorate);
         view["api"]["verdict"] == "up" && view["nodes"]["n1"]["verdict"] == "ready"
+    });
+}
+
+/// The API server and its exec are real; what plays the kubelet starts the command on this machine.
+/// Rows: C19.
+#[test]
+fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1"]);
+    let address =
+        json!({"status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}});
+    kubernetes.patch("/api/v1/nodes/n1/status", &address);
+    script(kubernetes.dir(), "quorate-agent", &format!("PATH=/usr/bin:/bin exec {PROGRAM} agent"));
+    kubernetes.allow(&Kubernetes::role_for(&["node-restart-kubelet"]));
+    let said = Kubectl::of(&kubernetes).apply("-k", "deploy/kubernetes/agent");
+    assert!(!said.contains("Warning"), "{said}");
+    let quorate = Setup::of(&etcd, CLUSTER)
+        .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.account()))
+        .set("/clusters/0/hosts/h1/transport", json!({"pod": {"node": "n1"}}))
+        .set("/clusters/0/hosts/n1/transport", json!({"pod": {}}))
+        .start();
+    let await_told = |told: &str| {
+        eventually(GENEROUS, told, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(told));
+    };
+    await_told("no pod of quorate-agent/quorate-agent runs on n1");
+    let pods = "/api/v1/namespaces/quorate-agent/pods";
+    let pod = || kubernetes.get(pods)["items"][0]["metadata"]["name"].as_str().map(str::to_owned);
+    let pod = eventually_some(GENEROUS, "its pod is made", pod);
+    // as a scheduler does
+    kubernetes.make(
+        &format!("{pods}/{pod}/binding"),
+        &json!({"metadata": {"name": pod}, "target": {"name": "n1"}}),
+    );
+    await_told("a kubelet that is dead cannot be started that way");
+    await_told("neither a lost quorum nor the last API server can be repaired that way");
+    await_told(&format!("runs as process {}", etcd.pid("m1").unwrap()));
+}
+
+/// With mounts of its own, as a container has them.
+#[test]
+fn the_command_of_the_pod_starts_the_agent_on_its_node() {
+    Hosts::with(1, "installed::the_command_of_the_pod_starts_the_agent_on_its_node", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (shell, file) = (machines.shell(), repository("deploy/kubernetes/agent/quorate-agent"));
+        shell.write_file(1, "/root/command", fs::read(file).unwrap());
+        let said = shell.run(1, "unshare --mount sh -c 'mount --bind /dev/null /etc/machine-id; sleep 3 | sh /root/command'");
+        assert!(said.replace('-', "").contains(&shell.run(1, "cat /etc/machine-id")), "{said}");
     });
 }

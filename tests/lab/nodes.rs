@@ -9,6 +9,24 @@ use crate::{
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
+/// Without the minutes that nodes and API servers are given to get well. One whose etcd hangs takes 6 s to look at.
+pub(crate) fn prompt(setup: Setup) -> Setup {
+    let setup = setup.grace("{for: 9s, samples: 2, max_gap: 9s}");
+    setup.edit_rules("responses", |text| text.replace("tolerance: 2m", "tolerance: 0s"))
+}
+
+/// An alert fires; the name of a node stands for `KubeNodeNotReady` about it.
+#[track_caller]
+pub(crate) fn alert(quorate: &Quorate, name: &str) {
+    let firing = |name| Webhook::firing(name, "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER);
+    let alert = if name.starts_with('n') {
+        firing("KubeNodeNotReady").label("node", name)
+    } else {
+        firing(name)
+    };
+    assert_eq!(quorate.receive(&alert).code, 200);
+}
+
 /// Waits until this is said of the API servers and of each node.
 #[track_caller]
 fn await_nodes(quorate: &Quorate, api: &str, nodes: [&str; 3]) {
@@ -34,10 +52,7 @@ fn a_silent_node_is_told_from_a_silent_api_server() {
     await_nodes(&quorate, "up", ["ready"; 3]);
 
     kubernetes.set_kubelet("n3", false);
-    let alert = Webhook::firing("KubeNodeNotReady", "2026-11-21T03:33:52.24Z")
-        .label("cluster", CLUSTER)
-        .label("node", "n3");
-    assert_eq!(quorate.receive(&alert).code, 200);
+    alert(&quorate, "n3");
     await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
     let told = quorate.cli(&["clusters", CLUSTER]).stdout;
     for line in ["2 ready, 1 unreachable", "nodes that are not ready"] {

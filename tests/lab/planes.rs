@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        By, Etcd, GENEROUS, Hosts, Layout, Machines, Planes, Quorate, Setup, Unit, Webhook,
-        eventually,
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Unit,
+        Webhook, eventually,
     },
     story::{CLUSTER, GRACE, automatic, await_run, await_verdict, cluster, output, step},
 };
@@ -23,9 +23,13 @@ fn with_planes(test: &str, by: By, body: impl FnOnce(&Machines<'_>, &Etcd, &Plan
 
 /// quorate beside them, with waits of seconds; `patience`: how long one API server may take to become ready.
 fn watching(machines: &Machines<'_>, etcd: &Etcd, planes: &Planes, patience: &str) -> Quorate {
+    let mut entry = planes.entry();
+    let kubernetes = planes.first();
+    kubernetes.allow(&Kubernetes::role_for(&["api-server-restart"]));
+    entry["kubeconfig"] = json!(kubernetes.account());
     let mut setup: Setup = automatic(etcd)
         .on_machines(etcd, machines)
-        .set("/clusters/0/kubernetes", planes.entry())
+        .set("/clusters/0/kubernetes", entry)
         .edit_rules("responses", |text| text.replace("tolerance: 2m", "tolerance: 0s"))
         .edit_rules("playbooks", |text| {
             text.replace("timeout: 4m", &format!("timeout: {patience}"))
@@ -63,6 +67,8 @@ fn repair_api_server_recovers_on_second_control_plane_node() {
     let test = "planes::repair_api_server_recovers_on_second_control_plane_node";
     with_planes(test, By::Unit, |machines, etcd, planes| {
         let quorate = watching(machines, etcd, planes, "20s");
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        planes.first().make("/api/v1/nodes", &json!({"metadata": {"name": "n1"}, "status": ready}));
         planes.misguide(1);
         break_down(&quorate, planes);
         let run = await_run(&quorate, &["succeeded"]);
@@ -71,6 +77,11 @@ fn repair_api_server_recovers_on_second_control_plane_node() {
         assert_eq!(step(&run, "restart[h2].unit"), "done", "{run:#}");
         assert!(planes.is_ready(2) && !planes.is_ready(1));
         await_api(&quorate, "degraded");
+        eventually(GENEROUS, "the nodes are read by the second one", || {
+            let node = &cluster(&quorate)["nodes"]["n1"];
+            node["verdict"] == "ready"
+                || node["why"].to_string().contains("came back a short while ago")
+        });
     });
 }
 

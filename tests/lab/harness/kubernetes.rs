@@ -4,85 +4,231 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use serde_json::{Value, json};
 
 use super::{
-    Etcd, GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_ports, http::Answer, use_ring,
+    Etcd, GENEROUS, PROGRAM, TestDir, Tools, daemon::Daemon, eventually, free_port, free_ports,
+    http::Answer, repository, use_ring,
 };
 
 pub(super) const TOKEN: &str = "admin-of-the-lab";
 /// The label by which a node has a kubelet.
 const ALIVE: &str = "alive";
+/// Seconds that the lease of a node lasts; it is renewed four times as often.
+pub(super) const LEASE: u8 = 8;
+/// The label by which its kubelet finds its network broken.
+const BROKEN: &str = "broken";
+/// Who `deploy/kubernetes/patient` makes of quorate, and the token by which it is known here.
+const ACCOUNT: (&str, &str) = ("system:serviceaccount:quorate:quorate", "token-of-quorate");
 
 /// A control plane with its nodes. Dropping it ends it.
 #[derive(Debug)]
 pub(crate) struct Kubernetes {
     url: String,
     kubeconfig: PathBuf,
-    _daemons: [Daemon; 3],
-    _dir: TestDir,
+    daemons: Vec<Daemon>,
+    dir: TestDir,
 }
 
 impl Kubernetes {
     /// Starts one that keeps all it has in `etcd`, with these nodes, and waits until they are ready.
     #[track_caller]
     pub(crate) fn on(etcd: &Etcd, nodes: &[&str]) -> Self {
-        let (dir, port) = (TestDir::new("kubernetes"), free_ports(2));
+        let mut kubernetes = Self::bare(etcd);
+        kubernetes.start_controllers();
+        kubernetes.start_kubelets();
+        kubernetes.add_nodes(nodes);
+        kubernetes
+    }
+
+    /// Starts an API server, and nobody who acts on what it has.
+    #[track_caller]
+    pub(crate) fn bare(etcd: &Etcd) -> Self {
+        let (dir, port) = (TestDir::new("kubernetes"), free_port());
         let url = format!("https://127.0.0.1:{port}");
-        let kubeconfig = dir.join("kubeconfig");
         write_files(&dir, &url);
+        let mut kubernetes =
+            Self { url, kubeconfig: dir.join("kubeconfig"), daemons: Vec::new(), dir };
         let members: Vec<&str> = etcd.members().iter().map(|one| one.client.as_str()).collect();
-        let start = |program: PathBuf, args: &[String]| {
-            let name = program.file_name().unwrap().to_string_lossy().into_owned();
-            let argv = [program.display().to_string()].into_iter().chain(args.iter().cloned());
-            let mut daemon = Daemon::new(argv.collect(), dir.path(), &dir.join(&name));
-            daemon.start();
-            daemon
-        };
-        let args = |text: String| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-        let api = args(format!(
+        let args = format!(
             "--etcd-servers={} --secure-port={port} --bind-address=127.0.0.1 \
              --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir=certs \
              --service-account-issuer=https://lab --service-account-signing-key-file=sa.key \
              --service-account-key-file=sa.pub --token-auth-file=tokens --authorization-mode=Node,RBAC \
-             --service-cluster-ip-range=10.96.0.0/16 --disable-admission-plugins=ServiceAccount",
+             --service-cluster-ip-range=10.96.0.0/16 --disable-admission-plugins=ServiceAccount \
+             --allow-privileged --audit-policy-file=audit.yaml --audit-log-path=audit",
             members.join(",")
-        ));
-        let (bin, kwok) = (Tools::kubernetes(), Tools::kwok());
-        let api = start(bin.join("kube-apiserver"), &api);
-        let ready = || ask(&url, &reqwest::Method::GET, "/readyz", None).code == 200;
-        eventually(GENEROUS, "the API server is ready", ready);
-        // nodes count as lost after 6 s and not after 50
-        let controllers = args(format!(
-            "--kubeconfig=kubeconfig --leader-elect=false --secure-port={} --bind-address=127.0.0.1 \
-             --service-account-private-key-file=sa.key --root-ca-file=certs/apiserver.crt \
-             --node-monitor-period=1s --node-monitor-grace-period=6s --allocate-node-cidrs=false",
+        );
+        kubernetes.start(&Tools::kubernetes().join("kube-apiserver"), &args);
+        kubernetes.await_api();
+        kubernetes
+    }
+
+    /// That of an API server that runs elsewhere.
+    pub(super) fn at(url: &str, kubeconfig: &Path) -> Self {
+        let (url, kubeconfig) = (url.to_owned(), kubeconfig.to_owned());
+        let dir = TestDir::new("kubernetes");
+        Self { url, kubeconfig, daemons: Vec::new(), dir }
+    }
+
+    fn start(&mut self, program: &Path, args: &str) {
+        let name = program.file_name().unwrap().to_str().unwrap();
+        let words = program.to_str().into_iter().chain(args.split_whitespace()).map(str::to_owned);
+        let mut daemon = Daemon::new(words.collect(), self.dir.path(), &self.dir.join(name));
+        daemon.env("PATH", self.dir.path().to_str().unwrap());
+        daemon.start();
+        self.daemons.push(daemon);
+    }
+
+    /// Nodes count as lost after 10 s and not after 50. Of the controllers only those run that a test meets.
+    pub(super) fn start_controllers(&mut self) {
+        let keys = "--service-account-private-key-file=sa.key --root-ca-file=certs/apiserver.crt";
+        let args = format!(
+            "--kubeconfig={} --leader-elect=false --secure-port=0 {} --node-monitor-period=1s \
+             --node-monitor-grace-period=10s --controllers=nodelifecycle,taint-eviction-controller,podgc,\
+             daemonset,deployment,replicaset,statefulset,disruption,serviceaccount-token",
+            self.kubeconfig.display(),
+            if self.dir.join("sa.key").exists() { keys } else { "" }
+        );
+        self.start(&Tools::kubernetes().join("kube-controller-manager"), &args);
+    }
+
+    /// A command in a pod is one of this control plane's folder, and runs on this machine.
+    fn start_kubelets(&mut self) {
+        let exec = json!({
+            "apiVersion": "kwok.x-k8s.io/v1alpha1", "kind": "ClusterExec",
+            "metadata": {"name": "here"}, "spec": {"execs": [{"local": {}}]},
+        });
+        let config = format!("{}\n---\n{}", stages(), serde_yaml::to_string(&exec).unwrap());
+        fs::write(self.dir.join("kwok.yaml"), config).unwrap();
+        let args = format!(
+            "--kubeconfig=kubeconfig --manage-nodes-with-label-selector={ALIVE}=true --config=kwok.yaml \
+             --node-lease-duration-seconds={LEASE} --node-port={port} --server-address=127.0.0.1:{port} \
+             --tls-cert-file=certs/apiserver.crt --tls-private-key-file=certs/apiserver.key",
+            port = free_port()
+        );
+        self.start(&Tools::kwok(), &args);
+    }
+
+    /// Starts kube-state-metrics; its URL.
+    pub(crate) fn start_state_metrics(&mut self) -> String {
+        let port = free_ports(2);
+        let args = format!(
+            "--kubeconfig={} --resources=nodes --host=127.0.0.1 --port={port} --telemetry-host=127.0.0.1 \
+             --telemetry-port={}",
+            self.kubeconfig.display(),
             port + 1
-        ));
-        let controllers = start(bin.join("kube-controller-manager"), &controllers);
-        let stage = kwok.with_file_name("stage").display().to_string();
-        let kubelets = args(format!(
-            "--kubeconfig=kubeconfig --manage-nodes-with-label-selector={ALIVE}=true \
-             --node-lease-duration-seconds=4 --config={stage}/node/fast/node-initialize.yaml \
-             --config={stage}/node/heartbeat-with-lease/node-heartbeat-with-lease.yaml \
-             --config={stage}/pod/fast/pod-ready.yaml --config={stage}/pod/fast/pod-delete.yaml"
-        ));
-        let kubelets = start(kwok.clone(), &kubelets);
-        let kubernetes =
-            Self { url, kubeconfig, _daemons: [api, controllers, kubelets], _dir: dir };
+        );
+        self.start(&Tools::kwok().with_file_name("kube-state-metrics"), &args);
+        format!("http://127.0.0.1:{port}")
+    }
+
+    /// Makes nodes, each with the provider id `lab://NAME`, and waits until they are ready.
+    #[track_caller]
+    pub(crate) fn add_nodes(&self, nodes: &[&str]) {
         for node in nodes {
             let labels = json!({ALIVE: "true", "topology.kubernetes.io/zone": "a"});
-            let node = json!({
-                "apiVersion": "v1", "kind": "Node", "metadata": {"name": node, "labels": labels},
-            });
-            kubernetes.make("/api/v1/nodes", &node);
+            let spec = json!({"providerID": format!("lab://{node}")});
+            self.make(
+                "/api/v1/nodes",
+                &json!({"metadata": {"name": node, "labels": labels}, "spec": spec}),
+            );
         }
         eventually(GENEROUS, "its nodes are ready", || {
-            nodes.iter().all(|node| kubernetes.ready(node) == "True")
+            nodes.iter().all(|node| self.ready(node) == "True")
         });
-        kubernetes
+    }
+
+    /// The process of its API server.
+    pub(crate) fn api_server(&mut self) -> &mut Daemon {
+        &mut self.daemons[0]
+    }
+
+    /// Waits until the API server is ready.
+    #[track_caller]
+    pub(crate) fn await_api(&self) {
+        let ready = || self.ask(&reqwest::Method::GET, "/readyz", None).code == 200;
+        eventually(GENEROUS, "the API server is ready", ready);
+    }
+
+    /// Its folder.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// A kubeconfig of quorate's own account, which may do what `allow` was given last.
+    pub(crate) fn account(&self) -> PathBuf {
+        let (admin, own) = (
+            fs::read_to_string(&self.kubeconfig).unwrap(),
+            self.kubeconfig.with_file_name("account"),
+        );
+        fs::write(&own, admin.replace(TOKEN, ACCOUNT.1)).unwrap();
+        own
+    }
+
+    /// The role that `quorate rbac` prints for these shipped playbooks.
+    #[track_caller]
+    pub(crate) fn role_for(playbooks: &[&str]) -> Value {
+        let files =
+            playbooks.iter().map(|name| repository(&format!("rules/playbooks/{name}.yaml")));
+        let printed = Command::new(PROGRAM).arg("rbac").args(files).output().unwrap();
+        assert!(printed.status.success(), "{printed:?}");
+        serde_yaml::from_slice(&printed.stdout).unwrap()
+    }
+
+    /// Gives quorate's account this role, in place of the one that it had.
+    #[track_caller]
+    pub(crate) fn allow(&self, role: &Value) {
+        let rbac = "/apis/rbac.authorization.k8s.io/v1";
+        if !self.get(&format!("{rbac}/clusterroles/quorate")).is_null() {
+            return self.patch(&format!("{rbac}/clusterroles/quorate"), role);
+        }
+        self.make(&format!("{rbac}/clusterroles"), role);
+        let binding = json!({
+            "metadata": {"name": "quorate"}, "roleRef": {"kind": "ClusterRole", "name": "quorate"},
+            "subjects": [{"kind": "User", "name": ACCOUNT.0}],
+        });
+        self.make(&format!("{rbac}/clusterrolebindings"), &binding);
+    }
+
+    /// The paths of all objects and lists that quorate's account has asked for so far.
+    pub(crate) fn requests(&self) -> Vec<String> {
+        let log = fs::read_to_string(self.dir.join("audit")).unwrap_or_default();
+        let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        events.map(|event| event["requestURI"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Has it know the objects of Cluster API, Argo CD and Flux, as their makers define them.
+    #[track_caller]
+    pub(crate) fn define_healers(&self) {
+        for file in fs::read_dir(Tools::crds()).unwrap() {
+            let crd: Value =
+                serde_yaml::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
+            self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &crd);
+            let spec = &crd["spec"];
+            let stored =
+                spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
+            let parts = [&spec["group"], &stored.unwrap()["name"], &spec["names"]["plural"]];
+            let all = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
+            eventually(GENEROUS, &format!("{all} is served"), || !self.get(&all).is_null());
+        }
+    }
+
+    /// A node's kubelet says that its network is not ready, or that it is again.
+    #[track_caller]
+    pub(crate) fn set_network(&self, node: &str, works: bool) {
+        let path = format!("/api/v1/nodes/{node}");
+        self.patch(&path, &json!({"metadata": {"labels": {BROKEN: (!works).then_some("true")}}}));
+        if !works {
+            let ready = json!({
+                "type": "Ready", "status": "False", "reason": "KubeletNotReady",
+                "message": "container runtime network not ready",
+            });
+            self.patch(&format!("{path}/status"), &json!({"status": {"conditions": [ready]}}));
+        }
     }
 
     /// What leads to it.
@@ -141,16 +287,41 @@ impl Kubernetes {
     }
 }
 
+/// What kwok does with nodes and pods.
+pub(super) fn stages() -> String {
+    let folder = Tools::kwok().with_file_name("stage");
+    let read = |name| fs::read_to_string(folder.join(name).with_extension("yaml")).unwrap();
+    let all = [
+        "node/fast/node-initialize",
+        "node/heartbeat-with-lease/node-heartbeat-with-lease",
+        "pod/fast/pod-ready",
+        "pod/fast/pod-delete",
+    ];
+    let unless = format!(
+        "matchExpressions:\n    - {{key: .metadata.labels.{BROKEN}, operator: DoesNotExist}}"
+    );
+    all.map(read).join("\n---\n").replacen("matchExpressions:", &unless, 1)
+}
+
 /// What API servers know their clients by.
 pub(super) fn write_keys(dir: &Path) {
     let key = rcgen::KeyPair::generate().unwrap();
     fs::write(dir.join("sa.key"), key.serialize_pem()).unwrap();
     fs::write(dir.join("sa.pub"), key.public_key_pem()).unwrap();
-    fs::write(dir.join("tokens"), format!("{TOKEN},admin,1,\"system:masters\"\n")).unwrap();
+    fs::write(
+        dir.join("tokens"),
+        format!("{TOKEN},admin,1,\"system:masters\"\n{},{},2\n", ACCOUNT.1, ACCOUNT.0),
+    )
+    .unwrap();
 }
 
 fn write_files(dir: &TestDir, url: &str) {
     write_keys(dir.path());
+    let audit = json!({
+        "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
+        "rules": [{"level": "None", "nonResourceURLs": ["/readyz*", "/livez*"]}, {"level": "Metadata", "users": [ACCOUNT.0]}],
+    });
+    fs::write(dir.join("audit.yaml"), audit.to_string()).unwrap();
     let authority = dir.join("certs/apiserver.crt");
     let kubeconfig = json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "lab",

@@ -173,6 +173,7 @@ fn programs() -> Vec<String> {
         etcd.map(|(name, path)| format!("{}:/usr/bin/{name}", path.display())).to_vec();
     programs.push(format!("{PROGRAM}:/usr/bin/quorate"));
     let server = Tools::api_server();
+    programs.extend(server.iter().map(|_| format!("{}:/usr/bin/kwok", Tools::kwok().display())));
     programs.extend(server.map(|path| format!("{}:/usr/bin/kube-apiserver", path.display())));
     programs
 }

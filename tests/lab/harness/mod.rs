@@ -44,6 +44,7 @@ pub(crate) use self::{
     relay::Relay,
     shell::Shell,
     slow::SlowLine,
+    table::tell,
     tools::{Tools, repository},
     volume::{Disk, Volume},
     webhook::Webhook,

@@ -7,7 +7,7 @@
 use std::{
     env,
     net::{IpAddr, Ipv4Addr},
-    process::Command,
+    process::{Command, Stdio},
 };
 
 use super::claim::Claim;
@@ -41,6 +41,11 @@ impl Hosts {
             .arg(env::current_exe().unwrap())
             .args(["--exact", test, "--nocapture"])
             .env(INSIDE, &hosts.id)
+            .stderr(if env::args().any(|arg| arg == "--nocapture") {
+                Stdio::inherit()
+            } else {
+                Stdio::piped()
+            })
             .output()
             .unwrap();
         let said = String::from_utf8_lossy(&inner.stdout);

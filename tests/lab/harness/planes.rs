@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{
     Etcd, GENEROUS, Machines, Shell, TestDir, eventually,
-    kubernetes::{ask, write_keys},
+    kubernetes::{Kubernetes, LEASE, ask, stages, write_keys},
 };
 
 const PORT: u16 = 6443;
@@ -120,6 +120,51 @@ impl Planes {
             By::Kubelet => MANIFEST,
         };
         json!({"kubeconfig": self.dir.join("kubeconfig"), "services": {"api_server": service}})
+    }
+
+    /// What the first one has.
+    pub(crate) fn first(&self) -> Kubernetes {
+        Kubernetes::at(&self.urls[0], &self.dir.join("kubeconfig"))
+    }
+
+    /// Starts the controllers, and makes machine `n` the node `n<n>`, for each of the first `count`: kwok is its
+    /// `kubelet.service`, and reports the machine's own id.
+    #[track_caller]
+    pub(crate) fn with_nodes(&self, count: u8) -> Kubernetes {
+        let mut kubernetes = self.first();
+        kubernetes.start_controllers();
+        let ca = self.dir.join("certs/ca.crt");
+        let kubeconfig = fs::read_to_string(kubernetes.kubeconfig()).unwrap();
+        for n in 1..=count {
+            let unit = format!(
+                "[Service]\nEnvironment=HOME=/root\nExecStart=/usr/bin/kwok --kubeconfig=/etc/kwok/kubeconfig \
+                 --config=/etc/kwok/stages --manage-single-node=n{n} --node-lease-duration-seconds={LEASE}\n\
+                 [Install]\nWantedBy=multi-user.target\n"
+            );
+            self.shell.write_file(n, "/etc/systemd/system/kubelet.service", unit);
+            self.shell.write_file(n, "/etc/kwok/ca.crt", fs::read(&ca).unwrap());
+            self.shell.write_file(
+                n,
+                "/etc/kwok/kubeconfig",
+                kubeconfig.replace(ca.to_str().unwrap(), "ca.crt"),
+            );
+            self.shell.write_file(n, "/etc/kwok/stages", stages());
+            let id = self.shell.run(n, "systemctl enable -q --now kubelet && cat /etc/machine-id");
+            let node = json!({"metadata": {"name": format!("n{n}")}, "status": {"nodeInfo": {"machineID": id}}});
+            kubernetes.make("/api/v1/nodes", &node);
+        }
+        kubernetes
+    }
+
+    /// The job by which Prometheus scrapes them.
+    pub(crate) fn job(&self, cluster: &str) -> Value {
+        let targets: Vec<&str> = self.urls.iter().map(|url| &url["https://".len()..]).collect();
+        json!({
+            "job_name": "apiserver", "scheme": "https", "metrics_path": "/metrics/slis",
+            "tls_config": {"ca_file": self.dir.join("certs/ca.crt")},
+            "authorization": {"credentials": super::kubernetes::TOKEN},
+            "static_configs": [{"targets": targets, "labels": {"cluster": cluster}}],
+        })
     }
 
     /// Whether the API server on machine `n` says that it is ready.

@@ -35,9 +35,16 @@ impl Wanted {
         self
     }
 
+    /// Scrapes as this says.
+    pub(crate) fn job(mut self, job: Value) -> Self {
+        self.scrapes.push(job);
+        self
+    }
+
     /// The shipped alert rules, each `for` replaced by this duration.
     pub(crate) fn shipped_rules(mut self, wait: &str) -> Self {
-        let text = fs::read_to_string(repository("rules/alerts/etcd.yaml")).unwrap();
+        let read = |name| fs::read_to_string(repository("rules/alerts").join(name)).unwrap();
+        let text = read("etcd.yaml") + &read("kubernetes.yaml").replace("groups:\n", "");
         let lines = text.lines().map(|line| match line.split_once("for: ") {
             Some((indent, _)) if indent.trim().is_empty() => format!("{indent}for: {wait}\n"),
             _ => format!("{line}\n"),

@@ -115,7 +115,7 @@ fn test() -> String {
 }
 
 /// Says something of the running test below the table.
-pub(super) fn tell(text: &str) {
+pub(crate) fn tell(text: &str) {
     let text = format!("{}: {text}\n", test());
     let written = env::var_os(FOLDER).map(|at| append(&Path::new(&at).join(LAST), &text));
     if !matches!(written, Some(Ok(()))) {

@@ -58,6 +58,11 @@ impl Tools {
         known("KWOK")
     }
 
+    /// The folder of other healers' custom resource definitions.
+    pub(crate) fn crds() -> PathBuf {
+        known("CRDS")
+    }
+
     fn read() -> Self {
         let find = |name| {
             let path = known(name);

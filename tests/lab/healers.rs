@@ -1,0 +1,136 @@
+//! Cluster API, Argo CD and Flux, by their own definitions, in a management cluster beside the one that is repaired.
+
+use serde_json::{Value, json};
+
+use crate::{
+    drains::Hands,
+    harness::{Kubernetes, Layout},
+};
+
+const MACHINES: &str = "/apis/cluster.x-k8s.io/v1beta2/namespaces/default/machines";
+const SETS: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets";
+
+/// Gives a node its machine; the path of that.
+#[track_caller]
+pub(crate) fn machine(kubernetes: &Kubernetes, above: &Kubernetes, node: &str) -> String {
+    let spec = json!({
+        "clusterName": "lab", "providerID": format!("lab://{node}"), "bootstrap": {"dataSecretName": "s"},
+        "infrastructureRef": {"apiGroup": "lab.example", "kind": "Box", "name": node},
+    });
+    let kind = "cluster.x-k8s.io/v1beta2";
+    above.make(
+        MACHINES,
+        &json!({"apiVersion": kind, "kind": "Machine", "metadata": {"name": node}, "spec": spec}),
+    );
+    claim(kubernetes, node, node);
+    format!("{MACHINES}/{node}")
+}
+
+/// A node says which machine it is.
+fn claim(kubernetes: &Kubernetes, node: &str, machine: &str) {
+    let notes = json!({"cluster.x-k8s.io/machine": machine, "cluster.x-k8s.io/cluster-namespace": "default"});
+    kubernetes
+        .patch(&format!("/api/v1/nodes/{node}"), &json!({"metadata": {"annotations": notes}}));
+}
+
+/// Makes a daemon set; its path.
+#[track_caller]
+pub(crate) fn daemon_set(kubernetes: &Kubernetes, name: &str) -> String {
+    let (labels, spec) =
+        (json!({"app": name}), json!({"containers": [{"name": "c", "image": "i"}]}));
+    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}});
+    kubernetes.make(SETS, &json!({"metadata": {"name": name}, "spec": spec}));
+    format!("{SETS}/{name}")
+}
+
+fn notes(kubernetes: &Kubernetes, path: &str) -> Value {
+    kubernetes.get(path)["metadata"]["annotations"].clone()
+}
+
+#[track_caller]
+fn assert_refused(hands: &Hands, action: &str, args: &[(&str, &str)], told: &str) {
+    let refused = hands.try_(action, args).unwrap_err();
+    assert!(refused.message.contains(told), "{refused}");
+}
+
+fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above: &Kubernetes) {
+    let (pause, resume) = ("kubernetes.pause_healers", "kubernetes.resume_healers");
+    let [first, second] = ["n1", "n2"].map(|node| {
+        let spec = json!({"providerID": format!("lab://{node}")});
+        kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": node}, "spec": spec}));
+        machine(kubernetes, above, node)
+    });
+    let (ours, n1, n2) =
+        (Hands::managed(kubernetes, Some(above)), [("node", "n1")], [("node", "n2")]);
+    assert_refused(&Hands::on(kubernetes), pause, &n1, "kubernetes.management");
+    assert!(ours.changes(pause, &n1));
+    assert_eq!(notes(above, &first)["cluster.x-k8s.io/skip-remediation"], "");
+    kubernetes.delete("/api/v1/nodes/n1");
+    assert!(ours.changes(resume, &n1) && notes(above, &first).is_null(), "also without its node");
+
+    let delete = [n2[0], ("what", "machine")];
+    claim(kubernetes, "n2", "n1");
+    assert_refused(&ours, "kubernetes.delete", &delete, "whose providerID is another");
+    claim(kubernetes, "n2", "n2");
+    let asked = json!({
+        "type": "OwnerRemediated", "status": "False", "reason": "Waiting", "message": "",
+        "lastTransitionTime": "2026-01-02T03:04:05Z",
+    });
+    above.patch(&format!("{second}/status"), &json!({"status": {"conditions": [asked]}}));
+    assert_refused(&ours, pause, &n2, "its health check has asked");
+    assert!(notes(above, &second).is_null());
+    let may_go = json!({"cluster-autoscaler.kubernetes.io/scale-down-disabled": "false"});
+    kubernetes.patch("/api/v1/nodes/n2", &json!({"metadata": {"annotations": may_go}}));
+    assert_refused(&ours, pause, &n2, "cannot be paused");
+    assert!(ours.changes("kubernetes.delete", &delete));
+    assert!(above.get(&second).is_null() && !above.get(&first).is_null());
+}
+
+fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes) {
+    let (pause, resume) = ("kubernetes.pause_gitops", "kubernetes.resume_gitops");
+    let make = |version: &str, kind: &str, spec: Value| {
+        let all = format!("/apis/{version}/namespaces/default/{}s", kind.to_lowercase());
+        above.make(&all, &json!({"apiVersion": version, "kind": kind, "metadata": {"name": "net"}, "spec": spec}));
+        format!("{all}/net")
+    };
+    let application =
+        make("argoproj.io/v1alpha1", "Application", json!({"project": "p", "destination": {}}));
+    let spec = json!({"interval": "1m", "prune": true, "sourceRef": {"kind": "GitRepository", "name": "g"}});
+    let flux = make("kustomize.toolkit.fluxcd.io/v1", "Kustomization", spec);
+    let (ours, set) = (Hands::managed(kubernetes, Some(above)), daemon_set(kubernetes, "cilium"));
+    let args = [("kind", "daemonset"), ("namespace", "kube-system"), ("name", "cilium")];
+    assert!(!ours.changes(pause, &args), "nobody deploys it");
+    kubernetes.patch(&set, &json!({"metadata": {
+        "annotations": {"argocd.argoproj.io/tracking-id": "net:apps/DaemonSet:kube-system/cilium"},
+        "labels": {"kustomize.toolkit.fluxcd.io/name": "net", "kustomize.toolkit.fluxcd.io/namespace": "default"},
+    }}));
+    assert_refused(&Hands::on(kubernetes), pause, &args, "which is not here");
+    let paused = || {
+        [
+            notes(above, &application)["argocd.argoproj.io/skip-reconcile"] == "true",
+            above.get(&flux)["spec"]["suspend"] == true,
+        ]
+    };
+    assert!(ours.changes(pause, &args) && paused() == [true; 2]);
+    assert!(
+        !Hands::managed(kubernetes, Some(above)).changes(resume, &[]),
+        "they are not that run's"
+    );
+    assert!(ours.changes(resume, &[]) && paused() == [false; 2]);
+    above.patch(&flux, &json!({"spec": {"suspend": true}}));
+    assert!(ours.changes(pause, &args) && ours.changes(resume, &[]));
+    assert_eq!(paused(), [false, true], "a person's pause stays");
+    let sync = json!({"phase": "Running", "operation": {}, "startedAt": "2026-01-02T03:04:05Z"});
+    above.patch(&application, &json!({"status": {"operationState": sync}}));
+    assert_refused(&ours, pause, &args, "at work");
+}
+
+/// Rows: E26.
+#[test]
+fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
+    let etcds = [(); 2].map(|()| Layout::of(1).start());
+    let [kubernetes, above] = etcds.each_ref().map(Kubernetes::bare);
+    above.define_healers();
+    machines_are_paused_and_deleted_where_they_are(&kubernetes, &above);
+    what_deploys_a_workload_is_paused(&kubernetes, &above);
+}

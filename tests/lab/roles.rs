@@ -1,0 +1,141 @@
+//! Playbooks about nodes from their first step to their last, with no more rights than `quorate rbac` prints.
+//!
+//! Those that need machines have theirs in `chain` and `planes`.
+
+use serde_json::{Value, json};
+
+use crate::{
+    drains::deploy,
+    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, eventually},
+    healers::{daemon_set, machine},
+    nodes::prompt,
+    story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs},
+};
+
+/// quorate under its own account, once it has seen `n1` ready.
+#[track_caller]
+pub(crate) fn watching(etcd: &Etcd, kubernetes: &Kubernetes) -> Quorate {
+    kubernetes.allow(&Kubernetes::role_for(&["node-drain"]));
+    let setup = prompt(automatic(etcd));
+    let quorate =
+        setup.set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.account())).start();
+    await_node(&quorate, "n1", "ready");
+    quorate
+}
+
+#[track_caller]
+fn await_node(quorate: &Quorate, node: &str, verdict: &str) {
+    eventually(GENEROUS, &format!("{node} is {verdict}"), || {
+        cluster(quorate)["nodes"][node]["verdict"] == verdict
+    });
+}
+
+/// A person has a playbook run, and says yes when it asks.
+#[track_caller]
+pub(crate) fn order(quorate: &Quorate, playbook: &[&str]) {
+    let how = ["--cluster", CLUSTER, "--reason", "it is due", "--override", "backoff"];
+    cli(quorate, &[&["run"], playbook, &how].concat());
+    let run = await_run(quorate, &["awaiting_approval"]);
+    cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+}
+
+/// Whether nothing of a run stands on a node, or on kured.
+fn is_clean(kubernetes: &Kubernetes, node: &str) -> bool {
+    let paths = [
+        format!("/api/v1/nodes/{node}"),
+        "/apis/apps/v1/namespaces/kube-system/daemonsets/kured".into(),
+    ];
+    paths.map(|path| kubernetes.get(&path)).iter().all(|object| {
+        !object["metadata"]["annotations"].to_string().contains("quorate")
+            && object["spec"]["unschedulable"] != true
+    })
+}
+
+/// With one verb less the playbook says which, and leaves nothing on the node. Then it is begun with its role.
+#[track_caller]
+fn begin(
+    kubernetes: &Kubernetes,
+    quorate: &Quorate,
+    playbook: &[&str],
+    [verb, resource, node]: [&str; 3],
+) {
+    let role = Kubernetes::role_for(&playbook[..1]);
+    let mut less = role.clone();
+    less["rules"].as_array_mut().unwrap().retain_mut(|rule| {
+        let is_it = rule["resources"][0] == resource;
+        rule["verbs"].as_array_mut().unwrap().retain(|one| !is_it || one != verb);
+        rule["verbs"] != json!([])
+    });
+    kubernetes.allow(&less);
+    order(quorate, playbook);
+    let run = await_run(quorate, &["failed"]);
+    let why = run["failure"]["message"].as_str().unwrap();
+    assert!(why.contains(&format!("cannot {verb} resource \"{resource}\"")), "{why}");
+    assert!(run["outcome"] == "undone" && is_clean(kubernetes, node), "{run:#}");
+    kubernetes.allow(&role);
+    order(quorate, playbook);
+}
+
+/// Rows: C14, C(k), E26.
+#[test]
+fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
+    kubernetes.define_healers();
+    kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
+    let [_, plugin, proxy] =
+        ["kured", "weave-net", "kube-proxy"].map(|name| daemon_set(&kubernetes, name));
+    deploy(&kubernetes, "web", "n1");
+    let quorate = watching(&etcd, &kubernetes);
+
+    begin(
+        &kubernetes,
+        &quorate,
+        &["node-drain", "--set=node=n1"],
+        ["create", "pods/eviction", "n1"],
+    );
+    await_run(&quorate, &["succeeded"]);
+
+    kubernetes.set_network("n2", false);
+    await_node(&quorate, "n2", "not_ready");
+    begin(&kubernetes, &quorate, &["network-restart"], ["patch", "daemonsets", "n2"]);
+    let generation = |path: &str| kubernetes.get(path)["metadata"]["generation"].clone();
+    eventually(GENEROUS, "the plugin is restarted", || generation(&plugin) == 2);
+    kubernetes.set_network("n2", true);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(generation(&proxy), 1, "the plugin helped");
+
+    let machine = machine(&kubernetes, &kubernetes, "n3");
+    kubernetes.set_kubelet("n3", false);
+    await_node(&quorate, "n3", "unreachable");
+    begin(&kubernetes, &quorate, &["node-replace", "--set=node=n3"], ["patch", "machines", "n3"]);
+    await_run(&quorate, &["succeeded"]);
+    assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
+}
+
+/// A budget holds the drain up, and then its way back is gone with the quorum.
+/// Rows: C9, C(d), E26.
+#[test]
+fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
+    let etcd = Layout::of(3).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1"]);
+    daemon_set(&kubernetes, "kured");
+    deploy(&kubernetes, "web", "n1");
+    let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
+    let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+    kubernetes.make(budgets, &json!({"metadata": {"name": "web"}, "spec": spec}));
+    let quorate = watching(&etcd, &kubernetes);
+    await_seen(&quorate, 1);
+    order(&quorate, &["node-drain", "--set=node=n1"]);
+    eventually(GENEROUS, "it drains", || {
+        kubernetes.requests().iter().any(|path| path.contains("/eviction"))
+    });
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    alert(&quorate);
+    eventually(GENEROUS, "the members are started", || runs(&quorate).len() == 2);
+    await_run(&quorate, &["succeeded"]);
+    eventually(GENEROUS, "nothing is left", || {
+        kubernetes.get("/api/v1/nodes/n1") != Value::Null && is_clean(&kubernetes, "n1")
+    });
+}
