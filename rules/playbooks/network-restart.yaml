@@ -33,7 +33,11 @@ spec:
       foreach:
         in: '["plugin", "proxy"]'
         as: part
-        until: '!nodes.exists(n, nodes[n].verdict == "not_ready")'
+        # a node fell silent; or some are back, and the rest are few enough to be repaired one by one
+        until: >-
+          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)
+          || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         do:
           - name: restart
             foreach:
@@ -47,10 +51,23 @@ spec:
                   kubernetes.rollout_restart: {kind: daemonset, namespace: "${steps.network.output.namespaces[name]}", name: "${name}"}
                 - name: helps
                   on_error: continue
-                  wait: {until: '!nodes.exists(n, nodes[n].verdict == "not_ready")', for: 10s, timeout: 10m, poll: 5s}
+                  wait:
+                    until: >-
+                      nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)
+                      || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+                        && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+                    for: 10s
+                    timeout: 10m
+                    poll: 5s
+    - name: not_worse
+      expect:
+        that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)'
+        message: Nodes fell silent since the network was restarted, and nothing more was restarted. Look at their way to the API.
     - name: ready
       expect:
-        that: '!nodes.exists(n, nodes[n].verdict == "not_ready")'
+        that: >-
+          (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-
-          The network was restarted, and ${size(nodes.filter(n, nodes[n].verdict == "not_ready"))} nodes are still not
-          ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.
+          The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still
+          not ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.

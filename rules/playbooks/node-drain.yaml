@@ -37,5 +37,6 @@ spec:
       record:
         note: >-
           ${size(steps.drain.output.stuck)} pods were told to leave ${params.node} and are there still, for nobody hears
-          from its kubelet. They end once it is back, or once its machine is proven off (node-replace).
+          from its kubelet. They end once it is back, or once its machine is proven off (node-replace, with
+          `--override maintenance`, since it is cordoned now).
   verify: 'nodes[params.node].cordoned'

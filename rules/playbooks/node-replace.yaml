@@ -35,6 +35,10 @@ spec:
     - name: healers             # refused where another one is at work on the node, or cannot be kept from it
       kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
+    - name: can
+      expect:
+        that: 'has(params.hook) || "cluster-api" in steps.healers.output.paused'
+        message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}
       undo: [{kubernetes.uncordon: {node: "${params.node}"}}]

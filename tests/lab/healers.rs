@@ -22,6 +22,10 @@ pub(crate) fn machine(kubernetes: &Kubernetes, above: &Kubernetes, node: &str) -
         MACHINES,
         &json!({"apiVersion": kind, "kind": "Machine", "metadata": {"name": node}, "spec": spec}),
     );
+    above.patch(
+        &format!("{MACHINES}/{node}/status"),
+        &json!({"status": {"nodeRef": {"name": node}}}),
+    );
     claim(kubernetes, node, node);
     format!("{MACHINES}/{node}")
 }
@@ -63,14 +67,18 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     let (ours, n1, n2) =
         (Hands::managed(kubernetes, Some(above)), [("node", "n1")], [("node", "n2")]);
     assert_refused(&Hands::on(kubernetes), pause, &n1, "kubernetes.management");
-    assert!(ours.changes(pause, &n1));
+    let mut tenants = kubernetes.get(&daemon_set(kubernetes, "any"));
+    tenants["metadata"] =
+        json!({"name": "kured", "annotations": {"weave.works/kured-node-lock": "mine"}});
+    kubernetes.make(&SETS.replace("kube-system", "default"), &tenants);
+    assert!(ours.changes(pause, &n1), "a tenant's daemon set is no kured");
     assert_eq!(notes(above, &first)["cluster.x-k8s.io/skip-remediation"], "");
     kubernetes.delete("/api/v1/nodes/n1");
     assert!(ours.changes(resume, &n1) && notes(above, &first).is_null(), "also without its node");
 
     let delete = [n2[0], ("what", "machine")];
     claim(kubernetes, "n2", "n1");
-    assert_refused(&ours, "kubernetes.delete", &delete, "whose providerID is another");
+    assert_refused(&ours, "kubernetes.delete", &delete, "whose providerID or nodeRef is another");
     claim(kubernetes, "n2", "n2");
     let asked = json!({
         "type": "OwnerRemediated", "status": "False", "reason": "Waiting", "message": "",

@@ -62,15 +62,21 @@ impl<'c> Aim<'c> {
         self.domain().guards(cell, &self.subject, &self.limits(), by_person)
     }
 
-    /// The same of a run under way; `is_weighed`: a person was shown it and said yes, which settles all but what
-    /// becomes of etcd meanwhile. A run that cordoned the node finds it kept away, by itself.
+    /// The same of a run under way; `is_weighed`: without what a person weighs. A yes settles how many nodes are
+    /// away, and of the rest only what the question showed. A run that cordoned the node finds it kept away, by itself.
     pub(super) fn guards_again(&self, cell: &Cell, run: &Run, is_weighed: bool) -> Vec<Guard> {
         let is_change = |row: &StepRun| matches!(row.stage, Stage::Done { changed: true, .. });
         let has_begun = run.steps.values().any(is_change);
-        let mut guards = self.guards(cell, is_weighed);
+        let shown = run.ask.as_ref().and_then(|(_, ask)| ask.why.as_deref()).unwrap_or_default();
+        let mut guards = self.guards(cell, false);
         guards.retain(|guard| {
-            let is_own = has_begun && matches!(guard, Guard::LeftAlone(_));
-            matches!(guard, Guard::Etcd(_)) || !(is_weighed || is_own)
+            if has_begun && matches!(guard, Guard::LeftAlone(_)) {
+                return false;
+            }
+            let is_news = matches!(guard,
+                Guard::LeftAlone(Err(why)) | Guard::ControlPlane(Err(why)) | Guard::Voter(Err(why))
+                    if run.approval.is_some() && !shown.contains(why));
+            !is_weighed || is_news || matches!(guard, Guard::Etcd(_))
         });
         guards
     }

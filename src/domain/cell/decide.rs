@@ -6,6 +6,7 @@ use super::{
     Draft,
     effect::Note,
     guards,
+    precedence::{Precedence, goes_first},
     variables::{response_bindings, signals},
 };
 use crate::domain::{
@@ -67,6 +68,12 @@ impl Draft {
         if is_over && self.end_attempt(id) {
             // no further rung can run: the attempt is over, the next one begins at the first
             (rung, decision) = self.decision_for(id, &response);
+        }
+        if let Some((_, rung)) = rung.as_ref().filter(|_| decision.action == Action::Run)
+            && let Some(text) =
+                goes_first(&self.cell, Precedence::of_rung(&response, rung), self.now)
+        {
+            decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
         }
         let chosen = rung.filter(|_| decision.action == Action::Run);
         let planned = chosen.map(|(index, rung)| (index, self.plan(id, &response, &rung), rung));

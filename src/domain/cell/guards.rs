@@ -48,6 +48,17 @@ pub(super) fn decision_for(
     response: &Response,
     now: Time,
 ) -> (Option<(usize, Rung)>, Decision) {
+    decision_beside(at_work(cell), cell, id, response, now)
+}
+
+/// The same if this were at work on the cluster.
+pub(super) fn decision_beside(
+    conflict: Option<Conflict>,
+    cell: &Cell,
+    id: IncidentId,
+    response: &Response,
+    now: Time,
+) -> (Option<(usize, Rung)>, Decision) {
     let Some(incident) = cell.state.incidents.get(&id) else {
         let text = "the incident is not there any more".into();
         return (None, Decision { action: Action::Skip, reason: Some(Reason::Unknown), text });
@@ -72,7 +83,7 @@ pub(super) fn decision_for(
         rung_from: rung
             .as_ref()
             .map_or(now, |(_, rung)| incident.confirmed_at.unwrap_or(now).after(rung.after)),
-        conflict: at_work(cell),
+        conflict,
         ledger: &ledger,
         guards: &response.guards,
         declared: playbook.map_or_else(Vec::new, |playbook| {

@@ -84,7 +84,7 @@ impl Draft {
         let Some(run) = run.filter(|run| self.cell.is_parked_by_marks(run, self.now)) else {
             return;
         };
-        let why = "no API server answers, and its repair must not wait: what is left is taken back once one does";
+        let why = "what it put on Kubernetes objects could not be taken off, and other repairs must not wait: that is done as soon as it can be";
         let failure = Failure::new(ErrorKind::Unavailable, why);
         let undo = run.past_return.is_none();
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };

@@ -4,7 +4,7 @@
 //! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
 //! bears the run's own name, so it harms nothing however late and however often it comes.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{Cell, Draft, NodesSeen, effect::Effect, guards};
 use crate::domain::{
@@ -23,6 +23,9 @@ use crate::domain::{
         values,
     },
 };
+
+/// For how long marks keep all other repairs of a cluster waiting.
+const PARKED_MAX: Duration = Duration::from_secs(30);
 
 impl Cell {
     /// The call that takes a step's mark off, where this entry is one and needs no reading of the cluster.
@@ -52,12 +55,15 @@ impl Cell {
         parking::left(run).iter().rev().filter_map(|left| self.unmarking(run, left, now)).collect()
     }
 
-    /// Whether a run is parked with nothing left but marks, while no API server answers.
+    /// Whether a run is parked with nothing left but marks: while no API server answers, or because one of them
+    /// was refused and nobody has come at once.
     pub(super) fn is_parked_by_marks(&self, run: &Run, now: Time) -> bool {
+        let Some(parked) = &run.parked else { return false };
         let left = parking::left(run).len();
-        run.parked.is_some()
+        let is_silent = self.nodes_seen().is_some_and(|seen| !seen.servers.is_answering());
+        let is_refused = run.entries.values().any(|row| row.stage.is_broken());
+        (is_silent || (is_refused && now.since(parked.at) >= PARKED_MAX))
             && run.plan.destroys == Destroys::Nothing
-            && self.nodes_seen().is_some_and(|seen| !seen.servers.is_answering())
             && !run.steps.values().any(|row| matches!(row.stage, Stage::Doubted { .. }))
             && left > 0
             && left == self.unmarkings(run, now).len()

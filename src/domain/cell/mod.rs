@@ -56,6 +56,7 @@ mod nodes;
 pub mod order;
 mod orders;
 mod others;
+mod precedence;
 mod quarantine;
 mod reload;
 pub mod run;

@@ -60,7 +60,8 @@ async fn told(name: &str, bed: &Bed) -> String {
         let node = run.plan.nodes.keys().next().map_or(String::new(), |node| format!(" {node}"));
         format!("{}{node}: {}", run.plan.playbook, run.state())
     });
-    let runs: Vec<_> = runs.collect();
+    let mut runs: Vec<_> = runs.collect();
+    runs.dedup(); // how many tries fit in is up to the jitter of their backoff
     let or_none = |all: Vec<String>| if all.is_empty() { "-".to_owned() } else { all.join(", ") };
     format!("{name} | {verdicts} | {} | {}", or_none(decided), or_none(runs))
 }

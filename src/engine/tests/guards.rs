@@ -209,7 +209,9 @@ async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
     let patient = three().fail_from("etcd.compare", 2, ErrorKind::Tool);
     let bed = Bed::seen(patient, Setup::frugal(Mode::Auto)).await;
     let findings = async |bed: &Bed| bed.handle.read(|s| s.scrape(0).watch_findings).await.unwrap();
-    let expected = |proofs| [("c1".into(), "proof", proofs), ("c1".into(), "zombies", 0)];
+    let expected = |proofs| {
+        [("c1".into(), "proof", proofs), ("c1".into(), "zombies", 0), ("c1".into(), "marks", 0)]
+    };
     assert_eq!(findings(&bed).await, expected(0));
     bed.lose_majority().await;
     assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));

@@ -21,6 +21,7 @@ mod held;
 mod in_doubt;
 mod laws;
 mod marks;
+mod meanwhile;
 mod modes;
 mod moved;
 mod node_runs;

@@ -93,7 +93,7 @@ pub(super) const MODELS: &[Model] = &[
     again("kubernetes.cordon", nodes::cordon),
     asked("kubernetes.delete", nodes::delete, nodes::deleted_before),
     again("kubernetes.drain", nodes::drain),
-    again("kubernetes.network", |world, _| nodes::network(world)),
+    again("kubernetes.network", |world, call| nodes::network(world, call)),
     again("kubernetes.pause_gitops", |world, _| nodes::pause_gitops(world)),
     again("kubernetes.pause_healers", nodes::pause_healers),
     again("kubernetes.resume_gitops", |world, _| nodes::resume_gitops(world)),

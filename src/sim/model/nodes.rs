@@ -97,12 +97,15 @@ pub(super) fn resume_gitops(world: &World) -> Result<Done, Failure> {
     api(world).map(|()| done([], false))
 }
 
-pub(super) fn network(world: &World) -> Result<Done, Failure> {
+pub(super) fn network(world: &World, call: &Call) -> Result<Done, Failure> {
     api(world)?;
     let names = ["calico-node", "kube-proxy"];
     let spaces = Value::map(names.map(|name| (name, Value::str("kube-system"))));
     let names = Value::list(names.map(Value::str).into());
-    Ok(done([("names", names), ("namespaces", spaces)], false))
+    Ok(done(
+        [("names", names), ("namespaces", spaces), ("at", Value::Time(call.started_at.0))],
+        false,
+    ))
 }
 
 pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {
@@ -111,7 +114,7 @@ pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Fail
     if *by != run {
         return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
     }
-    let paused = Value::list(vec![Value::str("medik8s")]);
+    let paused = Value::list(vec![Value::str("medik8s"), Value::str("cluster-api")]);
     Ok(done([("paused", paused), ("until", Value::Time(call.started_at.0))], true))
 }
 

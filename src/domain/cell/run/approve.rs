@@ -131,10 +131,12 @@ impl Draft {
     }
 
     /// What the fault domain of a run has against it by now, first thing first.
-    fn against(&self, run: &Run, is_weighed: bool) -> Option<String> {
+    pub(super) fn against(&self, run: &Run, is_weighed: bool) -> Option<String> {
         let guards = self.cell.aim_of(run).guards_again(&self.cell, run, is_weighed);
-        let held = guards.iter().find_map(|guard| guard.decision(self.now))?;
-        Some(format!("{}: {}", held.reason.map_or("", Reason::label), held.text))
+        let held = guards.iter().filter_map(|guard| guard.decision(self.now));
+        let held =
+            held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
+        held.reduce(|all, one| format!("{all}; {one}"))
     }
 
     /// Evidence for a question, or for taking its answer, is from after it became due.

@@ -27,9 +27,11 @@ use super::{
     effect::{CallKey, Place},
     follow_ups,
     input::{Answer, Answered},
+    precedence::{Precedence, goes_first},
     quarantine::inhibited,
 };
 use crate::domain::{
+    api_server::verdict::Verdict,
     base::{
         id::RunId,
         time::{Time, format_duration},
@@ -60,6 +62,8 @@ const TURNS_AT_ONCE: usize = 8;
 /// Turns without a rest: far more than any playbook has to do without waiting. A run that takes more
 /// never rests, which is a bug of ours and stops the cell, visibly.
 const TURNS_MAX: usize = 1_000_000;
+
+const GRAVER: &str = "a graver incident of this cluster goes first";
 
 /// Whether a call of this run may have changed anything.
 fn has_changed(run: &Run) -> bool {
@@ -235,22 +239,38 @@ impl Draft {
         let answers = incident.and_then(|id| Some(&self.incident(id)?.subject.response));
         let gives_way =
             answers.is_some_and(|response| inhibited(&self.cell, response, self.now).is_some());
-        // nothing about nodes or API servers comes to an end without etcd, whoever began it and however far it is
-        let is_stranded = may_turn
-            && aim.about != About::Etcd
-            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
-        let needless = &mut self.cell.sight.needless;
-        *needless =
-            if ((is_back || gives_way) && is_open) || is_stranded { *needless + 1 } else { 0 };
-        if *needless < 2 {
-            return;
-        }
-        let why = if gives_way || is_stranded {
-            "a graver incident of this cluster goes first"
-        } else {
-            domain.came_back()
+        let why = match (is_open, gives_way, is_back) {
+            (true, true, _) => Some(GRAVER.to_owned()),
+            (true, false, true) => Some(domain.came_back().to_owned()),
+            _ if may_turn => self.why_kubernetes_run_ends(run, is_back),
+            _ => None,
         };
-        self.cancel(id, why);
+        let needless = &mut self.cell.sight.needless;
+        *needless = if why.is_some() { *needless + 1 } else { 0 };
+        if let Some(why) = why.filter(|_| *needless >= 2) {
+            self.cancel(id, &why);
+        }
+    }
+
+    /// Why a run about nodes or API servers ends, whoever began it and however far it is.
+    fn why_kubernetes_run_ends(&self, run: &Run, is_back: bool) -> Option<String> {
+        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about != About::Etcd)?;
+        let is_api_down =
+            self.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
+        if self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
+            || (is_api_down && aim.about != About::Api)
+        {
+            return Some(GRAVER.to_owned()); // it would come to no end, and keep that one waiting
+        }
+        let asks = aim.always_asks(&run.plan);
+        if run.is_asking() && run.incident.is_some() && !has_changed(run) {
+            return goes_first(&self.cell, Precedence::of(aim.about, asks), self.now);
+        }
+        // what is left to people takes a node away: that is not what brought it back
+        if !asks || aim.about != About::Node || run.approval.is_none() {
+            return None;
+        }
+        if is_back { Some(aim.domain().came_back().to_owned()) } else { self.against(run, true) }
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not

@@ -443,7 +443,7 @@ impl Draft {
 /// server: on the way back nobody wants its result, and a copy may take minutes, a drain half an hour.
 fn is_cut_off(at: &At<'_>) -> bool {
     matches!(&at.step.kind, StepKind::Action(action)
-        if action.traits.on_resume == OnResume::Rerun 
+        if action.traits.on_resume == OnResume::Rerun
             && (!action.traits.changes.is_of_cluster() || action.traits.changes == Changes::Nodes))
 }
 

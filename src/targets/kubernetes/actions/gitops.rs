@@ -75,9 +75,12 @@ const VERBS: &[Verbs] = &[
     },
 ];
 
-/// `NAME:…`, and `NAMESPACE_NAME:…` of an application outside of Argo CD's own namespace.
+/// `NAME:…`, and `NAMESPACE_NAME:…` of an application outside of Argo CD's own namespace. Not by
+/// `app.kubernetes.io/instance`, as older ones have it: every Helm chart sets that.
 fn application(workload: &Json) -> Option<Named<'_>> {
-    let (own, _) = annotation(workload, "argocd.argoproj.io/tracking-id")?.split_once(':')?;
+    let label = || workload["metadata"]["labels"]["argocd.argoproj.io/instance"].as_str();
+    let own =
+        annotation(workload, "argocd.argoproj.io/tracking-id").or_else(label)?.split(':').next()?;
     Some(own.split_once('_').map_or((None, own), |(namespace, own)| (Some(namespace), own)))
 }
 
@@ -127,11 +130,15 @@ impl Deployer {
             }
             _ => return refused("and several are called so: none was paused"),
         };
-        // no pause stops what has begun
+        // no pause stops what has begun; Flux waits for another try for as long as the workload is unwell
         let status = &deployer["status"];
         let mut conditions = status["conditions"].as_array().into_iter().flatten();
         if status["operationState"]["phase"] == "Running"
-            || conditions.any(|one| one["type"] == "Reconciling" && one["status"] == "True")
+            || conditions.any(|one| {
+                one["type"] == "Reconciling"
+                    && one["status"] == "True"
+                    && one["reason"] != "ProgressingWithRetry"
+            })
         {
             return refused("and is at work on that right now");
         }

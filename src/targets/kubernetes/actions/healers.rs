@@ -213,19 +213,20 @@ async fn resume(on: On<'_>) -> Result<bool, Failure> {
     let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
     let (server, _) = find(on.cluster, "/version").await?;
     let mut all = vec![kured::give_back(&server, &holder).await];
-    let mut machine = Machine::None;
+    let mut machine = None;
     // with a node goes what stood on it and its lease, and nothing else
     match Subject::if_there(on).await {
         Ok(Some(node)) => {
             all.extend([unmark(&node, &run).await, lease::give_back(&node, &holder).await]);
-            machine = Machine::of(on.cluster, &node).await.unwrap_or(Machine::None);
+            machine = Machine::of(on.cluster, &node).await.ok();
         }
         Ok(None) => {}
         Err(failure) => all.push(Err(failure)),
     }
     let machines = match machine {
-        Machine::Found(machine) => vec![machine],
-        Machine::Elsewhere | Machine::None => Machine::all(on.cluster).await?,
+        Some(Machine::Found(machine)) => vec![machine],
+        Some(Machine::Elsewhere | Machine::None) => Vec::new(),
+        None => Machine::all(on.cluster).await?,
     };
     for machine in machines {
         all.push(unmark(&machine, &run).await);

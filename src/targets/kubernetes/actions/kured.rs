@@ -42,9 +42,13 @@ impl Lock {
     }
 }
 
-/// Every kured there is.
+/// Every kured there is. A tenant may call a daemon set so, and cannot give it the node's processes.
 async fn sets(server: &Server) -> Result<Vec<(String, Json)>, Failure> {
-    let sets = server.list(SETS).await?.into_iter();
+    let is_real = |set: &Json| {
+        set["spec"]["template"]["spec"]["hostPID"] == true
+            || set["metadata"]["namespace"] == "kube-system"
+    };
+    let sets = server.list(SETS).await?.into_iter().filter(is_real);
     let sets = sets.map(|set| {
         let namespace = name(set["metadata"]["namespace"].as_str().unwrap_or_default())?;
         Ok((format!("/apis/apps/v1/namespaces/{namespace}/daemonsets/kured"), set))

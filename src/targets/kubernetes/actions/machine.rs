@@ -50,9 +50,9 @@ impl Machine {
         };
         // a kubelet may write on its own node whatever it likes
         let id = |object: &Json| object["spec"]["providerID"].clone();
-        if id(&object).is_null() || id(&object) != id(&node.object) {
+        if object["status"]["nodeRef"]["name"] != node.name() || id(&object) != id(&node.object) {
             let message = format!(
-                "{} names {path} as its machine, whose providerID is another: neither is touched",
+                "{} names {path} as its machine, whose providerID or nodeRef is another: neither is touched",
                 node.name()
             );
             return Err(Failure::new(ErrorKind::Conflict, message));

@@ -10,9 +10,14 @@ use super::{
     workload,
 };
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
-        expr::{Type, Value},
+    domain::{
+        base::time::Time,
+        rules::{
+            action::{
+                ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+            },
+            expr::{Type, Value},
+        },
     },
     targets::{
         action::{Action, Doing, On, optional},
@@ -151,6 +156,7 @@ impl Network {
             output: Type::record([
                 ("names", Type::list(Type::Str)),
                 ("namespaces", Type::map(Type::Str)),
+                ("at", Type::Time),
             ]),
             verbs: &[Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }],
             ..ActionSpec::new(
@@ -172,7 +178,7 @@ impl Action for Network {
         Box::pin(async move {
             let (_, mut sets) = find(on.cluster, "/apis/apps/v1/daemonsets").await?;
             let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-            Ok(Done { output: network(&sets, &also(on.call))?, changed: false })
+            Ok(Done { output: network(&sets, &also(on.call), on.call.started_at)?, changed: false })
         })
     }
 }
@@ -183,7 +189,7 @@ fn also(call: &Call) -> Vec<&str> {
 }
 
 /// Those of the network, each with its namespace.
-fn network(sets: &[Json], also: &[&str]) -> Result<Value, Failure> {
+fn network(sets: &[Json], also: &[&str], at: Time) -> Result<Value, Failure> {
     let found = sets.iter().filter_map(|set| {
         let name = set["metadata"]["name"].as_str()?;
         let space = set["metadata"]["namespace"].as_str()?;
@@ -200,7 +206,11 @@ fn network(sets: &[Json], also: &[&str]) -> Result<Value, Failure> {
     }
     let names = found.iter().map(|(name, _)| Value::str(*name)).collect();
     let namespaces = Value::map(found.iter().map(|(name, space)| (*name, Value::str(*space))));
-    Ok(Value::map([("names", Value::list(names)), ("namespaces", namespaces)]))
+    Ok(Value::map([
+        ("names", Value::list(names)),
+        ("namespaces", namespaces),
+        ("at", Value::Time(at.0)),
+    ]))
 }
 
 #[cfg(test)]
@@ -219,9 +229,12 @@ mod tests {
             set("own-cni", "net"),
             set("calico-node", "tenant"),
         ];
-        assert_eq!(network(&sets, &["calico-node"]).unwrap_err().kind, ErrorKind::Conflict);
+        assert_eq!(
+            network(&sets, &["calico-node"], Time(0)).unwrap_err().kind,
+            ErrorKind::Conflict
+        );
         let names = |also: &[&str]| {
-            let network = network(&sets, also).unwrap().to_json();
+            let network = network(&sets, also, Time(0)).unwrap().to_json();
             (network["names"].clone(), network["namespaces"]["calico-node"].clone())
         };
         assert_eq!(names(&[]), (json!(["calico-node", "kube-proxy"]), json!("calico-system")));

@@ -1,0 +1,56 @@
+//! Who has the cluster's one run where several incidents want it.
+//!
+//! A question about a node may stand for long, and comes again. It must not keep waiting what is graver, nor what
+//! needs no answer.
+
+use super::{Cell, guards};
+use crate::domain::{
+    base::time::Time,
+    incident::{
+        Incident,
+        decision::{Action, Reason},
+    },
+    inventory::Mode,
+    rules::response::{About, Response, Rung},
+};
+
+/// The first goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Precedence {
+    /// etcd and the API servers.
+    ControlPlane,
+    /// Nodes, as the cluster's mode allows.
+    Nodes,
+    /// Nodes, by a rung that always asks.
+    Question,
+}
+
+impl Precedence {
+    pub(super) fn of(about: About, always_asks: bool) -> Self {
+        match about {
+            About::Etcd | About::Api => Self::ControlPlane,
+            About::Node | About::Network if always_asks => Self::Question,
+            About::Node | About::Network => Self::Nodes,
+        }
+    }
+
+    pub(super) fn of_rung(response: &Response, rung: &Rung) -> Self {
+        Self::of(response.about, rung.mode == Some(Mode::Propose))
+    }
+}
+
+/// In words, an incident that comes before this precedence and waits for nothing but its turn.
+pub(super) fn goes_first(cell: &Cell, than: Precedence, now: Time) -> Option<String> {
+    let waits = |incident: &&Incident| {
+        let reason = incident.standing.as_ref().and_then(|standing| standing.reason.as_deref());
+        reason == Some(Reason::Conflict.label())
+    };
+    cell.state.open_incidents().filter(waits).find_map(|incident| {
+        let response = cell.response(incident.subject.response.as_str());
+        let response = response.filter(|one| Precedence::of(one.about, false) < than)?;
+        let (rung, decision) = guards::decision_beside(None, cell, incident.id, response, now);
+        let is_first =
+            decision.action == Action::Run && Precedence::of_rung(response, &rung?.1) < than;
+        is_first.then(|| format!("{} of this cluster goes first ({})", response.name, incident.id))
+    })
+}

@@ -1,0 +1,118 @@
+//! What changes while a run about nodes asks, drains or waits.
+
+use super::{
+    bed::{Bed, Setup, three},
+    by_hand::run_with,
+};
+use crate::{
+    domain::{
+        inventory::Mode,
+        rules::action::ErrorKind,
+        run::{event::Outcome, state::Run},
+    },
+    sim::{FakeTarget, Moment, NodeState, PlaneState, State},
+};
+
+fn patient() -> FakeTarget {
+    three().nodes(["n1", "n2", "n3", "n4"]).planes(["h-m1", "h-m2"])
+}
+
+/// No restart has helped `n4`, and the second run asks whether to drain it.
+async fn asking(patient: FakeTarget) -> Bed {
+    let patient = patient.fail_from("host.service.restart", 1, ErrorKind::Tool);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    bed.until(1500, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    bed
+}
+
+/// It got its yes, and the drain takes its time.
+async fn draining() -> Bed {
+    let bed = asking(patient().halt("kubernetes.drain", 1, Moment::Before)).await;
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.patient.halted().await;
+    bed
+}
+
+async fn end(bed: &Bed, nth: usize) -> (Outcome, String) {
+    bed.until(120, "it ends", async |bed| bed.runs().await[nth].finished.is_some()).await;
+    let (outcome, failure, ..) = bed.runs().await.swap_remove(nth).finished.unwrap();
+    (outcome, failure.map(|failure| failure.message).unwrap_or_default())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_comes_back_is_drained_no_further() {
+    let bed = draining().await;
+    bed.patient.set_node("n4", NodeState::Ready);
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+    assert_eq!(bed.patient.restraints(), [""; 0]);
+}
+
+/// Rows: C9.
+#[tokio::test(start_paused = true)]
+async fn a_drain_makes_way_for_the_api_servers() {
+    let bed = draining().await;
+    bed.patient.set_plane("h-m1", PlaneState::Stopped);
+    bed.patient.set_plane("h-m2", PlaneState::Stopped);
+    bed.alert("KubeAPIDown", &[], true).await;
+    bed.until(400, "one serves", async |bed| bed.patient.serves("h-m1")).await;
+    bed.until(120, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_about_a_node_keeps_no_member_of_etcd_waiting() {
+    let bed = asking(patient()).await;
+    bed.patient.set("m3", State::Stopped);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(600, "m3 is started", async |bed| bed.patient.runs("m3")).await;
+    assert!(end(&bed, 1).await.1.contains("etcd-member-down of this cluster goes first"));
+}
+
+/// The question told of too many nodes. It did not tell that etcd needs this one.
+/// Rows: E24, E25.
+#[tokio::test(start_paused = true)]
+async fn a_yes_settles_nothing_that_the_question_did_not_show() {
+    let bed =
+        Bed::seen(patient().halt("kubernetes.drain", 1, Moment::Before), Setup::new(Mode::Auto))
+            .await;
+    bed.patient.set_node("n3", NodeState::NotReady);
+    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.pass(30).await;
+    run_with(&bed, "node-replace", &[("node", "n3")], &[]).await.unwrap();
+    let run = bed.until_asked().await;
+    assert!(run.ask.as_ref().is_some_and(|(_, ask)| ask.why.is_some()));
+    bed.approve(&run, None).await.unwrap();
+    bed.patient.halted().await;
+    bed.patient.set("m2", State::Stopped);
+    assert!(end(&bed, 0).await.1.contains("etcd has no quorum without"));
+    assert_eq!(bed.patient.effects_of("kubernetes.delete"), 0);
+}
+
+/// Rows: C(f), C(j).
+#[tokio::test(start_paused = true)]
+async fn nodes_that_fall_silent_are_no_success_of_a_restart_of_their_network() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.pass(30).await;
+    run_with(&bed, "network-restart", &[], &[]).await.unwrap();
+    let run = bed.until_asked().await;
+    bed.patient.set_node("n3", NodeState::Dead);
+    bed.pass(90).await;
+    bed.approve(&run, None).await.unwrap();
+    assert!(end(&bed, 0).await.1.contains("fell silent"));
+}
+
+/// Rows: E26.
+#[tokio::test(start_paused = true)]
+async fn a_pause_that_cannot_be_ended_holds_no_cluster_and_is_ended_later() {
+    let resume = "kubernetes.resume_healers";
+    let bed =
+        Bed::seen(patient().fail_from(resume, 1, ErrorKind::Denied), Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    bed.until_rest(600).await;
+    assert_eq!(end(&bed, 0).await.0, Outcome::Failed);
+    bed.patient.heal(resume);
+    bed.until(60, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+}
