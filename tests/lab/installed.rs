@@ -133,8 +133,8 @@ fn the_command_of_the_pod_starts_the_agent_on_its_node() {
     Hosts::with(1, "installed::the_command_of_the_pod_starts_the_agent_on_its_node", |hosts| {
         let machines = Machines::boot_all(hosts);
         let (shell, file) = (machines.shell(), repository("deploy/kubernetes/agent/quorate-agent"));
-        shell.write_file(1, "/root/command", fs::read(file).unwrap());
-        let said = shell.run(1, "unshare --mount sh -c 'mount --bind /dev/null /etc/machine-id; sleep 3 | sh /root/command'");
+        shell.write_file(1, "/run/command", fs::read(file).unwrap());
+        let said = shell.run(1, "unshare --mount sh -c 'mount --bind /dev/null /etc/machine-id; sleep 3 | sh /run/command'");
         assert!(said.replace('-', "").contains(&shell.run(1, "cat /etc/machine-id")), "{said}");
     });
 }

@@ -9,7 +9,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, eventually},
     healers::{daemon_set, machine},
     nodes::prompt,
-    story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs},
+    story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
 };
 
 /// quorate under its own account, once it has seen `n1` ready.
@@ -113,7 +113,7 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
 }
 
-/// A budget holds the drain up, and then its way back is gone with the quorum.
+/// A budget holds the drain up. A person stops it by uncordoning; the next time its way back is gone with the quorum.
 /// Rows: C9, C(d), E26.
 #[test]
 fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
@@ -130,10 +130,15 @@ fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
     eventually(GENEROUS, "it drains", || {
         kubernetes.requests().iter().any(|path| path.contains("/eviction"))
     });
+    kubernetes.patch("/api/v1/nodes/n1", &json!({"spec": {"unschedulable": null}}));
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("somebody has uncordoned"), "{run:#}");
+    order(&quorate, &["node-drain", "--set=node=n1"]);
+    eventually(GENEROUS, "it drains again", || step(&runs(&quorate)[1], "cordon") == "done");
     etcd.kill9("m2");
     etcd.kill9("m3");
     alert(&quorate);
-    eventually(GENEROUS, "the members are started", || runs(&quorate).len() == 2);
+    eventually(GENEROUS, "the members are started", || runs(&quorate).len() == 3);
     await_run(&quorate, &["succeeded"]);
     eventually(GENEROUS, "nothing is left", || {
         kubernetes.get("/api/v1/nodes/n1") != Value::Null && is_clean(&kubernetes, "n1")

@@ -85,8 +85,10 @@ impl Draft {
             return;
         };
         let why = "what it put on Kubernetes objects could not be taken off, and other repairs must not wait: that is done as soon as it can be";
-        let failure = Failure::new(ErrorKind::Unavailable, why);
-        let undo = run.past_return.is_none();
+        let is_done = parking::is_at_its_end(run);
+        let done = if is_done { "all its steps are done, and that stays; " } else { "" };
+        let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}"));
+        let undo = run.past_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         self.write(Record::Run(RunRecord { run: run.id, event }));
     }

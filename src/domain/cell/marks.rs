@@ -82,7 +82,7 @@ impl Draft {
         self.write(Record::FollowUpSet(FollowUp { run, kind, from: now, until: now, cluster_id }));
         let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
         let text = format!(
-            "{run} ended without {}: that is tried again whenever an API server answers, until it is done",
+            "{run} ended without {}: that is tried again whenever an API server answers, until it is done; the log says what refuses it",
             left.join(", ")
         );
         let report = FollowUpReport { run, kind, is_well: false, ended: false, text };

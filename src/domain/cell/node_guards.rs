@@ -30,7 +30,7 @@ pub(super) fn guards(cell: &Cell, name: &str, most: MaxUnhealthy, by_person: boo
 /// says so yet.
 pub(super) fn etcd(cell: &Cell) -> Guard {
     let look = cell.look().filter(|look| look.judgement.is_in_question());
-    Guard::Etcd(look.map_or(Ok(()), |look| {
+    Guard::Etcd(look.map_or(cell.refuses_writes().map_or(Ok(()), Err), |look| {
         let judgement = &look.judgement;
         Err(format!("its etcd goes first: {}: {}", judgement.quorum, judgement.reason))
     }))

@@ -106,6 +106,12 @@ impl Cell {
         }
     }
 
+    /// Why nothing can be written to Kubernetes though its API servers answer: not a lease, nor an eviction.
+    pub(super) fn refuses_writes(&self) -> Option<String> {
+        let alarm = self.look()?.judgement.alarms.as_ref()?.first()?;
+        Some(format!("its etcd takes no writes (alarm {alarm}): no lease can be renewed"))
+    }
+
     /// What was last seen of one node.
     pub fn node(&self, name: &str) -> Option<&NodeState> {
         self.nodes_seen()?.nodes.as_ref()?.nodes.get(name)
@@ -208,13 +214,15 @@ impl Draft {
         let sight = &mut self.cell.sight.nodes;
         sight.known = read.and_then(|read| read.value()).cloned().or(sight.known.take());
         let (now, hosts) = (self.now, self.hosts_of_nodes());
+        let frozen = self.cell.refuses_writes();
         let sight = &mut self.cell.sight.nodes;
         let before = sight.seen.clone();
         let was_away = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
         let beats = Arc::make_mut(&mut sight.beats);
         if !servers.is_answering() {
             beats.forget();
-        } else if was_away {
+        } else if was_away || frozen.is_some() {
+            beats.forget();
             sight.back_at = Some(now);
         }
         let leases = evidence.and_then(|evidence| evidence.leases.as_ref());
@@ -225,6 +233,7 @@ impl Draft {
         }
         let unread = match read {
             _ if !servers.is_answering() => Some(servers.reason.clone()),
+            _ if frozen.is_some() => frozen,
             Some(read) => read.detail().map(str::to_owned),
             None => None,
         };

@@ -123,7 +123,7 @@ impl fmt::Display for Why {
             Self::NeverCame => "its kubelet never said anything",
             Self::Together(why) | Self::Unread(why) => why,
             Self::Deleting => "it is being deleted",
-            Self::Cordoned => "somebody cordoned it",
+            Self::Cordoned => "it is cordoned",
             Self::Young => "it is new and was never ready yet",
             Self::AtWork(who) => who,
             Self::Renews => {

@@ -381,7 +381,8 @@ fn asks(run: &Run, path: &Path) -> Check {
 fn unwinds(run: &Run, undo: bool) -> Check {
     require(run.unwind.is_none() || run.parked.is_some(), "the run is on its way back")?;
     require(!(undo && run.past_return.is_some()), "the point of no return is passed")?;
-    require(undo || run.past_return.is_some(), "what was done can be taken back")
+    let stays = run.past_return.is_some() || super::parking::is_at_its_end(run);
+    require(undo || stays, "what was done can be taken back")
 }
 
 fn resumes(run: &Run, retry: &[Path]) -> Check {

@@ -49,12 +49,21 @@ pub fn armed(run: &Run) -> Vec<String> {
     out.into_iter().map(line).collect()
 }
 
+/// Whether a run is parked with all its steps done and verified: only a finalizer of its own has failed.
+pub fn is_at_its_end(run: &Run) -> bool {
+    let mut broken = run.entries.iter().filter(|(_, row)| row.stage.is_broken());
+    run.parked.is_some()
+        && run.unwind.is_none()
+        && broken.any(|(key, _)| key.list == List::Finally && key.step.scope().is_root())
+}
+
 /// The entries that were not carried out, of all lists that apply.
 pub fn left(run: &Run) -> Vec<(EntryKey, &Entry)> {
     let mut out = Vec::new();
+    let stays = run.past_return.is_some() || run.unwind.as_ref().is_some_and(|unwind| !unwind.undo);
     for (row, at) in lists::started(run).into_iter().rev() {
         for list in [List::Finally, List::Undo] {
-            if !lists::applies(row, list) || (list == List::Undo && run.past_return.is_some()) {
+            if !lists::applies(row, list) || (list == List::Undo && stays) {
                 continue;
             }
             let entries = lists::entries(&at, list).iter().enumerate();

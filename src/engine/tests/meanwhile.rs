@@ -10,7 +10,7 @@ use crate::{
         rules::action::ErrorKind,
         run::{event::Outcome, state::Run},
     },
-    sim::{FakeTarget, Moment, NodeState, PlaneState, State},
+    sim::{FakeTarget, Filled, Moment, NodeState, PlaneState, State},
 };
 
 fn patient() -> FakeTarget {
@@ -61,12 +61,14 @@ async fn a_drain_makes_way_for_the_api_servers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_about_a_node_keeps_no_member_of_etcd_waiting() {
-    let bed = asking(patient()).await;
-    bed.patient.set("m3", State::Stopped);
-    bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(600, "m3 is started", async |bed| bed.patient.runs("m3")).await;
-    assert!(end(&bed, 1).await.1.contains("etcd-member-down of this cluster goes first"));
+async fn neither_a_question_about_a_node_nor_a_drain_keeps_a_member_of_etcd_waiting() {
+    for is_approved in [false, true] {
+        let bed = if is_approved { draining().await } else { asking(patient()).await };
+        bed.patient.set("m3", State::Stopped);
+        bed.alert("etcdMembersDown", &[], true).await;
+        bed.until(600, "m3 is started", async |bed| bed.patient.runs("m3")).await;
+        assert!(end(&bed, 1).await.1.contains("etcd-member-down of this cluster goes first"));
+    }
 }
 
 /// The question told of too many nodes. It did not tell that etcd needs this one.
@@ -109,10 +111,21 @@ async fn a_pause_that_cannot_be_ended_holds_no_cluster_and_is_ended_later() {
     let resume = "kubernetes.resume_healers";
     let bed =
         Bed::seen(patient().fail_from(resume, 1, ErrorKind::Denied), Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::Dead);
-    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
-    bed.until_rest(600).await;
-    assert_eq!(end(&bed, 0).await.0, Outcome::Failed);
+    run_with(&bed, "node-drain", &[("node", "n4")], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    assert!(end(&bed, 0).await.1.contains("all its steps are done"));
     bed.patient.heal(resume);
-    bed.until(60, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+    bed.pass(60).await;
+    assert_eq!(bed.patient.restraints(), ["n4 is cordoned"], "somebody works on it");
+}
+
+/// Rows: E15.
+#[tokio::test(start_paused = true)]
+async fn while_etcd_is_full_no_node_is_blamed_or_drained() {
+    let bed = draining().await;
+    drop(bed.patient.clone().full(Filled::History));
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+    bed.pass(20).await;
+    let why = bed.handle.state().cell("c1").unwrap().node("n4").unwrap().why.to_string();
+    assert!(why.contains("NOSPACE"), "{why}");
 }

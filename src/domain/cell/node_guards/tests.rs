@@ -126,7 +126,7 @@ fn one_node_that_is_not_ready_is_repaired() {
 fn a_node_that_somebody_keeps_away_is_left_alone() {
     type Kept = (fn(&mut Node), &'static str);
     let change: [Kept; 4] = [
-        (|node| node.cordoned = true, "somebody cordoned it"),
+        (|node| node.cordoned = true, "it is cordoned"),
         (|node| node.deleting = true, "it is being deleted"),
         (|node| node.created = NOW, "it is new"),
         (

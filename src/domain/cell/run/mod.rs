@@ -258,7 +258,7 @@ impl Draft {
         let is_api_down =
             self.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
         if self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
-            || (is_api_down && aim.about != About::Api)
+            || ((is_api_down || self.cell.refuses_writes().is_some()) && aim.about != About::Api)
         {
             return Some(GRAVER.to_owned()); // it would come to no end, and keep that one waiting
         }
@@ -270,7 +270,10 @@ impl Draft {
         if !asks || aim.about != About::Node || run.approval.is_none() {
             return None;
         }
-        if is_back { Some(aim.domain().came_back().to_owned()) } else { self.against(run, true) }
+        if is_back {
+            return Some(aim.domain().came_back().to_owned());
+        }
+        self.against(run, true).or_else(|| goes_first(&self.cell, Precedence::Nodes, self.now))
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not

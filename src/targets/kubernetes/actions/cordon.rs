@@ -40,7 +40,7 @@ impl Cordon {
     }
 }
 
-fn is_cordoned(node: &Json) -> bool {
+pub(super) fn is_cordoned(node: &Json) -> bool {
     node["spec"]["unschedulable"] == true
 }
 

@@ -13,6 +13,7 @@ use futures::{StreamExt as _, stream};
 use serde_json::json;
 
 use super::{
+    cordon::is_cordoned,
     pods::{Fate, Pod, WORDS},
     subject::{Subject, kubectl, node, uid, word},
 };
@@ -111,6 +112,7 @@ fn allowed(call: &Call) -> Vec<&str> {
 struct Drained {
     server: Server,
     node: String,
+    was_cordoned: bool,
     /// By uid: another one may come under the same name.
     left: BTreeMap<String, Pod>,
     /// Those whose eviction was taken.
@@ -176,12 +178,19 @@ impl Drained {
         }
         let told = left.values().filter(|pod| pod.is_ending());
         let told = told.map(|pod| pod.metadata.uid.clone()).collect();
-        Ok(Self { server, node: node.to_owned(), left, told, held: BTreeMap::new() })
+        let was_cordoned = is_cordoned(&subject.object);
+        Ok(Self { server, node: node.to_owned(), was_cordoned, left, told, held: BTreeMap::new() })
     }
 
     /// Until all are gone, or only such are left as never will be.
     async fn wait(&mut self, on: On<'_>) -> Result<Vec<String>, Failure> {
         loop {
+            let node = Subject::of(on).await?;
+            if self.was_cordoned && !is_cordoned(&node.object) {
+                let message =
+                    format!("somebody has uncordoned {}: no more is evicted from it", self.node);
+                return Err(Failure::new(ErrorKind::Conflict, message));
+            }
             self.evict().await?;
             let there = pods(&self.server, &self.node).await?;
             let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
@@ -190,7 +199,7 @@ impl Drained {
                 return Ok(Vec::new());
             }
             let all_told = self.left.keys().all(|uid| self.told.contains(uid));
-            if all_told && Subject::of(on).await?.ready() == "Unknown" {
+            if all_told && node.ready() == "Unknown" {
                 return Ok(self.left.values().map(Pod::shown).collect());
             }
             if effect::left().is_some_and(|left| left < MARGIN) {
