@@ -78,16 +78,17 @@ fn only_fails_to_start(run: &Run) -> bool {
 }
 
 impl Draft {
-    /// Gives up a run that waits for an API server, which may in turn wait for the next run.
-    fn end_if_only_marks_are_left(&mut self) {
+    /// Gives up a run that waits for an API server or a dead host, which may in turn wait for the next run.
+    fn end_if_nobody_is_needed(&mut self) {
         let run = self.cell.state.open_run();
-        let Some(run) = run.filter(|run| self.cell.is_parked_by_marks(run, self.now)) else {
+        let Some(run) = run.filter(|run| self.cell.is_parked_needlessly(run, self.now)) else {
             return;
         };
-        let why = "what it put on Kubernetes objects could not be taken off, and other repairs must not wait: that is done as soon as it can be";
+        let why = "it was parked, nothing of it needs a person, and other repairs must not wait";
+        let cause = run.parked.as_ref().map_or("", parking::cause);
         let is_done = parking::is_at_its_end(run);
         let done = if is_done { "all its steps are done, and that stays; " } else { "" };
-        let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}"));
+        let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
         let undo = run.past_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         self.write(Record::Run(RunRecord { run: run.id, event }));
@@ -96,7 +97,7 @@ impl Draft {
     /// Ends a parked run of less weight once the quorum has been gone for long enough; not while somebody has
     /// paused the cluster, who may be at work on it.
     pub(super) fn end_if_held(&mut self) {
-        self.end_if_only_marks_are_left();
+        self.end_if_nobody_is_needed();
         let Some(look) = self.cell.sight.look.clone() else { return };
         if !look.judgement.lacks_quorum() {
             self.cell.sight.without_quorum = None;

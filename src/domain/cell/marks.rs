@@ -24,7 +24,7 @@ use crate::domain::{
     },
 };
 
-/// For how long marks keep all other repairs of a cluster waiting.
+/// For how long such a run keeps all other repairs of a cluster waiting.
 const PARKED_MAX: Duration = Duration::from_secs(30);
 
 impl Cell {
@@ -55,18 +55,28 @@ impl Cell {
         parking::left(run).iter().rev().filter_map(|left| self.unmarking(run, left, now)).collect()
     }
 
-    /// Whether a run is parked with nothing left but marks: while no API server answers, or because one of them
-    /// was refused and nobody has come at once.
-    pub(super) fn is_parked_by_marks(&self, run: &Run, now: Time) -> bool {
-        let Some(parked) = &run.parked else { return false };
-        let left = parking::left(run).len();
+    /// Whether a run has been parked for a while, and nothing that it left or that is in doubt needs a person: marks,
+    /// and services that hold no data.
+    pub(super) fn is_parked_needlessly(&self, run: &Run, now: Time) -> bool {
+        if run.parked.as_ref().is_none_or(|parked| now.since(parked.at) < PARKED_MAX) {
+            return false;
+        }
+        let doubted =
+            run.steps.iter().filter(|(_, row)| matches!(row.stage, Stage::Doubted { .. }));
+        let doubted: Vec<_> = doubted.filter_map(|(path, _)| run.plan.step(path)).collect();
+        let left = parking::left(run);
         let is_silent = self.nodes_seen().is_some_and(|seen| !seen.servers.is_answering());
-        let is_refused = run.entries.values().any(|row| row.stage.is_broken());
-        (is_silent || (is_refused && now.since(parked.at) >= PARKED_MAX))
+        let is_stuck = !doubted.is_empty()
+            || run.entries.values().any(|row| row.stage.is_broken())
+            || (is_silent && !left.is_empty());
+        is_stuck
             && run.plan.destroys == Destroys::Nothing
-            && !run.steps.values().any(|row| matches!(row.stage, Stage::Doubted { .. }))
-            && left > 0
-            && left == self.unmarkings(run, now).len()
+            && doubted
+                .iter()
+                .all(|step| matches!(&step.kind, StepKind::Action(call) if call.traits.stateless))
+            && left
+                .iter()
+                .all(|one| one.1.call.traits.stateless || self.unmarking(run, one, now).is_some())
     }
 }
 

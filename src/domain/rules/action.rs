@@ -171,6 +171,8 @@ pub struct ActionSpec {
     pub builds: bool,
     /// Whether it stops, masks or moves what may serve: needs an `approve` before it.
     pub fences: bool,
+    /// Whether it is about a service that holds no data: however it ended, the next run finds that out and goes on.
+    pub stateless: bool,
     /// Whether it chooses the survivor: it is given what was observed before, and its output is a
     /// [`Choice`](super::output::Choice).
     pub chooses: bool,
@@ -210,6 +212,7 @@ impl ActionSpec {
             repeats: false,
             builds: false,
             fences: false,
+            stateless: false,
             chooses: false,
             proves: false,
             verbs: &[],

@@ -4,10 +4,18 @@ use super::{
     event::{EntryKey, List},
     lists,
     path::Path,
-    state::{Run, Stage},
+    state::{Parked, Run, Stage},
     todo::Parking,
 };
 use crate::domain::rules::playbook::model::Entry;
+
+/// How the advice begins that follows the causes.
+const LOOK: &str = "Look at it";
+
+/// Why a run is parked, without the advice.
+pub fn cause(parked: &Parked) -> &str {
+    parked.why.rsplit_once(LOOK).map_or(&parked.why, |(cause, _)| cause.trim_end())
+}
 
 /// The words for a run that parks for these causes.
 pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
@@ -24,7 +32,7 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
     let back = if run.past_return.is_none() { " and have what it did taken back" } else { "" };
     let id = run.id;
     said.push(format!(
-        "Look at it, then `quorate resume {id} --reason …` to try again, or \
+        "{LOOK}, then `quorate resume {id} --reason …` to try again, or \
          `quorate abandon {id} --reason …` to give it up{back}."
     ));
     Parking { why: said.join(". "), armed: armed(run) }

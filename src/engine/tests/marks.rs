@@ -23,7 +23,7 @@ async fn a_drain_that_cannot_be_taken_back_keeps_no_quorum_waiting_and_is_taken_
     bed.approve(&bed.until_asked().await, None).await.unwrap();
     bed.patient.halted().await;
     bed.end_majority().await;
-    bed.until(60, "the run ends, and what it left is told", is_told).await;
+    bed.until(120, "the run ends, and what it left is told", is_told).await;
     assert_eq!(bed.patient.restraints(), ["n4 is cordoned", "the healers of n4 are paused"]);
     let bed = bed.crash().await;
     bed.until(300, "nothing is left", async |bed| !is_told(bed).await).await;

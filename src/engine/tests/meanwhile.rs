@@ -1,7 +1,9 @@
 //! What changes while a run about nodes asks, drains or waits.
 
+use std::time::Duration;
+
 use super::{
-    bed::{Bed, Setup, three},
+    bed::{Bed, Setup, said, three},
     by_hand::run_with,
 };
 use crate::{
@@ -10,7 +12,8 @@ use crate::{
         rules::action::ErrorKind,
         run::{event::Outcome, state::Run},
     },
-    sim::{FakeTarget, Filled, Moment, NodeState, PlaneState, State},
+    engine::commands::Order,
+    sim::{Ask, FakeTarget, Fault, Filled, Moment, NodeState, PlaneState, State, Wrong},
 };
 
 fn patient() -> FakeTarget {
@@ -128,4 +131,47 @@ async fn while_etcd_is_full_no_node_is_blamed_or_drained() {
     bed.pass(20).await;
     let why = bed.handle.state().cell("c1").unwrap().node("n4").unwrap().why.to_string();
     assert!(why.contains("NOSPACE"), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_of_the_cluster_stops_a_drain() {
+    let bed = draining().await;
+    bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+    assert_eq!(bed.patient.restraints(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_its_hook_deletes_was_replaced() {
+    let slow = Fault::new(Ask::Act, "http.request", Wrong::Late(Duration::from_mins(1)));
+    let bed = Bed::seen(patient().fault(slow), Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.pass(30).await;
+    run_with(&bed, "node-replace", &[("node", "n4"), ("hook", "https://machines.example/")], &[])
+        .await
+        .unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.pass(10).await;
+    bed.patient.delete_node("n4");
+    assert_eq!(end(&bed, 0).await, (Outcome::Succeeded, String::new()));
+}
+
+/// Its host loses power in the middle of the step, and nobody is there at night.
+/// Rows: C13, C(d), C(n).
+#[tokio::test(start_paused = true)]
+async fn a_restart_of_which_nobody_knows_what_came_holds_no_cluster() {
+    for action in ["host.service.restart", "host.static_pod.move_out"] {
+        let lost = Fault::new(Ask::Act, action, Wrong::Lags(Duration::from_hours(9))).nth(1);
+        let bed = Bed::seen(patient().fault(lost), Setup::new(Mode::Auto)).await;
+        if action == "host.service.restart" {
+            bed.patient.set_node("n4", NodeState::Dead);
+            bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+        } else {
+            bed.patient.set_plane("h-m1", PlaneState::Stopped);
+            bed.alert("KubeAPIDown", &[], true).await;
+        }
+        assert!(bed.until_rest(900).await.parked.is_some());
+        assert!(end(&bed, 0).await.1.contains("nobody knows whether it took effect"));
+        assert_eq!(bed.patient.restraints(), [""; 0]);
+    }
 }

@@ -162,7 +162,7 @@ impl Draft {
         let Some(entry) = entry_of(&found.plan, key) else { return };
         let next = found.entries.get(key).map_or(1, StepRun::next_try);
         let tries = if unstarted { next } else { next - 1 };
-        let is_unreached = unstarted && failure.may_pass();
+        let is_unreached = unstarted && failure.may_pass() && !entry.call.traits.stateless;
         let is_last = entry.retry.is_last(tries, &failure);
         let last = is_last && !(is_unreached && tries < TRIES_UNREACHED);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };

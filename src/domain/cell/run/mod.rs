@@ -26,6 +26,7 @@ use super::{
     decide::is_destructive,
     effect::{CallKey, Place},
     follow_ups,
+    guards::pause_text,
     input::{Answer, Answered},
     precedence::{Precedence, goes_first},
     quarantine::inhibited,
@@ -39,7 +40,7 @@ use crate::domain::{
     etcd::observation::Observation,
     journal::record::{FollowUpKind, Record},
     rules::{
-        action::{ErrorKind, Failure},
+        action::{Changes, ErrorKind, Failure},
         playbook::model::Destroys,
         response::About,
     },
@@ -267,8 +268,14 @@ impl Draft {
             return goes_first(&self.cell, Precedence::of(aim.about, asks), self.now);
         }
         // what is left to people takes a node away: that is not what brought it back
-        if !asks || aim.about != About::Node || run.approval.is_none() {
+        if !asks || aim.about != About::Node || run.approval.is_none() || self.has_called_hook(run)
+        {
             return None;
+        }
+        let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
+        if let Some(pause) = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over)
+        {
+            return Some(pause);
         }
         if is_back {
             return Some(aim.domain().came_back().to_owned());
@@ -283,11 +290,20 @@ impl Draft {
         if !run.is_active() || run.past_return.is_some() || run.unwind.is_some() {
             return;
         }
+        if self.has_called_hook(run) {
+            return;
+        }
         let mut names = run.plan.nodes.keys();
         let replaced = names.find_map(|name| self.cell.replaced(&run.plan, name.as_str()));
         if let (id, Some(why)) = (run.id, replaced) {
             self.cancel(id, &format!("{why}: it is not the one that was to be repaired"));
         }
+    }
+
+    /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
+    fn has_called_hook(&self, run: &Run) -> bool {
+        self.cell.aim_of(run).always_asks(&run.plan)
+            && run.has_changed(|what| what == Changes::Service)
     }
 
     fn cancel(&mut self, id: RunId, reason: &str) {

@@ -439,12 +439,12 @@ impl Draft {
     }
 }
 
-/// Whether a step touches nothing but our own files and removes what it made, or consists of requests to an API
-/// server: on the way back nobody wants its result, and a copy may take minutes, a drain half an hour.
+/// Whether nobody waits for a step's result on the way back: it touches only our own files, or asks an API server,
+/// or restarts what holds no data. A copy may take minutes, a drain half an hour, and a host may be off.
 fn is_cut_off(at: &At<'_>) -> bool {
-    matches!(&at.step.kind, StepKind::Action(action)
-        if action.traits.on_resume == OnResume::Rerun
-            && (!action.traits.changes.is_of_cluster() || action.traits.changes == Changes::Nodes))
+    let StepKind::Action(ActionCall { traits, .. }) = &at.step.kind else { return false };
+    let is_harmless = !traits.changes.is_of_cluster() || traits.changes == Changes::Nodes;
+    traits.stateless || (traits.on_resume == OnResume::Rerun && is_harmless)
 }
 
 /// The entry of a plan.

@@ -39,6 +39,9 @@ pub struct ActionTraits {
     /// Whether it stops, masks or moves what may serve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fences: bool,
+    /// Whether it is about a service that holds no data: however it ended, the next run finds that out and goes on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stateless: bool,
     /// Whether its output names the survivor that a repair starts from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub chooses: bool,
@@ -65,6 +68,7 @@ impl From<&ActionSpec> for ActionTraits {
             repeats: spec.repeats,
             builds: spec.builds,
             fences: spec.fences,
+            stateless: spec.stateless,
             chooses: spec.chooses,
             takes: takes.collect(),
             times: times(&spec.output),

@@ -47,6 +47,7 @@ impl Manifest {
             ],
             undo: Some(undo),
             timeout: Duration::from_mins(3),
+            stateless: true,
             ..ActionSpec::new(name, Changes::Service, OnResume::Probe, help)
         };
         Self { spec, is_out }

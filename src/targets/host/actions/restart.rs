@@ -43,6 +43,7 @@ impl Restart {
             ],
             output: Type::record([("pid", Type::Int), ("at", Type::Time)]),
             timeout: std::time::Duration::from_mins(3),
+            stateless: true,
             ..ActionSpec::new(
                 "host.service.restart",
                 Changes::Service,
