@@ -97,13 +97,14 @@ fn a_daemon_that_a_script_leaves_behind_is_not_ended_with_it() {
     let at = |name: &str| dir.path().join(name);
     let daemon = format!("echo $$ >{}; exec sleep 1000", at("daemon").display());
     let script = format!(
-        "(setsid sh -c '{daemon}' >/dev/null 2>&1 </dev/null &); while ! [ -s {} ]; do sleep 0.01; done",
+        "setsid -f sh -c '{daemon}' >/dev/null 2>&1; while ! [ -s {} ]; do sleep 0.01; done",
         at("daemon").display()
     );
     fs::write(at("script"), script).unwrap();
     parent("--end-with $$ --all", &at("script"), &at("lock")).wait().unwrap();
     let daemon = fs::read_to_string(at("daemon")).unwrap();
     assert!(is_there(&daemon));
+    eventually("it holds no lock", || !is_locked(&at("lock")));
     let daemon = Pid::from_raw(daemon.trim().parse().unwrap()).unwrap();
     kill_process(daemon, Signal::KILL).unwrap();
 }

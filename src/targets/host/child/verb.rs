@@ -5,7 +5,7 @@
 use std::{
     io::{self, Write as _},
     os::unix::process::{CommandExt as _, parent_id},
-    process::{Command, ExitCode},
+    process::{Command, ExitCode, Stdio},
     time::Duration,
 };
 
@@ -73,7 +73,8 @@ pub fn end_all_with(parent: u32, argv: &[String]) -> ExitCode {
         if parent_id() != parent {
             return Err(Failure::new(ErrorKind::Other, "quorate has ended"));
         }
-        let child = Command::new(program).args(words).spawn();
+        // the lock stays ours: a daemon that the script leaves would hold it for ever
+        let child = Command::new(program).args(words).stdin(Stdio::null()).spawn();
         let child = child.map_err(|error| cannot_run(program, &error))?.id();
         loop {
             tokio::select! {
