@@ -176,5 +176,7 @@ mod tests {
         fs::write(pod::kept(&home), "somebody's").unwrap();
         assert_eq!(Says::of(&probe(&cluster, &out, &was).await.unwrap()), Says::Unknown);
         assert_eq!(act(&cluster, &out).await.unwrap_err().kind, ErrorKind::Conflict);
+        fs::remove_file(pod::kept(&home)).and_then(|()| fs::remove_file(&home)).unwrap();
+        assert!(!act(&cluster, &back).await.unwrap().changed, "a person has taken it away");
     }
 }

@@ -185,8 +185,8 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
 pub(crate) async fn move_in(manifest: &Path) -> Result<bool, Failure> {
     let (home, kept) = (manifest.to_owned(), kept(manifest));
     blocking(move |_| {
-        if exists(&home)? && !exists(&kept)? {
-            return Ok(false);
+        if !exists(&kept)? {
+            return Ok(false); // it is back, or a person has taken it away
         }
         rename(&kept, &home)?;
         // with the manifest of another service in it it stays

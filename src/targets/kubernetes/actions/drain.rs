@@ -193,6 +193,8 @@ impl Drained {
             }
             self.evict().await?;
             let there = pods(&self.server, &self.node).await?;
+            let mut ours = there.iter().filter(|pod| self.left.contains_key(&pod.metadata.uid));
+            let are_overdue = ours.all(|pod| pod.is_overdue(jiff::Timestamp::now()));
             let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
             self.left.retain(|uid, _| there.contains(uid.as_str()));
             if self.left.is_empty() {
@@ -202,7 +204,8 @@ impl Drained {
             if all_told && node.ready() == "Unknown" {
                 return Ok(self.left.values().map(Pod::shown).collect());
             }
-            if effect::left().is_some_and(|left| left < MARGIN) {
+            // without the controllers a dead kubelet's node reads as ready
+            if are_overdue || effect::left().is_some_and(|left| left < MARGIN) {
                 return Err(self.late());
             }
             tokio::time::sleep(POLL).await;

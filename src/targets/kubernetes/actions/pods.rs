@@ -85,6 +85,12 @@ impl Pod {
         self.metadata.deletion_timestamp.is_some()
     }
 
+    /// Whether its time to end was over minutes ago: a kubelet that works has killed it by then.
+    pub(super) fn is_overdue(&self, now: jiff::Timestamp) -> bool {
+        let due = self.metadata.deletion_timestamp.as_ref().and_then(|at| at.parse().ok());
+        due.is_some_and(|due| now.duration_since(due).as_mins() >= 2)
+    }
+
     /// The daemon set that it belongs to, with its namespace.
     pub(super) fn daemon_set(&self) -> Option<(&str, &str)> {
         let owner = self.controller().filter(|owner| owner.kind == "DaemonSet")?;
