@@ -44,8 +44,8 @@ spec:
       host.service.look: {member: "${params.member}"}
     - name: writable
       expect:
-        that: '!has(steps.unit.output.read_only)'
-        message: "${params.member} could not join: ${steps.unit.output.read_only} is on a read-only file system. Nothing was changed. The kernel log of its host says why; mend or replace that disk."
+        that: '!has(steps.unit.output.unwritable)'
+        message: "${params.member} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
     - name: nobodys
       expect:
         that: >-

@@ -46,8 +46,8 @@ spec:
             host.service.look: {member: "${m}"}
           - name: writable
             expect:
-              that: '!has(steps.unit.output.read_only)'
-              message: "${m} could not join: ${steps.unit.output.read_only} is on a read-only file system. Nothing was changed. The kernel log of its host says why; mend or replace that disk."
+              that: '!has(steps.unit.output.unwritable)'
+              message: "${m} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
           - name: nobodys
             expect:
               that: >-

@@ -19,7 +19,8 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", 50);
-        let soon = |text: &str| text.replace("initial: 1m", "initial: 5s");
+        let soon =
+            |text: &str| text.replace("initial: 1m", "initial: 5s").replace("{max: 3,", "{max: 9,");
         let setup = patient(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
         let stop = json!({
             "apiVersion": "quorate/v1", "kind": "Playbook",
@@ -52,7 +53,11 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         let run = await_run(&quorate, &["failed"]);
         assert!(run["failure"].to_string().contains("read-only file system"), "{run:#}");
         assert_eq!((&run["past_return"], etcd.member_list("m1")), (&Value::Null, listed));
-        shell.run(3, &format!("mount -o remount,rw {data}"));
+        shell.run(3, &format!("mount -o remount,rw,size=8m {data}"));
+        eventually(GENEROUS, "it is too small", || {
+            runs(&quorate).iter().any(|run| run["failure"].to_string().contains("8 MB free"))
+        });
+        shell.run(3, &format!("mount -o remount,size=400m {data}"));
         await_joined(&etcd, &quorate);
     });
 }

@@ -48,13 +48,20 @@ pub(crate) async fn obstacles(
     join_all(found).await.into_iter().flat_map(Result::unwrap_or_default).collect()
 }
 
-/// Which of a member's directories lies, or would be made, on a file system that takes no write.
-pub(super) fn read_only(places: &Places) -> Option<PathBuf> {
-    let is_read_only = |dir: &&PathBuf| {
-        let found = dir.ancestors().find_map(|dir| statvfs(dir).ok());
-        found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
-    };
-    [&places.data_dir].into_iter().chain(&places.wal_dir).find(is_read_only).cloned()
+/// Why etcd could not begin anew in a member's directories, by the file systems that they lie or would be made on.
+pub(super) fn unwritable(places: &Places) -> Option<String> {
+    /// It makes two files of its log at once.
+    const LOG_MB: u64 = 128;
+    [&places.data_dir].into_iter().chain(&places.wal_dir).find_map(|dir| {
+        let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
+        let (dir, free) =
+            (dir.display(), found.f_bavail.saturating_mul(found.f_frsize) / 1_000_000);
+        if found.f_flag.contains(StatVfsMountFlags::RDONLY) {
+            return Some(format!("{dir} is on a read-only file system"));
+        }
+        (free < LOG_MB)
+            .then(|| format!("{dir} has {free} MB free, and a new log alone takes {LOG_MB}"))
+    })
 }
 
 /// Whether a file system that nobody has used yet is mounted there.

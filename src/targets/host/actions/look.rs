@@ -57,7 +57,7 @@ impl Look {
                 ("left_by", Type::Str),
                 ("disabled", Type::Bool),
                 ("data", Type::Word(DATA)),
-                ("read_only", Type::Str),
+                ("unwritable", Type::Str),
             ]),
             ..ActionSpec::new(
                 "host.service.look",
@@ -118,11 +118,11 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     // A disk that a process hangs on would keep us too.
     let data = match &hangs {
         Some(_) => None,
-        None => {
-            Some(blocking(move |_| Ok((files::state(&places)?, mounts::read_only(&places)))).await?)
-        }
+        None => Some(
+            blocking(move |_| Ok((files::state(&places)?, mounts::unwritable(&places)))).await?,
+        ),
     };
-    let (data, read_only) = data.unzip();
+    let (data, unwritable) = data.unzip();
     let masked = masked(&member.service, STATUS).await?;
     let left_by = left_by(member, on.call.run).await?;
     let disabled = disabled(member).await?;
@@ -135,7 +135,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(masked.map(|masked| ("masked", Value::Bool(masked))))
         .chain(left_by.map(|run| ("left_by", Value::str(run))))
         .chain(disabled.map(|disabled| ("disabled", Value::Bool(disabled))))
-        .chain(read_only.flatten().map(|dir| ("read_only", Value::str(dir.display().to_string()))))
+        .chain(unwritable.flatten().map(|why| ("unwritable", Value::str(why))))
         .chain(data.map(|data| ("data", Value::str(data.label()))));
     Ok(Done { output: Value::map(fields), changed: false })
 }
