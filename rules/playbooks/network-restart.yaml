@@ -29,14 +29,16 @@ spec:
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
         message: The nodes came back meanwhile. Nothing was restarted.
+    - name: begun               # what becomes of nodes from now on is put down to this run
+      kubernetes.network: {also: "${params.also}"}
     - name: parts
       foreach:
         in: '["plugin", "proxy"]'
         as: part
         # a node fell silent; or some are back, and the rest are few enough to be repaired one by one
         until: >-
-          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)
-          || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
+          || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         do:
           - name: restart
@@ -53,20 +55,20 @@ spec:
                   on_error: continue
                   wait:
                     until: >-
-                      nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)
-                      || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+                      nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
+                      || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
                         && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
                     for: 10s
                     timeout: 10m
                     poll: 5s
     - name: not_worse
       expect:
-        that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.network.output.at)'
-        message: Nodes fell silent since the network was restarted, and nothing more was restarted. Look at their way to the API.
+        that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)'
+        message: Nodes are silent that were not known to be before, and nothing more was restarted. Look at their way to the API.
     - name: ready
       expect:
         that: >-
-          (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.network.output.at)
+          (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-
           The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still

@@ -32,6 +32,7 @@ spec:
         uid: "${steps.cordon.output.uid}"
         allow: "${params.allow}"
       timeout: 30m
+      retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
     - name: stuck
       when: 'size(steps.drain.output.stuck) > 0'
       record:

@@ -48,6 +48,7 @@ spec:
         uid: "${steps.cordon.output.uid}"
         allow: "${params.allow}"
       timeout: 30m
+      retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
     - name: out_of_service
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       kubernetes.taint:

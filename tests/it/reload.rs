@@ -66,6 +66,7 @@ async fn a_cluster_that_is_removed_closes_its_incident_and_says_why_and_works_ag
     app.stop().await;
 }
 
+/// Rows: C6.
 #[tokio::test]
 async fn a_broken_file_changes_nothing_and_is_told_and_once_mended_all_is_taken() {
     let app = TestApp::from_files().await;

@@ -67,7 +67,7 @@ fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which()
 }
 
 /// Both wait for the end of the same grace.
-/// Rows: E21.
+/// Rows: C7, E21.
 #[test]
 fn two_quorates_that_begin_at_once_rebuild_a_cluster_once() {
     let etcd = Layout::of(3).start();

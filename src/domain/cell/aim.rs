@@ -75,7 +75,7 @@ impl<'c> Aim<'c> {
             }
             let is_news = matches!(guard,
                 Guard::LeftAlone(Err(why)) | Guard::ControlPlane(Err(why)) | Guard::Voter(Err(why))
-                    if run.approval.is_some() && !shown.contains(why));
+                    if run.approval.is_some() && !shown.contains(without_details(why)));
             !is_weighed || is_news || matches!(guard, Guard::Etcd(_))
         });
         guards
@@ -155,6 +155,11 @@ impl Cell {
         let subject = self.state.incidents.get(&incident)?.subject.clone();
         Some((self.response(subject.response.as_str())?, subject))
     }
+}
+
+/// What stands in brackets changes from look to look.
+fn without_details(why: &str) -> &str {
+    why.split_once(" (").map_or(why, |(head, _)| head)
 }
 
 /// What a response would be about that had come to this plan: its rung says which parameter holds which label.

@@ -21,8 +21,9 @@ use crate::domain::{
     },
     journal::record::{AttemptRecord, Record},
     rules::{
+        action::ErrorKind,
         playbook::model::Destroys,
-        response::{Response, Rung},
+        response::{About, Response, Rung},
     },
     run::{
         event::{Outcome, RunEvent, RunRecord},
@@ -214,7 +215,16 @@ impl Draft {
         // what a person gave up does not go on by itself, nor what destroyed something
         let is_over =
             ended.unwind.as_ref().is_some_and(Unwind::is_given_up) || is_destructive(ended);
-        let is_last = is_over || !has_next || !matches!(outcome, Outcome::Failed | Outcome::Undone);
+        // a node that somebody else was at work on has not had this rung yet, and needs no harsher one
+        let was_busy = response.is_some_and(|response| response.about == About::Node)
+            && ended
+                .unwind
+                .as_ref()
+                .is_some_and(|unwind| unwind.failure.kind == ErrorKind::Conflict);
+        let is_last = is_over
+            || was_busy
+            || !has_next
+            || !matches!(outcome, Outcome::Failed | Outcome::Undone);
         let (id, subject) = (incident.id, incident.subject.clone());
         let attempt = if is_last { self.attempt(&subject, run, outcome) } else { None };
         if !is_last {

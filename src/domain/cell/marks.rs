@@ -2,7 +2,8 @@
 //!
 //! They go only through an API server, and that may be waiting for the next run. So such a run ends without, and a
 //! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
-//! bears the run's own name, so it harms nothing however late and however often it comes.
+//! bears the run's own name, so it harms nothing however late and however often it comes. The manifest of a static
+//! pod that had to be left aside, on a host that was away, is put back in the same way.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +18,7 @@ use crate::domain::{
         playbook::model::{Destroys, Entry, StepKind},
     },
     run::{
-        event::EntryKey,
+        event::{EntryKey, List},
         parking,
         state::{Run, Stage},
         values,
@@ -38,7 +39,9 @@ impl Cell {
         let StepKind::Action(marks) = &run.plan.step(&key.step)?.kind else { return None };
         let spec = self.setup.catalogue.get(marks.action.as_str())?;
         let is_wanted = entry.when.is_none() || run.entries.get(key).is_some_and(|row| row.started);
-        if spec.changes != Changes::Nodes || spec.undo != Some(&entry.call.action) || !is_wanted {
+        let is_mark =
+            spec.changes == Changes::Nodes || (spec.stateless && key.list == List::Finally);
+        if !is_mark || spec.undo != Some(&entry.call.action) || !is_wanted {
             return None;
         }
         let mut values = values::names(run, &key.step.scope());
@@ -70,6 +73,7 @@ impl Cell {
             || run.entries.values().any(|row| row.stage.is_broken())
             || (is_silent && !left.is_empty());
         is_stuck
+            && guards::pause_text(self, now).is_none()
             && run.plan.destroys == Destroys::Nothing
             && doubted
                 .iter()
@@ -118,7 +122,7 @@ impl Draft {
         let (run, kind) = (follow_up.run, follow_up.kind);
         self.cell.sight.unmarking.remove(&run);
         if is_done {
-            let text = format!("what {run} had left on Kubernetes objects is taken off");
+            let text = format!("what {run} had left is taken back");
             let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
             self.write(Record::FollowUpReported(report));
         }

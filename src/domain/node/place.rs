@@ -30,16 +30,27 @@ pub fn hosts_of<'a>(
         .iter()
         .flat_map(|(name, node)| node.addresses.iter().map(move |address| (&**address, name)));
     let homes = only(pairs.collect::<BTreeSet<_>>().into_iter());
+    let by_machine = |name: &NodeName| {
+        let machine =
+            nodes.get(name)?.machine.filter(|machine| twins.get(machine) == Some(&Some(name)));
+        *machines.get(&machine?)?
+    };
     let found = nodes.iter().filter_map(|(name, node)| {
-        let machine = node.machine.filter(|machine| twins.get(machine) == Some(&Some(name)));
-        let by_machine = machine.and_then(|machine| *machines.get(&machine)?);
         let id = node.provider_id.as_deref().filter(|id| provided.get(id) == Some(&Some(name)));
         let by_provider = id.and_then(|id| *providers.get(id)?);
         let own = node.addresses.iter().filter(|at| homes.get(&***at) == Some(&Some(name)));
         let mut at = own.filter_map(|address| *addresses.get(&**address)?);
-        Some((name.clone(), by_machine.or(by_provider).or_else(|| at.next())?.clone()))
+        Some((name.clone(), by_machine(name).or(by_provider).or_else(|| at.next())?.clone()))
     });
-    found.collect()
+    let mut found: BTreeMap<NodeName, HostName> = found.collect();
+    // A kubelet reports what it likes: no address wins a host that another node lays claim to.
+    let claims = nodes.iter().filter_map(|(name, node)| {
+        let host = found.get(name).or_else(|| *machines.get(&node.machine?)?)?;
+        Some((host.clone(), ()))
+    });
+    let claims = only(claims);
+    found.retain(|name, host| by_machine(name).is_some() || claims.get(host) == Some(&Some(())));
+    found
 }
 
 /// What belongs to each key; none where several do.
@@ -87,6 +98,12 @@ mod tests {
     }
 
     /// A machine that was made anew joined under another name, and its old node has its address still.
+    #[test]
+    fn a_node_that_reports_what_is_another_s_is_not_given_that_one_s_host() {
+        check(Some(2), &[("b", Some(2), Some("10.0.0.1"))], None);
+        check(None, &[("b", Some(2), Some("10.0.0.1"))], None);
+    }
+
     #[test]
     fn an_address_that_two_nodes_have_joins_neither() {
         let node = || {

@@ -97,15 +97,17 @@ async fn a_yes_settles_nothing_that_the_question_did_not_show() {
 /// Rows: C(f), C(j).
 #[tokio::test(start_paused = true)]
 async fn nodes_that_fall_silent_are_no_success_of_a_restart_of_their_network() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    let slow =
+        Fault::new(Ask::Act, "kubernetes.rollout_restart", Wrong::Late(Duration::from_secs(25)));
+    let bed = Bed::seen(patient().fault(slow), Setup::new(Mode::Auto)).await;
     bed.patient.set_node("n4", NodeState::NotReady);
     bed.pass(30).await;
     run_with(&bed, "network-restart", &[], &[]).await.unwrap();
     let run = bed.until_asked().await;
     bed.patient.set_node("n3", NodeState::Dead);
-    bed.pass(90).await;
+    bed.pass(35).await; // it takes longer than this to be seen
     bed.approve(&run, None).await.unwrap();
-    assert!(end(&bed, 0).await.1.contains("fell silent"));
+    assert!(end(&bed, 0).await.1.contains("Nodes are silent"));
 }
 
 /// Rows: E26.
@@ -174,4 +176,58 @@ async fn a_restart_of_which_nobody_knows_what_came_holds_no_cluster() {
         assert!(end(&bed, 0).await.1.contains("nobody knows whether it took effect"));
         assert_eq!(bed.patient.restraints(), [""; 0]);
     }
+}
+
+/// The yes is quicker than the second look.
+#[tokio::test(start_paused = true)]
+async fn a_yes_drains_no_node_that_is_seen_to_be_back() {
+    let bed = asking(patient()).await;
+    bed.patient.set_node("n4", NodeState::Ready);
+    while bed.handle.state().cell("c1").unwrap().node("n4").unwrap().verdict.label() != "ready" {
+        bed.pass(1).await;
+    }
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+    assert_eq!(bed.patient.effects_of("kubernetes.cordon"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_machine_that_was_said_to_be_off_and_boots_is_in_service_again() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.pass(120).await;
+    let params = [("node", "n4"), ("off", "seen"), ("hook", "https://machines.example/")];
+    run_with(&bed, "node-replace", &params, &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.until(30, "it is tainted", async |bed| bed.patient.restraints().len() == 3).await;
+    bed.patient.set_node("n4", NodeState::Ready);
+    bed.until(45, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+}
+
+/// Rows: E26.
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_another_healer_kept_away_is_tried_again_before_any_drain() {
+    let patient = patient().fail("kubernetes.pause_healers", 1, ErrorKind::Conflict);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    bed.until(600, "it is restarted", async |bed| {
+        bed.patient.effects_of("host.service.restart") == 1
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_had_to_be_left_aside_is_put_back_later() {
+    let back = "host.static_pod.move_in";
+    let bed =
+        Bed::seen(patient().fail_from(back, 1, ErrorKind::Unavailable), Setup::new(Mode::Auto))
+            .await;
+    bed.patient.set_plane("h-m1", PlaneState::Stopped);
+    bed.alert("KubeAPIDown", &[], true).await;
+    bed.until_rest(900).await;
+    end(&bed, 0).await;
+    bed.patient.heal(back);
+    bed.until(30, "it serves", async |bed| bed.patient.serves("h-m1")).await;
+    assert_eq!(bed.runs().await.len(), 1);
 }

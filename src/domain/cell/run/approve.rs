@@ -92,7 +92,8 @@ impl Draft {
                 // not a member is fenced for an approval of something else
                 Err(Failure::new(ErrorKind::RefusedByGuard, VOID))
             }
-            Some(_) => match self.against(run, has_weighed(run)) {
+            Some(_) => match self.why_unwanted(run).or_else(|| self.against(run, has_weighed(run)))
+            {
                 Some(why) => Err(Failure::new(ErrorKind::RefusedByGuard, why)),
                 None => Ok(None),
             },

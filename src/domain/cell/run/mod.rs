@@ -8,6 +8,7 @@
 
 mod approve;
 mod away;
+mod cancel;
 mod choice;
 mod control;
 pub(super) mod driving;
@@ -26,13 +27,9 @@ use super::{
     decide::is_destructive,
     effect::{CallKey, Place},
     follow_ups,
-    guards::pause_text,
     input::{Answer, Answered},
-    precedence::{Precedence, goes_first},
-    quarantine::inhibited,
 };
 use crate::domain::{
-    api_server::verdict::Verdict,
     base::{
         id::RunId,
         time::{Time, format_duration},
@@ -40,14 +37,13 @@ use crate::domain::{
     etcd::observation::Observation,
     journal::record::{FollowUpKind, Record},
     rules::{
-        action::{Changes, ErrorKind, Failure},
+        action::{ErrorKind, Failure},
         playbook::model::Destroys,
-        response::About,
     },
     run::{
         event::{Outcome, RunEvent, RunRecord},
         next, parking,
-        state::{Run, Stage, StepRun, Unwind},
+        state::{Run, Unwind},
         todo::Todo,
     },
 };
@@ -63,18 +59,6 @@ const TURNS_AT_ONCE: usize = 8;
 /// Turns without a rest: far more than any playbook has to do without waiting. A run that takes more
 /// never rests, which is a bug of ours and stops the cell, visibly.
 const TURNS_MAX: usize = 1_000_000;
-
-const GRAVER: &str = "a graver incident of this cluster goes first";
-
-/// Whether a call of this run may have changed anything.
-fn has_changed(run: &Run) -> bool {
-    let changed = |row: &StepRun| match &row.stage {
-        Stage::Done { changed, .. } => *changed,
-        Stage::Started | Stage::Failed { .. } | Stage::Doubted { .. } => row.started,
-        Stage::Skipped | Stage::Disproved => false,
-    };
-    run.steps.values().any(changed)
-}
 
 /// Whether a turn changed anything, so that the frontier is another.
 type Moved = bool;
@@ -211,105 +195,6 @@ impl Draft {
         self.record(run.id, RunEvent::RunFinished { outcome, failure });
         self.run_ended(run.id, outcome);
         self.look_soon();
-    }
-
-    /// Before the point of no return a run is cancelled once its subject is back in two looks in a
-    /// row, or another response goes first for as long; at once where the voters that ran when it stopped
-    /// them and those that live now are a majority: then it is the run that keeps them without a quorum.
-    pub(super) fn cancel_if_back(&mut self) {
-        let Some(run) = self.cell.state.open_run() else {
-            self.cell.sight.needless = 0;
-            return;
-        };
-        // what is parked waits for a person, whatever the cluster does meanwhile; and what destroys
-        // nothing and has begun to change something may be why the cluster is back
-        let has_begun = run.plan.destroys == Destroys::Nothing && has_changed(run);
-        let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
-        let is_open = may_turn && !has_begun;
-        let gives_back = is_open && run.plan.destroys == Destroys::Data && !run.quiesced.is_empty();
-        let (id, incident) = (run.id, run.incident);
-        if gives_back && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive()) {
-            self.cancel(id, "a majority of the voters is up again: all members are given back");
-            return;
-        }
-        let aim = self.cell.aim_of(run);
-        let domain = aim.domain();
-        let is_back =
-            domain.is_back(&self.cell, None, &aim.subject) && !self.is_confirmed(id, None);
-        // what a person began by hand is theirs to end
-        let answers = incident.and_then(|id| Some(&self.incident(id)?.subject.response));
-        let gives_way =
-            answers.is_some_and(|response| inhibited(&self.cell, response, self.now).is_some());
-        let why = match (is_open, gives_way, is_back) {
-            (true, true, _) => Some(GRAVER.to_owned()),
-            (true, false, true) => Some(domain.came_back().to_owned()),
-            _ if may_turn => self.why_kubernetes_run_ends(run, is_back),
-            _ => None,
-        };
-        let needless = &mut self.cell.sight.needless;
-        *needless = if why.is_some() { *needless + 1 } else { 0 };
-        if let Some(why) = why.filter(|_| *needless >= 2) {
-            self.cancel(id, &why);
-        }
-    }
-
-    /// Why a run about nodes or API servers ends, whoever began it and however far it is.
-    fn why_kubernetes_run_ends(&self, run: &Run, is_back: bool) -> Option<String> {
-        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about != About::Etcd)?;
-        let is_api_down =
-            self.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
-        if self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
-            || ((is_api_down || self.cell.refuses_writes().is_some()) && aim.about != About::Api)
-        {
-            return Some(GRAVER.to_owned()); // it would come to no end, and keep that one waiting
-        }
-        let asks = aim.always_asks(&run.plan);
-        if run.is_asking() && run.incident.is_some() && !has_changed(run) {
-            return goes_first(&self.cell, Precedence::of(aim.about, asks), self.now);
-        }
-        // what is left to people takes a node away: that is not what brought it back
-        if !asks || aim.about != About::Node || run.approval.is_none() || self.has_called_hook(run)
-        {
-            return None;
-        }
-        let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        if let Some(pause) = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over)
-        {
-            return Some(pause);
-        }
-        if is_back {
-            return Some(aim.domain().came_back().to_owned());
-        }
-        self.against(run, true).or_else(|| goes_first(&self.cell, Precedence::Nodes, self.now))
-    }
-
-    /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not
-    /// the one to repair. Past it a run may wait for just that.
-    pub(super) fn cancel_if_replaced(&mut self) {
-        let Some(run) = self.cell.state.open_run() else { return };
-        if !run.is_active() || run.past_return.is_some() || run.unwind.is_some() {
-            return;
-        }
-        if self.has_called_hook(run) {
-            return;
-        }
-        let mut names = run.plan.nodes.keys();
-        let replaced = names.find_map(|name| self.cell.replaced(&run.plan, name.as_str()));
-        if let (id, Some(why)) = (run.id, replaced) {
-            self.cancel(id, &format!("{why}: it is not the one that was to be repaired"));
-        }
-    }
-
-    /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
-    fn has_called_hook(&self, run: &Run) -> bool {
-        self.cell.aim_of(run).always_asks(&run.plan)
-            && run.has_changed(|what| what == Changes::Service)
-    }
-
-    fn cancel(&mut self, id: RunId, reason: &str) {
-        let failure = Failure::new(ErrorKind::RefusedByGuard, reason);
-        let outcome = Outcome::Cancelled;
-        self.record(id, RunEvent::UnwindStarted { outcome, failure, undo: true });
     }
 
     /// Whether what the run answers still holds, as its response confirms it on this look or the last one.

@@ -152,6 +152,14 @@ mod tests {
         serde_json::from_value(pod).unwrap()
     }
 
+    #[test]
+    fn a_pod_is_overdue_minutes_after_its_time_to_end() {
+        let ending = pod(&json!({"metadata": {"deletionTimestamp": "2026-01-02T03:00:00Z"}}));
+        let at = |minute: u8| format!("2026-01-02T03:0{minute}:00Z").parse().unwrap();
+        assert!(!ending.is_overdue(at(1)) && ending.is_overdue(at(2)));
+        assert!(!pod(&json!({})).is_overdue(at(9)));
+    }
+
     #[track_caller]
     fn check(changes: &Json, words: &[&str], fate: &Fate) {
         let (known, pod) = (BTreeSet::from([("a", "d")]), pod(changes));
