@@ -25,13 +25,18 @@ const ANSWER_MAX: u64 = 64 * 1024;
 
 /// Which of its checks fail; `None` where it answers nothing.
 pub(crate) async fn ask(process: &Process) -> Option<Readiness> {
-    let given = |name: &str| {
-        let mut words = process.argv.iter();
-        words.find_map(|word| word.strip_prefix(name)?.strip_prefix('='))
-    };
+    let given = |name| given(&process.argv, name);
     let port = given("--secure-port").and_then(|port| port.parse().ok()).unwrap_or(6443);
     let address = given("--bind-address").filter(|at| !matches!(*at, "0.0.0.0" | "::"));
     timeout(ANSWER, readyz(address.unwrap_or("127.0.0.1"), port)).await.ok()?
+}
+
+/// A flag's value as the API server reads it: after `=` or as the next word, and the last one counts.
+fn given<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
+    argv.iter().enumerate().rev().find_map(|(at, word)| match word.strip_prefix(name)? {
+        "" => argv.get(at + 1).map(String::as_str),
+        rest => rest.strip_prefix('='),
+    })
 }
 
 async fn readyz(address: &str, port: u16) -> Option<Readiness> {
@@ -58,6 +63,19 @@ fn said(answer: &str) -> Option<Readiness> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_port_is_found_however_it_was_given() {
+        for (line, port) in [
+            ("--secure-port=8443", Some("8443")),
+            ("--secure-port 8443 --v=2", Some("8443")),
+            ("--secure-port=1 --secure-port 8443", Some("8443")),
+            ("--secure-ports=1", None),
+        ] {
+            let argv: Vec<_> = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(given(&argv, "--secure-port"), port, "{line}");
+        }
+    }
 
     #[test]
     fn the_answer_of_an_api_server_is_read_whatever_it_is() {
