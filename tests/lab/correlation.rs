@@ -2,7 +2,7 @@
 //!
 //! quorate only observes, so each situation stays as it was made. A line is printed for each.
 
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 use serde_json::json;
 
@@ -74,16 +74,16 @@ impl Situation {
     }
 
     fn is_met(&self, quorate: &Quorate) -> bool {
-        let (view, open) = (cluster(quorate), quorate.get("incidents").json());
+        let (view, incidents) = (cluster(quorate), quorate.get("incidents").json());
         let is_decided = |(response, what): &(&str, &str)| {
-            let mut all = open["items"]
-                .as_array()
-                .unwrap()
-                .iter()
-                .filter(|one| one["response"] == *response)
-                .peekable();
-            all.peek().is_some()
-                && all.map(|one| &one["decision"]).all(|decision| {
+            let mut all: Vec<_> = incidents["items"].as_array().unwrap().iter().collect();
+            all.retain(|one| one["response"] == *response);
+            all.sort_by_key(|one| one["id"].as_str());
+            // An alert may be a whole grace ahead of Kubernetes: that incident closes, and the next one counts.
+            let newest: BTreeMap<_, _> =
+                all.iter().map(|one| (one["subject"].to_string(), &one["decision"])).collect();
+            !newest.is_empty()
+                && newest.values().all(|decision| {
                     decision["reason"] == *what
                         || (decision["reason"] == "observe"
                             && decision["text"].to_string().contains(what))
