@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::{
     harness::{
-        Certs, Disk, Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, TestDir, Tools,
-        Unit, Webhook, eventually, eventually_some,
+        Certs, Disk, Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Setup, TestDir,
+        Tools, Unit, Webhook, eventually, eventually_some,
     },
     restart::libfaketime,
     story::{
@@ -23,6 +23,12 @@ const LOOKS: Duration = Duration::from_secs(90);
 
 /// Looks at members that say nothing take their time.
 const GRACE: &str = "{for: 9s, samples: 3, max_gap: 9s}";
+
+/// Members find their leader one after the other, as slowly as TCP tries again: the last one has the minutes
+/// that are shipped before it is restarted.
+fn diagnosing(etcd: &Etcd) -> Setup {
+    automatic(etcd).grace(GRACE).shipped("responses/etcd-member-down.yaml")
+}
 
 /// `etcdNoLeader` fires.
 fn no_leader(quorate: &Quorate) {
@@ -74,7 +80,7 @@ fn a_firewall_between_the_peer_ports_is_named_and_one_open_direction_is_enough()
     Hosts::with(3, test, |hosts| {
         let etcd = Layout::of(3).on(hosts).start();
         let revision = etcd.put_many("m1", "k", 20);
-        let quorate = automatic(&etcd).grace(GRACE).by_agents_within(hosts).start();
+        let quorate = diagnosing(&etcd).by_agents_within(hosts).start();
         await_seen(&quorate, revision);
         let before = pids(&etcd);
         (1..=3).for_each(|n| hosts.cut_peer_port(n));
@@ -258,7 +264,7 @@ fn peer_certificates_that_expired_are_named_over_ssh_and_nothing_is_touched() {
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(3).with_tls().by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", 20);
-        let setup = automatic(&etcd).grace(GRACE).on_machines(&etcd, &machines);
+        let setup = diagnosing(&etcd).on_machines(&etcd, &machines);
         let quorate = setup.set("/watch/timeout", json!("3s")).start();
         await_seen(&quorate, revision);
         let (shell, certs) = (machines.shell(), etcd.certs().unwrap());

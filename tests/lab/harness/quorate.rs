@@ -171,6 +171,12 @@ impl Setup {
         })
     }
 
+    /// Takes back what was changed in one file of the rules.
+    pub(crate) fn shipped(self, file: &str) -> Self {
+        fs::copy(repository("rules").join(file), self.dir.join("rules").join(file)).unwrap();
+        self
+    }
+
     /// Changes every copied file of `rules/<kind>`.
     pub(crate) fn edit_rules(self, kind: &str, edit: impl Fn(&str) -> String) -> Self {
         for entry in fs::read_dir(self.dir.join("rules").join(kind)).unwrap().flatten() {
