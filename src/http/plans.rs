@@ -75,7 +75,6 @@ pub(super) async fn run(
     let overrides = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
     let (cluster, playbook) = (ClusterName::from(order.cluster), order.playbook);
     let _place = api.places.take(Class::Plan)?; // a look takes longer than an order
-    let _place = api.places.take(Class::Plan)?; // a look takes longer than an order
     // the guards judge by what is there now
     let looked = api.handle.look_now(cluster.clone());
     tokio::time::timeout(LOOK_WITHIN, looked).await.unwrap_or_default();
