@@ -30,7 +30,7 @@ pub(super) const FIRST_CLUSTER: EtcdId = EtcdId(0x5eed_0000_0000_0001);
 pub(super) const UNMOUNTED: &str = "/unmounted";
 
 /// What happened to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum State {
     /// It runs, with its data.
     Up,

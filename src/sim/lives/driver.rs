@@ -12,7 +12,7 @@ use super::{
 };
 use crate::domain::{
     base::time::Time,
-    inventory::{LossBudget, sample},
+    inventory::{LossBudget, Mode, sample},
     rules::Rules,
 };
 
@@ -43,7 +43,7 @@ impl Life {
         let slots = script.clusters.iter().zip(&names).map(|(kind, name)| {
             let members = MEMBERS.map(sample::member);
             let mut cluster = sample::cluster_of(name, members.into());
-            cluster.mode = kind.mode;
+            cluster.mode = if kind.asks { Mode::Propose } else { Mode::Auto };
             cluster.loss_budget = Some(LossBudget::Revisions(kind.budget));
             cluster.etcd.write_rate_max = Some(WRITES_MAX);
             let mut world = World::new(&MEMBERS);

@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{super::State, dice::Dice};
-use crate::domain::{inventory::Mode, rules::action::ErrorKind};
+use crate::domain::rules::action::ErrorKind;
 
 /// A life of some clusters under one quorate.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Script {
     /// What is not written down (how long a call takes, what a person says) is drawn from it.
     pub seed: u64,
@@ -22,10 +24,10 @@ pub struct Script {
 }
 
 /// One cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Kind {
     /// Whether a person is asked.
-    pub mode: Mode,
+    pub asks: bool,
     /// How many revisions may be lost unasked.
     pub budget: u64,
     /// Between two looks while all is well.
@@ -33,7 +35,7 @@ pub struct Kind {
 }
 
 /// Something that happens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Planned {
     /// When, from the beginning.
     pub at: Duration,
@@ -44,7 +46,7 @@ pub struct Planned {
 }
 
 /// What can happen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Happening {
     /// To a member.
     Member(usize, State),
@@ -84,7 +86,7 @@ pub enum Happening {
 }
 
 /// What becomes of a commit that is not durable as it should be.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hurt {
     /// Nothing of it is there.
     NotDurable,
@@ -95,7 +97,7 @@ pub enum Hurt {
 }
 
 /// A kind of question.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Asked {
     /// A look at the cluster.
     Look,
@@ -110,7 +112,7 @@ pub enum Asked {
 }
 
 /// What goes wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wrong {
     /// It answers with an error; an effect did not take place.
     Fails(ErrorKind),
@@ -200,11 +202,11 @@ impl Script {
 }
 
 fn kind(dice: &mut Dice) -> Kind {
-    let mode = if dice.one_in(2) { Mode::Auto } else { Mode::Propose };
+    let asks = !dice.one_in(2);
     let budget = *dice.pick(&[0, 1000, 1_000_000]);
     // most of a cluster's hours are quiet ones
     let look_every = Duration::from_secs(if dice.one_in(12) { 10 } else { 300 });
-    Kind { mode, budget, look_every }
+    Kind { asks, budget, look_every }
 }
 
 fn member(dice: &mut Dice) -> usize {

@@ -3,7 +3,7 @@
 use std::{
     fs,
     panic::{AssertUnwindSafe, catch_unwind},
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
@@ -53,7 +53,28 @@ fn seeds(fixed: u64, fresh: u64) -> Vec<u64> {
     (1..=fixed).chain(first..first + fresh).collect()
 }
 
-/// Lives all scripts, on two threads; a script that fails is made smaller and told.
+/// Where scripts that failed once are kept. The first one makes the folder.
+fn regressions() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/sim/lives/regressions")
+}
+
+/// Writes down as little of a script as still fails.
+fn keep(script: &Script, rules: &Arc<Rules>, sabotage: Sabotage, folder: &Path) -> PathBuf {
+    let small = shrink(script.clone(), SHRINKS, |less| lived(less, rules, sabotage).is_err());
+    let file = folder.join(format!("{}-of-{}.json", small.seed, small.clusters.len()));
+    fs::create_dir_all(folder).unwrap();
+    fs::write(&file, serde_json::to_string(&small).unwrap() + "\n").unwrap();
+    file
+}
+
+/// The scripts that were kept there.
+fn kept(folder: &Path) -> Vec<Script> {
+    let files = fs::read_dir(folder).into_iter().flatten();
+    let texts = files.map(|file| fs::read(file.unwrap().path()).unwrap());
+    texts.map(|text| serde_json::from_slice(&text).unwrap()).collect()
+}
+
+/// Lives all scripts, on two threads; a script that fails is made smaller and kept.
 fn all(scripts: &[Script]) -> Report {
     let (rules, next) = (shipped(), AtomicUsize::new(0));
     let total = Mutex::new(Report::default());
@@ -62,10 +83,12 @@ fn all(scripts: &[Script]) -> Report {
             match lived(script, &rules, Sabotage::None) {
                 Ok(report) => total.lock().unwrap().add(&report),
                 Err(broken) => {
-                    let fails = |less: &Script| lived(less, &rules, Sabotage::None).is_err();
-                    let small = shrink(script.clone(), SHRINKS, fails);
-                    let last = lived(&small, &rules, Sabotage::None);
-                    panic!("{broken}\nmade smaller, {last:?}:\n{small:#?}");
+                    let file = keep(script, &rules, Sabotage::None, &regressions());
+                    let small = fs::read_to_string(&file).unwrap();
+                    panic!(
+                        "{broken}\nmade smaller and kept as {}; commit it:\n{small}",
+                        file.display()
+                    );
                 }
             }
         }
@@ -90,8 +113,8 @@ fn majorities_that_are_gone_are_recovered() {
 /// Whatever happens, in whatever order, no law is broken, and in the end everything is at rest.
 #[test]
 fn nothing_that_happens_breaks_a_law() {
-    let scripts: Vec<Script> =
-        seeds(3, 1).into_iter().map(|seed| Script::wild(seed, 3, 84)).collect();
+    let mut scripts = kept(&regressions());
+    scripts.extend(seeds(3, 1).into_iter().map(|seed| Script::wild(seed, 3, 84)));
     let report = all(&scripts);
     assert!(report.hours >= 1_000.0, "{report:#?}");
     assert!(report.kills > 0 && report.hurt > 0 && report.wrongs > 0, "{report:#?}");
@@ -137,4 +160,14 @@ fn a_script_that_fails_is_made_smaller() {
     assert!(count(&script) > 1 && script.events.len() > 20);
     let small = shrink(script, 10_000, |less| count(less) > 0);
     assert_eq!((count(&small), small.events.len()), (1, 1));
+}
+
+#[test]
+fn a_script_that_was_kept_fails_until_its_fault_is_mended() {
+    let (rules, folder) = (shipped(), tempfile::tempdir().unwrap());
+    keep(&Script::losses(1, 1, 8), &rules, Sabotage::NeverActs, folder.path());
+    let [script] = kept(folder.path()).try_into().unwrap();
+    assert_eq!(script.events.len(), 1);
+    assert!(lived(&script, &rules, Sabotage::NeverActs).is_err());
+    lived(&script, &rules, Sabotage::None).unwrap();
 }
