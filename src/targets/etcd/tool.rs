@@ -3,7 +3,13 @@
 //! It only ever reads finished snapshots: on a live database `status` blocks for ever. Every call
 //! has a limit.
 
-use std::{path::Path, time::Duration};
+use std::{
+    collections::BTreeMap,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
 use serde_json::Value as Json;
 
@@ -18,6 +24,7 @@ use crate::{
         Tool, Toolset,
         host::{
             child::Bond,
+            files::looked,
             run::{Ran, run},
         },
     },
@@ -45,10 +52,41 @@ pub(super) const BRIEF: Duration = Duration::from_secs(10);
 /// The tools with their versions; refused where a restore could not raise the revision and nobody
 /// accepted that.
 pub(crate) async fn toolset(cluster: &Cluster) -> Result<Toolset, Failure> {
-    let (etcd, _) = etcd(cluster).await?;
-    let version = etcdutl_version(cluster).await?;
-    raises(cluster, &version)?;
-    Ok(Toolset { etcd, etcdutl: Tool { path: cluster.etcd.tools.etcdutl.clone(), version } })
+    let tools = &cluster.etcd.tools;
+    let etcd = lately(&tools.etcd, async { Ok(etcd(cluster).await?.0.version) }).await?;
+    let etcdutl = lately(&tools.etcdutl, etcdutl_version(cluster)).await?;
+    raises(cluster, &etcdutl.version)?;
+    Ok(Toolset { etcd, etcdutl })
+}
+
+/// How long a file that is the same tells the same version: it may be a script that starts another one.
+const GOOD_FOR: Duration = Duration::from_mins(1);
+
+/// Device, inode, size, and when a file was last changed in any way.
+type Stamp = (u64, u64, u64, i64, i64);
+
+/// A tool with the version that it told lately. A cluster in trouble is looked at every few seconds, and to start
+/// both tools costs its hosts more than all else of a look. What uses a tool asks it anew.
+async fn lately(
+    path: &Path,
+    ask: impl Future<Output = Result<String, Failure>>,
+) -> Result<Tool, Failure> {
+    static TOLD: Mutex<BTreeMap<PathBuf, (Instant, Stamp, String)>> = Mutex::new(BTreeMap::new());
+    let told = || TOLD.lock().unwrap_or_else(PoisonError::into_inner);
+    let at = path.to_owned();
+    let file = looked(path, BRIEF, move |_| Ok(at.metadata().ok())).await?;
+    let stamp =
+        file.map(|file| (file.dev(), file.ino(), file.len(), file.ctime(), file.ctime_nsec()));
+    let known = told().get(path).cloned();
+    let known = known.filter(|(at, then, _)| at.elapsed() < GOOD_FOR && Some(*then) == stamp);
+    if let Some((_, _, version)) = known {
+        return Ok(Tool { path: path.to_owned(), version });
+    }
+    let version = ask.await?;
+    if let Some(stamp) = stamp.filter(|_| parse_version(&version).is_some()) {
+        told().insert(path.to_owned(), (Instant::now(), stamp, version.clone()));
+    }
+    Ok(Tool { path: path.to_owned(), version })
 }
 
 async fn etcd(cluster: &Cluster) -> Result<(Tool, (u32, u32, u32)), Failure> {
@@ -221,6 +259,20 @@ mod tests {
         assert!(parse_version("3.5.10").unwrap() >= BUMPS_FROM);
         assert!(parse_version("3.6.0-rc.1").unwrap() >= BUMPS_FROM);
         assert_eq!(parse_version("unknown"), None);
+    }
+
+    #[tokio::test]
+    async fn a_tool_is_asked_again_as_soon_as_its_file_is_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcdutl");
+        let version =
+            async |says: &str| lately(&path, async { Ok(says.into()) }).await.unwrap().version;
+        std::fs::write(&path, "old").unwrap();
+        assert_eq!([version("3.5.9").await, version("3.5.16").await], ["3.5.9", "3.5.9"]);
+        std::fs::write(&path, "newer").unwrap();
+        assert_eq!(version("3.5.16").await, "3.5.16");
+        std::fs::remove_file(&path).unwrap();
+        assert!(lately(&path, async { Err(unreadable(&path, "")) }).await.is_err());
     }
 
     #[test]
