@@ -30,7 +30,7 @@ use crate::{
         Limits, progress,
         questions::answer,
         remote::{
-            boot_id,
+            addresses, boot_id,
             briefing::Known,
             frame::{self, Ask, BEAT, Hello, MAGIC, Reply, SILENCE, Told},
             machine_id,
@@ -70,6 +70,7 @@ fn hello() -> Hello {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         machine: machine_id(),
         boot: boot_id(),
+        addresses: addresses(),
         now: Time(0).after(now),
     }
 }

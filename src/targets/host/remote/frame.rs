@@ -73,6 +73,9 @@ pub struct Hello {
     pub machine: String,
     /// Another one after each boot.
     pub boot: String,
+    /// Under which it may be reached. An agent of another version may not say, and is to be told by its version.
+    #[serde(default)]
+    pub addresses: Vec<std::net::IpAddr>,
     /// The host's clock.
     pub now: Time,
 }

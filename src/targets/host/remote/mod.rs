@@ -4,6 +4,7 @@
 //! behind its standard input and output. Whoever has a question for a host asks it by `ask` and need not
 //! know which. There is a closed list of questions; nothing of them is a command for a shell.
 
+mod addresses;
 pub mod briefing;
 pub mod frame;
 mod limits;
@@ -17,8 +18,8 @@ use std::{fs, future::Future, path::PathBuf, sync::OnceLock, time::Duration};
 use serde::{Serialize, de::DeserializeOwned};
 use uuid::Uuid;
 
-pub use self::limits::Limits;
 pub(crate) use self::link::Unanswered;
+pub use self::{addresses::addresses, limits::Limits};
 use crate::{
     domain::{
         base::id::{HostName, MemberName},

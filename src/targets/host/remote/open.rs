@@ -247,6 +247,8 @@ pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
         return Err(refusal::of(program, code, &String::from_utf8_lossy(&complaints)));
     };
     must_be_ours(&hello)?;
+    // behind aliases and jump hosts nothing else says which machine it was
+    tracing::info!(machine = ?hello.machine, boot = ?hello.boot, addresses = ?hello.addresses, "an agent answers");
     let (tell, listens) = mpsc::unbounded_channel();
     let open = Arc::new(Open {
         machine: Machine::of(&hello.machine, &hello.boot),
