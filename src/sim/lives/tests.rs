@@ -125,9 +125,10 @@ fn nothing_that_happens_breaks_a_law() {
 #[test]
 fn two_dozen_clusters_that_are_lost_together_are_recovered() {
     let scripts: Vec<Script> =
-        seeds(1, 1).into_iter().map(|seed| Script::losses(seed, 24, 8)).collect();
+        seeds(2, 1).into_iter().map(|seed| Script::losses(seed, 24, 8)).collect();
     let report = all(&scripts);
-    assert!(report.losses >= 48 && report.kills > 24, "{report:#?}");
+    // the fixed seeds alone have as many kills: a fresh one may draw hardly any
+    assert!(report.losses >= 72 && report.kills > 24, "{report:#?}");
     assert!(report.recovered * 100 >= report.losses * 95, "{report:#?}");
 }
 
