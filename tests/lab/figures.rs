@@ -134,6 +134,10 @@ fn of_three_machines_over_ssh() {
         for member in ["m2", "m3"] {
             etcd.stop(member);
         }
+        // A read that a leader takes just before it steps down is held by etcd for 7 s.
+        let began = Instant::now();
+        await_verdict(&quorate, "lost");
+        figure("lost_ms", began.elapsed());
         let began = Instant::now();
         alert(&quorate);
         let run = await_run(&quorate, &["succeeded"]);
