@@ -34,6 +34,8 @@ pub enum Trouble {
     Certificate,
     /// An API server that gets no answer from its etcd.
     Etcd,
+    /// An API server that gets no answer from what holds the keys of its secrets.
+    Kms,
     /// The container runtime is down.
     Runtime,
     /// The kubelet that should start it is down.
@@ -56,6 +58,7 @@ impl Trouble {
         "disk_full",
         "certificate",
         "etcd",
+        "kms",
         "runtime",
         "kubelet",
         "starts",
@@ -84,7 +87,8 @@ pub fn of(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
             cut_off(host, answer.as_ref().map(|(standing, _)| *standing))
                 .filter(|_| service == API_SERVER)
         })
-        .or_else(|| below(service, host, seen));
+        .or_else(|| below(service, host, seen))
+        .or_else(|| keyless(seen));
     Some(found.unwrap_or_else(|| itself(service, seen, answer, host.now)))
 }
 
@@ -146,6 +150,16 @@ fn below(service: &str, host: &HostSeen, seen: &ServiceSeen) -> Option<(Trouble,
     }
     let is_dead = seen.is_pod && is_down(KUBELET);
     is_dead.then(|| (Trouble::Kubelet, "the kubelet that starts it does not run".into()))
+}
+
+/// The check is `kms-providers`, and `kms-provider-0` of old. After what it stands on: the plugin is often a pod, too.
+fn keyless(seen: &ServiceSeen) -> Option<(Trouble, String)> {
+    let mut failing = seen.answer.as_ref()?.failing.iter();
+    let check = failing.find(|check| check.starts_with("kms-provider"))?;
+    let text = format!(
+        "it runs, and its KMS plugin fails ({check}). Mend that, or the key service behind it: a restart loses the keys that it still holds"
+    );
+    Some((Trouble::Kms, text))
 }
 
 fn itself(

@@ -124,6 +124,17 @@ fn an_api_server_that_has_just_begun_is_given_time() {
     });
 }
 
+/// Rows: C13.
+#[test]
+fn an_api_server_whose_kms_plugin_fails_does_not_hang() {
+    for failing in [&["kms-providers"][..], &["informer-sync", "kms-provider-0"]] {
+        check(API_SERVER, Trouble::Kms, |host| {
+            one(host, API_SERVER).answer = Some(answers(failing));
+        });
+    }
+    assert_eq!(Trouble::Kms.label(), "kms");
+}
+
 /// Rows: C14.
 #[test]
 fn a_kubelet_is_judged_by_itself_and_by_what_it_stands_on() {
