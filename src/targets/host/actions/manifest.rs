@@ -65,8 +65,8 @@ impl Action for Manifest {
 
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async move {
-            let (in_use, _) = pod::stands(manifest(on)?).await?;
-            Ok(Value::map([("in_use", Value::Bool(in_use))]))
+            let (in_use, kept) = pod::stands(manifest(on)?).await?;
+            Ok(Value::map([("in_use", Value::Bool(in_use)), ("kept", Value::Bool(kept))]))
         })
     }
 
@@ -76,7 +76,7 @@ impl Action for Manifest {
             if self.is_out {
                 pod::move_out(manifest).await.map(|()| done(true))
             } else {
-                pod::move_in(manifest).await.map(done)
+                pod::move_in(manifest, on.call.run).await.map(done)
             }
         })
     }
@@ -84,7 +84,8 @@ impl Action for Manifest {
     fn probe<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Probed> {
         Box::pin(async move {
             let manifest = manifest(on)?;
-            let was_in_use = before.get("in_use").and_then(Value::as_bool).unwrap_or_default();
+            let [was_in_use, was_kept] = ["in_use", "kept"]
+                .map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
             Ok(match pod::stands(manifest).await? {
                 (true, false) if !self.is_out => Probed::Done(done(!was_in_use)),
                 (true, false) => Probed::not_done("the manifest is where it was"),
@@ -93,6 +94,9 @@ impl Action for Manifest {
                     Probed::Done(done(true))
                 }
                 (false, true) => Probed::not_done("the manifest is out of use"),
+                (true, true) if !self.is_out => Probed::not_done("the old manifest is kept still"),
+                // it was out, and somebody has written a new one since
+                (true, true) if !(was_in_use && was_kept) => Probed::Done(done(true)),
                 (true, true) | (false, false) => Probed::Unknown(format!(
                     "{} is at both places, or at neither: look there and at {}",
                     manifest.display(),
@@ -134,9 +138,12 @@ mod tests {
         targets::testing::{Says, act, before, mk_call, mk_cluster, no_tools, probe},
     };
 
-    /// A host with a manifest, whose pod has no process, and calls about it.
-    fn bed(dir: &Path) -> (Cluster, PathBuf, impl Fn(&str) -> crate::domain::rules::action::Call) {
-        let home = dir.join("manifests/no-such-program.yaml");
+    /// A host with a manifest of this program, and calls about it.
+    fn bed(
+        dir: &Path,
+        program: &str,
+    ) -> (Cluster, PathBuf, impl Fn(&str) -> crate::domain::rules::action::Call) {
+        let home = dir.join(format!("manifests/{program}.yaml"));
         fs::create_dir(dir.join("manifests")).unwrap();
         fs::write(&home, "kind: Pod").unwrap();
         let mut cluster = mk_cluster(dir, &[1, 2, 3], no_tools());
@@ -155,7 +162,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_manifest_that_is_out_leaves_nothing_in_the_kubelet_s_folder_and_comes_back_whole() {
         let dir = tempfile::tempdir().unwrap();
-        let (cluster, home, call) = bed(dir.path());
+        let (cluster, home, call) = bed(dir.path(), "no-such-program");
         let out = call("move_out");
         let was = before(&cluster, &out).await.unwrap();
         assert_eq!(Says::of(&probe(&cluster, &out, &was).await.unwrap()), Says::NotDone);
@@ -174,9 +181,39 @@ mod tests {
         assert!(!dir.path().join(".quorate").exists(), "nothing is left behind");
         fs::create_dir(dir.path().join(".quorate")).unwrap();
         fs::write(pod::kept(&home), "somebody's").unwrap();
+        let was = before(&cluster, &out).await.unwrap();
         assert_eq!(Says::of(&probe(&cluster, &out, &was).await.unwrap()), Says::Unknown);
         assert_eq!(act(&cluster, &out).await.unwrap_err().kind, ErrorKind::Conflict);
         fs::remove_file(pod::kept(&home)).and_then(|()| fs::remove_file(&home)).unwrap();
         assert!(!act(&cluster, &back).await.unwrap().changed, "a person has taken it away");
+    }
+
+    /// Rows: C(i).
+    #[tokio::test(start_paused = true)]
+    async fn a_manifest_that_is_written_meanwhile_stays_and_so_does_its_process() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = format!("upgraded-{}", std::process::id());
+        let (cluster, home, call) = bed(dir.path(), &program);
+        let mut sleep = tokio::process::Command::new("sleep");
+        let mut process = sleep.arg0(&program).arg("600").kill_on_drop(true).spawn().unwrap();
+        let (out, back) = (call("move_out"), call("move_in"));
+        let was = before(&cluster, &out).await.unwrap();
+        let upgrade = async {
+            while home.exists() {
+                tokio::task::yield_now().await;
+            }
+            fs::write(&home, "new").unwrap();
+        };
+        tokio::join!(act(&cluster, &out), upgrade).0.unwrap();
+        assert_eq!(process.try_wait().unwrap(), None);
+        assert_eq!(Says::of(&probe(&cluster, &out, &was).await.unwrap()), Says::Done);
+        assert_eq!(Says::of(&probe(&cluster, &back, &was).await.unwrap()), Says::NotDone);
+        assert!(!act(&cluster, &back).await.unwrap().changed);
+        assert_eq!(Says::of(&probe(&cluster, &back, &was).await.unwrap()), Says::Done);
+        let old = pod::kept(&home).with_extension(format!("superseded-{}", back.run));
+        assert_eq!(
+            [&home, &old].map(|file| fs::read_to_string(file).unwrap()),
+            ["new", "kind: Pod"]
+        );
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The kubelet takes every file of that folder whose name does not begin with a dot for a manifest, copies and
 //! backups too. So a manifest that is out of use stands beside the folder, never in it, and gets there by a
-//! rename: there is never half a manifest, nor two.
+//! rename: there is never half a manifest, nor two. One that somebody writes meanwhile, as `kubeadm upgrade` does,
+//! is the newer word: it stays, and so does its process.
 
 use std::{
     fs,
@@ -16,6 +17,7 @@ use rustix::process::Signal;
 use super::unit::last_lines;
 use crate::{
     domain::{
+        base::id::RunId,
         etcd::evidence::Process,
         host::evidence::{Main, Off, ServiceSeen},
         rules::action::{ErrorKind, Failure},
@@ -158,6 +160,10 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
     let mut told = None;
     while let Some(process) = process(manifest).await? {
         let ticks = process::ticks(process.pid);
+        // asked after the process was found: one of a new manifest is never taken for the old one
+        if let (true, _) = stands(manifest).await? {
+            break;
+        }
         match told {
             // a kubelet that has not reached the API since its start ends no pod
             None if began.elapsed() >= ENDS => {
@@ -181,12 +187,17 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Moves its manifest back into use; whether it was out.
-pub(crate) async fn move_in(manifest: &Path) -> Result<bool, Failure> {
+/// Moves its manifest back into use; whether it was out. Where a new one is in use, the old one stays beside
+/// the folder for people, under a name from which nothing is moved back.
+pub(crate) async fn move_in(manifest: &Path, run: RunId) -> Result<bool, Failure> {
     let (home, kept) = (manifest.to_owned(), kept(manifest));
     blocking(move |_| {
         if !exists(&kept)? {
             return Ok(false); // it is back, or a person has taken it away
+        }
+        if exists(&home)? {
+            return rename(&kept, &kept.with_extension(format!("superseded-{run}")))
+                .map(|()| false);
         }
         rename(&kept, &home)?;
         // with the manifest of another service in it it stays
