@@ -3,11 +3,12 @@
 //! They go only through an API server, and that may be waiting for the next run. So such a run ends without, and a
 //! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
 //! bears the run's own name, so it harms nothing however late and however often it comes. The manifest of a static
-//! pod that had to be left aside, on a host that was away, is put back in the same way.
+//! pod that had to be left aside, on a host that was away, is put back in the same way, and waits for no API server:
+//! it may be that of the only one.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Cell, Draft, NodesSeen, effect::Effect, guards};
+use super::{Cell, Draft, effect::Effect, guards};
 use crate::domain::{
     base::{id::EtcdId, time::Time},
     inventory::Mode,
@@ -96,7 +97,7 @@ impl Draft {
         self.write(Record::FollowUpSet(FollowUp { run, kind, from: now, until: now, cluster_id }));
         let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
         let text = format!(
-            "{run} ended without {}: that is tried again whenever an API server answers, until it is done; the log says what refuses it",
+            "{run} ended without {}: that is tried again until it is done; the log says what refuses it",
             left.join(", ")
         );
         let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
@@ -105,14 +106,20 @@ impl Draft {
 
     /// Has them taken off, where that can be done now. An open run may rely on one that it found in place.
     pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
-        let answers = |seen: &NodesSeen| seen.servers.is_answering();
-        let may = self.cell.nodes_seen().is_some_and(answers)
-            && self.cell.state.open_run().is_none()
+        let may = self.cell.state.open_run().is_none()
             && self.cell.inventory().mode != Mode::Observe
             && guards::pause_text(&self.cell, self.now).is_none();
         let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };
-        let calls = self.cell.unmarkings(run, self.now);
-        if self.cell.sight.unmarking.insert(follow_up.run) {
+        let needs_api = |call: &Call| {
+            let spec = self.cell.setup.catalogue.get(call.action.as_str());
+            spec.is_some_and(|spec| !spec.verbs.is_empty())
+        };
+        let mut calls = self.cell.unmarkings(run, self.now);
+        calls.sort_by_key(needs_api); // an API server that hangs takes all the time there is
+        let answers = self.cell.nodes_seen().is_some_and(|seen| seen.servers.is_answering());
+        if (answers || !calls.iter().all(needs_api))
+            && self.cell.sight.unmarking.insert(follow_up.run)
+        {
             self.effects.push(Effect::Unmark(follow_up, calls));
         }
     }

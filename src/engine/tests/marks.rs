@@ -5,8 +5,11 @@ use super::{
     by_hand::run_with,
 };
 use crate::{
-    domain::{inventory::Mode, journal::record::FollowUpKind, run::event::Outcome},
-    sim::Moment,
+    domain::{
+        inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind,
+        run::event::Outcome,
+    },
+    sim::{Moment, PlaneState},
 };
 
 async fn is_told(bed: &Bed) -> bool {
@@ -30,4 +33,24 @@ async fn a_drain_that_cannot_be_taken_back_keeps_no_quorum_waiting_and_is_taken_
     assert_eq!(bed.patient.restraints(), [""; 0]);
     let ends: Vec<_> = bed.runs().await.into_iter().map(|run| run.finished.unwrap().0).collect();
     assert_eq!(ends, [Outcome::Failed, Outcome::Succeeded]);
+}
+
+/// Rows: C13, C(i).
+#[tokio::test(start_paused = true)]
+async fn the_manifest_of_the_only_api_server_is_put_back_though_none_answers() {
+    let back = "host.static_pod.move_in";
+    let patient = three().nodes(["n1", "n2", "n3"]).planes(["h-m1"]);
+    let patient = patient.fail_from(back, 1, ErrorKind::Unavailable);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.patient.set_plane("h-m1", PlaneState::Stopped);
+    bed.alert("KubeAPIDown", &[], true).await;
+    bed.until(3600, "the run ends, and what it left is told", is_told).await;
+    let answers = bed
+        .handle
+        .read(|state| state.cell("c1").unwrap().nodes_seen().unwrap().servers.is_answering());
+    assert!(!answers.await.unwrap());
+    bed.patient.heal(back);
+    bed.until(40, "nothing is left", async |bed| !is_told(bed).await).await;
+    assert!(bed.patient.serves("h-m1"));
+    assert_eq!(bed.runs().await.len(), 1);
 }
