@@ -7,7 +7,7 @@ use crate::domain::{
         health::{Change, HealthChanged, Part, Verdict},
         record::Record,
     },
-    node::verdict::{NodeState, Verdict as NodeVerdict},
+    node::verdict::{Judgement, NodeState, Verdict as NodeVerdict},
     rules::response::About,
 };
 
@@ -33,6 +33,21 @@ impl Draft {
 }
 
 impl Cell {
+    /// Dates verdicts back to when they were written down: a time in which nobody could tell is no break.
+    pub(super) fn dated(&self, mut nodes: Judgement) -> Judgement {
+        for (part, ill) in &self.state.health {
+            let since = ill.changed.unwrap_or(ill.since);
+            if let Part::Node(name) = part
+                && let Some(state) = nodes.nodes.get_mut(name)
+                && state.verdict.label() == ill.is.verdict
+                && state.node.created <= since
+            {
+                state.since = state.since.min(since);
+            }
+        }
+        nodes
+    }
+
     /// What is new of a part that is about the whole cluster. That nobody can say how it is, is no news.
     fn changed(&self, part: Part, about: About) -> Option<Change> {
         let (domain, subject) = (domain_of(about), self.subject("", Vec::new()));

@@ -179,6 +179,7 @@ impl Draft {
             self.cell.sight.full_due = now;
         }
         let nodes = self.judge_nodes(&servers, looked.map(|looked| &looked.nodes), began);
+        let nodes = nodes.map(|nodes| self.cell.dated(nodes));
         let hosts = looked.map(|looked| looked.hosts.clone()).unwrap_or_default();
         let seen = NodesSeen { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
         let sight = &mut self.cell.sight.nodes;

@@ -157,7 +157,8 @@ impl ClusterState {
             return;
         };
         let since = self.health.get(&change.part).map_or(at, |before| before.since);
-        self.health.insert_mut(change.part.clone(), Ill { since, is });
+        let changed = (since != at).then_some(at);
+        self.health.insert_mut(change.part.clone(), Ill { since, changed, is });
     }
 
     /// A ledger that tells of nothing is not kept: subjects come from labels.

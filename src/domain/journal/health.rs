@@ -50,6 +50,9 @@ pub struct HealthChanged {
 pub struct Ill {
     /// Since when, in whatever way.
     pub since: Time,
+    /// Since when in this way, where it was in another one before.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<Time>,
     /// What was last written down.
     pub is: Verdict,
 }

@@ -143,7 +143,7 @@ pub struct NodeState {
     pub verdict: Verdict,
     /// Why.
     pub why: Why,
-    /// Since when this verdict was seen, without a break.
+    /// Since when this verdict was seen; of a node that is not well, as the health record has it.
     pub since: Time,
     /// Whether it was ever seen ready.
     pub was_ready: bool,

@@ -154,3 +154,22 @@ async fn what_leases_showed_during_an_incident_does_not_outlive_it() {
     bed.patient.set_node("n2", NodeState::Dead);
     check(&bed, 90, "up", ["ready", "unreachable", "ready", "ready"]).await;
 }
+
+/// Rows: C20.
+#[tokio::test(start_paused = true)]
+async fn since_when_a_node_has_its_verdict_outlives_a_restart() {
+    let since = async |bed: &Bed| {
+        bed.handle.read(|state| state.cell("c1").unwrap().node("n1").unwrap().since).await.unwrap()
+    };
+    let mut bed = seen().await;
+    for state in [NodeState::NotReady, NodeState::Dead] {
+        let began = bed.now();
+        bed.patient.set_node("n1", state);
+        bed.pass(120).await;
+        let before = since(&bed).await;
+        assert!(before >= began);
+        bed = bed.crash().await;
+        bed.pass(30).await;
+        assert_eq!(since(&bed).await, before);
+    }
+}
