@@ -35,10 +35,15 @@ pub trait FaultDomain: Debug + Sync {
     fn has_readings(&self, cell: &Cell, subject: &Subject) -> bool;
 
     /// Whether the cluster was ever seen healthy; `None` where that does not matter here.
-    fn ever_healthy(&self, cell: &Cell) -> Option<bool>;
+    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
+        None
+    }
 
-    /// What a response about it would be opened for by what was seen, without any alert.
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject>;
+    /// What a response about it would be opened for by what was seen, without any alert: the whole
+    /// cluster, unless the domain has parts.
+    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+        vec![cell.subject(response.name.as_str(), Vec::new())]
+    }
 
     /// Whether an open incident here holds others of the cluster back.
     fn is_in_question(&self, cell: &Cell) -> bool;
@@ -120,11 +125,6 @@ impl Cell {
     }
 }
 
-/// What a response is about that is about the whole cluster.
-fn whole(cell: &Cell, response: &Response) -> Vec<Subject> {
-    vec![cell.subject(response.name.as_str(), Vec::new())]
-}
-
 /// A cluster's etcd.
 #[derive(Debug)]
 struct Etcd;
@@ -142,10 +142,6 @@ impl FaultDomain for Etcd {
 
     fn ever_healthy(&self, cell: &Cell) -> Option<bool> {
         Some(cell.sight.observed.is_some())
-    }
-
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
-        whole(cell, response)
     }
 
     fn is_in_question(&self, cell: &Cell) -> bool {
@@ -221,10 +217,6 @@ impl FaultDomain for Node {
         Self::of(cell, subject).is_some_and(|state| state.verdict != node::Verdict::Excluded)
     }
 
-    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
-        None
-    }
-
     fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
         let Some(label) = response.subject.iter().find(|label| *label != "cluster") else {
             return Vec::new();
@@ -294,14 +286,6 @@ impl FaultDomain for Api {
         cell.inventory().kubernetes.is_some()
     }
 
-    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
-        None
-    }
-
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
-        whole(cell, response)
-    }
-
     fn is_in_question(&self, cell: &Cell) -> bool {
         cell.nodes_seen().is_none_or(|seen| !seen.servers.is_answering())
     }
@@ -348,14 +332,6 @@ impl FaultDomain for Network {
 
     fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
         cell.inventory().kubernetes.is_some()
-    }
-
-    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
-        None
-    }
-
-    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
-        whole(cell, response)
     }
 
     /// While many nodes are away, `max_unhealthy_nodes` holds the repair of each back.
