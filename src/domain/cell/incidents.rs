@@ -43,6 +43,11 @@ impl Draft {
             streaks.sample(confirms.ok(), healthy, self.now, &response.grace);
             streaks.is_tried &=
                 self.incident(id).is_some_and(|incident| self.earlier_applies(incident, &response));
+            // only a sample ends a grace, and the next one in turn may be many seconds later
+            let ends = streaks.confirming.due(&response.grace);
+            if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.now) {
+                self.cell.sight.nodes.due = self.cell.sight.nodes.due.min(ends);
+            }
             self.cell.streaks.insert_mut(id, streaks);
             self.settle(id, &response);
         }

@@ -174,3 +174,19 @@ async fn where_no_restart_helps_a_person_is_asked_whether_to_drain_and_that_is_o
     let ledger = bed.known(|state| state.ledgers.values().next().cloned()).await.unwrap();
     assert_eq!((ledger.attempts(), ledger.last_success().is_some()), (1, true));
 }
+
+/// Rows: C14.
+#[tokio::test(start_paused = true)]
+async fn a_kubelet_is_restarted_when_its_grace_ends_and_not_a_look_later() {
+    let rules =
+        shipped().into_iter().map(|(name, text)| (name, text.replace("{for: 2m,", "{for: 121s,")));
+    let setup = Setup { rules: Some(rules.collect()), ..Setup::new(Mode::Auto) };
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), setup).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.pass(300).await;
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    for (seconds, restarts) in [(120, 0), (2, 1)] {
+        bed.pass(seconds).await;
+        assert_eq!(bed.patient.effects_of("host.service.restart"), restarts);
+    }
+}
