@@ -12,8 +12,6 @@ use tokio::time::timeout;
 use super::client::{late, silence};
 use crate::{domain::etcd::reading::Cause, targets::http::Silence};
 
-/// Objects of one page: with five thousand nodes a larger one costs more memory than all that is kept.
-const PAGE: u32 = 200;
 /// Pages of one list: two hundred times the largest cluster that there may be.
 const PAGES_MAX: usize = 5_000;
 
@@ -37,10 +35,11 @@ struct Meta {
 pub(super) async fn list<T: DeserializeOwned>(
     client: &Client,
     path: &str,
+    page_size: u32,
     limit: Duration,
     mut take: impl FnMut(T),
 ) -> Result<String, Silence> {
-    let mut params = ListParams::default().limit(PAGE);
+    let mut params = ListParams::default().limit(page_size);
     for _ in 0..PAGES_MAX {
         let page = timeout(limit, get::<Page<T>>(client, path, &params)).await;
         let page = page.map_err(|_| late(limit))??;

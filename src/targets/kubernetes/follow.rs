@@ -27,6 +27,8 @@ use crate::{
 };
 
 const NODES: &str = "/api/v1/nodes";
+/// Nodes of one page: with five thousand a larger one costs more memory than all that is kept.
+const PAGE: u32 = 200;
 /// One watch. Ten thousand clusters then begin 170 a second.
 const WATCH_SECONDS: u32 = 60;
 /// What the server may take to end it.
@@ -123,7 +125,7 @@ impl Following {
             let (name, node) = object.into_node();
             nodes.insert_mut(name, node);
         };
-        let version = api::list(client, NODES, limit, take).await?;
+        let version = api::list(client, NODES, PAGE, limit, take).await?;
         self.0.send_modify(|followed| followed.nodes = nodes);
         Ok(version)
     }

@@ -10,6 +10,8 @@ use super::api;
 use crate::{domain::node::evidence::Lease, targets::http::Silence};
 
 const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// Leases of one page: twice the largest cluster that there may be, so that a look is one request. Each is 1 KB.
+const PAGE: u32 = 10_000;
 /// What kubelets ask for unless they are told otherwise.
 const LASTS: u64 = 40;
 
@@ -42,6 +44,6 @@ pub(super) async fn list(client: &Client, limit: Duration) -> Result<Vec<Lease>,
         let (node, renewed) = (object.metadata.name.into(), at.as_microsecond());
         leases.push(Lease { node, renewed, lasts });
     };
-    api::list(client, PATH, limit, take).await?;
+    api::list(client, PATH, PAGE, limit, take).await?;
     Ok(leases)
 }
