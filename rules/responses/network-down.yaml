@@ -24,3 +24,8 @@ spec:
 
   ladder:
     - {playbook: network-restart, mode: propose}      # it reaches the nodes that work, too
+    # A restart did not help, or there is nothing left to restart.
+    - playbook: network-apply
+      mode: propose
+      with: {file: "${cluster.labels.network_manifest}", sha256: "${cluster.labels.network_sha256}"}
+      when: 'has(cluster.labels.network_manifest) && has(cluster.labels.network_sha256)'

@@ -4,6 +4,10 @@ kind: ClusterRole
 metadata:
   name: quorate
 rules:
+  # network-apply
+  - apiGroups: ['']
+    resources: [configmaps]
+    verbs: [create, get, patch]
   # always
   - apiGroups: ['']
     resources: [namespaces]
@@ -20,16 +24,16 @@ rules:
   - apiGroups: ['']
     resources: [pods/eviction]
     verbs: [create]
-  # network-restart, node-drain, node-replace
+  # network-apply, network-restart, node-drain, node-replace
   - apiGroups: [apps]
     resources: [daemonsets]
-    verbs: [get, list, patch]
+    verbs: [create, get, list, patch]
   # node-drain, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [kured]
     verbs: [get, list, patch]
-  # network-restart
+  # network-apply, network-restart
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
@@ -45,11 +49,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, get, patch]
-  # network-restart
+  # network-apply, network-restart
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
     verbs: [get, list, patch]
-  # network-restart
+  # network-apply, network-restart
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]

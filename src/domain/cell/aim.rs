@@ -105,6 +105,15 @@ impl<'c> Aim<'c> {
 }
 
 impl Cell {
+    /// Whether a plan does something that a person has to see first, by whatever rung or order it came about.
+    pub(super) fn must_be_shown(&self, plan: &Plan) -> bool {
+        let playbook = self.setup.rules.playbooks.get(&plan.playbook);
+        let calls = playbook.into_iter().flat_map(|playbook| playbook.calls());
+        calls
+            .filter_map(|call| self.setup.catalogue.get(call.action.as_str()))
+            .any(|row| row.is_shown)
+    }
+
     /// What a plan of a person repairs: of several responses that lead to its playbook by the one that is called
     /// for now, and without any by what its parameters name.
     pub(super) fn aim(&self, plan: &Plan, now: Time) -> Aim<'_> {

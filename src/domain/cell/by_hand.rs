@@ -54,7 +54,7 @@ impl Draft {
         let is_weighed = weighed.iter().any(|guard| {
             guard.decision(self.now).is_some_and(|decision| decision.action == Action::Ask)
         });
-        let asks = aim.always_asks(&plan);
+        let asks = aim.always_asks(&plan) || self.cell.must_be_shown(&plan);
         let pause = guards::pause_text(&self.cell, self.now);
         plan.ordered = Some(Ordered {
             response: aim.response.map(|response| response.name.clone()),

@@ -19,6 +19,7 @@ use crate::domain::{
         decision::{Action, Decision, Reason},
         ledger::{Attempt, Subject},
     },
+    inventory::Mode,
     journal::record::{AttemptRecord, Record},
     rules::{
         action::ErrorKind,
@@ -177,6 +178,7 @@ impl Draft {
         let playbook = rung.playbook.clone();
         self.write_incident(id, IncidentEvent::Dispatched { run, playbook, rung: index });
         let mode = rung.mode.unwrap_or(self.cell.inventory().mode);
+        let mode = if self.cell.must_be_shown(&plan) { Mode::Propose } else { mode };
         let event = RunEvent::RunStarted {
             incident: Some(id),
             plan: Arc::new(plan),

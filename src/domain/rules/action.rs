@@ -178,6 +178,8 @@ pub struct ActionSpec {
     pub chooses: bool,
     /// Whether it proves that all members hold the same.
     pub proves: bool,
+    /// Whether a person has to see it first: a playbook that calls it asks, whatever the mode.
+    pub is_shown: bool,
     /// What it asks of the Kubernetes API, at most.
     pub verbs: &'static [Verbs],
     /// Time limit of one try where the step names none.
@@ -215,6 +217,7 @@ impl ActionSpec {
             stateless: false,
             chooses: false,
             proves: false,
+            is_shown: false,
             verbs: &[],
             timeout: if changes == Changes::Nothing { READ } else { WRITE },
         }

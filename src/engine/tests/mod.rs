@@ -24,6 +24,7 @@ mod marks;
 mod meanwhile;
 mod modes;
 mod moved;
+mod network;
 mod node_runs;
 mod nodes;
 mod others;

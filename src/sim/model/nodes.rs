@@ -88,6 +88,17 @@ pub(super) fn rollout_restart(world: &mut World) -> Result<Done, Failure> {
     Ok(done([], true))
 }
 
+/// Every manifest has another image for the network.
+pub(super) fn diff(world: &World) -> Result<Done, Failure> {
+    let diff = Value::str("DaemonSet kube-system/calico-node .image: 1 -> 2");
+    let spaces = Value::map([("calico-node", Value::str("kube-system"))]);
+    api(world).map(|()| done([("diff", diff), ("namespaces", spaces)], false))
+}
+
+pub(super) fn apply(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    rollout_restart(world).map(|_| done([("at", Value::Time(call.started_at.0))], true))
+}
+
 /// Nothing here is deployed from Git.
 pub(super) fn pause_gitops(world: &World) -> Result<Done, Failure> {
     api(world).map(|()| done([("paused", Value::list(Vec::new()))], false))

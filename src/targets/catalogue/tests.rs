@@ -65,8 +65,10 @@ fn the_catalogue_is_this_list() {
         "host.static_pod.move_in(host, service) service; Probe",
         "host.static_pod.move_out(host, service) service; Probe",
         "http.request(method, url, query?, headers?, headers_from?, body?, body_from?, changes, expect?) data; Park",
+        "kubernetes.apply(file, sha256, conflicts?, diff) nodes; Rerun",
         "kubernetes.cordon(node, uid?) nodes; Rerun",
         "kubernetes.delete(what, node, uid?) nodes; Probe final",
+        "kubernetes.diff(file, sha256, conflicts?) nothing; Rerun",
         "kubernetes.drain(node, uid?, allow?) nodes; Rerun",
         "kubernetes.network(also?) nothing; Rerun",
         "kubernetes.pause_gitops(kind, namespace, name) nodes; Rerun",
@@ -106,6 +108,10 @@ fn every_row_is_complete() {
         assert!(!row.fences || row.quiesces, "{} fences what it does not quiesce", row.name);
         let asks = row.name.starts_with("kubernetes.");
         assert_eq!(asks, !row.verbs.is_empty(), "{}: what may it ask of the API?", row.name);
+        if row.name == "kubernetes.diff" {
+            assert_eq!(row.verbs, all["kubernetes.apply"].verbs, "a dry run needs the same rights");
+            continue;
+        }
         let writes = row.verbs.iter().flat_map(|rule| rule.verbs);
         let writes = writes.filter(|verb| !["get", "list", "watch"].contains(verb)).count() > 0;
         assert!(!asks || writes != reads, "{}: its verbs are not what it changes", row.name);

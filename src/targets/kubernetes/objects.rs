@@ -27,7 +27,7 @@ use crate::{
 const NAME_MAX: usize = 253;
 /// Tries to change an object that others change at the same time: kubelets and controllers do so now and then,
 /// and nobody does it all the time.
-const TRIES: usize = 8;
+pub(super) const TRIES: usize = 8;
 
 /// One API server that answered.
 #[derive(Clone)]
@@ -58,6 +58,12 @@ impl Refusal {
     /// The code of an answer; 0 where there was none.
     pub(super) fn code(&self) -> u16 {
         self.status.as_ref().map_or(0, |status| status.code)
+    }
+
+    /// Whether the server names this among its causes.
+    pub(super) fn has_cause(&self, reason: &str) -> bool {
+        let details = self.status.as_ref().and_then(|status| status.details.as_ref());
+        details.is_some_and(|details| details.causes.iter().any(|cause| cause.reason == reason))
     }
 
     /// Whether there is no such object.
@@ -178,6 +184,11 @@ impl Server {
     /// Makes an object.
     pub(super) async fn create(&self, path: &str, object: &Json) -> Result<Json, Refusal> {
         self.ask(Method::POST, path, Some(("json", object))).await
+    }
+
+    /// Has the server merge an object into the one that it has, or make it; what comes of that.
+    pub(super) async fn apply(&self, path: &str, object: &Json) -> Result<Json, Refusal> {
+        self.ask(Method::PATCH, path, Some(("apply-patch+yaml", object))).await
     }
 
     /// Deletes the object with this uid, and no other one.

@@ -37,8 +37,8 @@ impl Last {
 }
 
 /// Playbooks of a few steps.
-const BRIEF: [Case; 7] =
-    [CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16]];
+const BRIEF: [Case; 8] =
+    [CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16], CASES[17]];
 
 async fn any_kill(case: Case, last: Last) {
     let (commits, expected) = undisturbed(case).await;

@@ -47,7 +47,7 @@ struct Case {
     mode: Mode,
 }
 
-const CASES: [Case; 17] = [
+const CASES: [Case; 18] = [
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
@@ -65,17 +65,24 @@ const CASES: [Case; 17] = [
     Case { playbook: "node-drain", silent: false, mode: Mode::Auto },
     Case { playbook: "node-replace", silent: false, mode: Mode::Auto },
     Case { playbook: "network-restart", silent: false, mode: Mode::Auto },
+    Case { playbook: "network-apply", silent: false, mode: Mode::Auto },
 ];
 
 /// Playbooks about nodes and API servers.
-const OF_NODES: [&str; 5] =
-    ["node-restart-kubelet", "api-server-restart", "node-drain", "node-replace", "network-restart"];
+const OF_NODES: [&str; 6] = [
+    "node-restart-kubelet",
+    "api-server-restart",
+    "node-drain",
+    "node-replace",
+    "network-restart",
+    "network-apply",
+];
 
 /// Playbooks that only others call: their cases are those of the callers.
 const CALLED: [&str; 1] = ["etcd-join-member"];
 
 /// Actions that do the same work again when they are run again: they clean up after themselves.
-const REPEATABLE: [&str; 15] = [
+const REPEATABLE: [&str; 16] = [
     "etcd.claim",
     "etcd.unclaim",
     "etcd.snapshot",
@@ -87,6 +94,7 @@ const REPEATABLE: [&str; 15] = [
     "etcd.defragment",
     "etcd.disarm_alarm",
     "etcd.move_leader",
+    "kubernetes.apply",
     "kubernetes.cordon",
     "kubernetes.drain",
     "kubernetes.pause_healers",
@@ -160,7 +168,7 @@ impl Case {
             "etcd-move-member" => (&[], "etcdMembersDown"),
             "etcd-free-space" => (&[], "etcdDatabaseQuotaLowSpace"),
             "etcd-leaderless" => (&[], "etcdHighNumberOfLeaderChanges"),
-            "node-drain" | "node-replace" | "network-restart" => (&[], ""),
+            "node-drain" | "node-replace" | "network-restart" | "network-apply" => (&[], ""),
             "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
             "api-server-restart" => (&[], "KubeAPIDown"),
             other => panic!("what calls for {other}?"),
@@ -193,7 +201,7 @@ impl Case {
         if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
             bed.patient.set_node("n3", NodeState::Dead);
         }
-        if self.playbook == "network-restart" {
+        if self.playbook.starts_with("network-") {
             bed.patient.set_node("n3", NodeState::NotReady);
         }
         if self.playbook == "node-replace" {
@@ -255,6 +263,8 @@ impl Life {
             playbook: self.case.playbook.into(),
             params: if self.case.playbook.starts_with("node-") {
                 [("node".to_owned(), Value::str("n3"))].into()
+            } else if self.case.playbook == "network-apply" {
+                ["file", "sha256"].map(|name| (name.to_owned(), Value::str(name))).into()
             } else {
                 BTreeMap::new()
             },

@@ -2,6 +2,7 @@
 //!
 //! Each reads the node anew, from whichever API server answers, and changes it only as it was read.
 
+mod apply;
 mod cordon;
 mod delete;
 mod drain;
@@ -11,6 +12,7 @@ mod hold;
 mod kured;
 mod lease;
 mod machine;
+mod manifest;
 mod marks;
 mod pods;
 mod rollout;
@@ -30,6 +32,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(drain::Drain::new()),
         Box::new(rollout::Restart::new()),
         Box::new(rollout::Network::new()),
+        Box::new(apply::Diff::new()),
+        Box::new(apply::Apply::new()),
         Box::new(delete::Delete::new()),
         Box::new(healers::Pause::new()),
         Box::new(healers::Resume::new()),

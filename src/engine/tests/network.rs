@@ -1,0 +1,68 @@
+//! The manifest of a network: when its turn comes, and that nobody gets it applied unseen.
+
+use std::sync::Arc;
+
+use super::{
+    bed::{Bed, Setup, shipped, three},
+    by_hand::run_with,
+};
+use crate::{
+    domain::{inventory::Mode, rules::action::ErrorKind, run::event::Outcome},
+    sim::NodeState,
+};
+
+const BROKEN: [&str; 3] = ["n2", "n3", "n4"];
+
+/// The plugin is gone, in a cluster that repairs by itself and whose rungs ask nobody.
+async fn broken() -> Bed {
+    let rules = shipped().into_iter().map(|(name, text)| {
+        (name, text.replace(", mode: propose", "").replace("      mode: propose\n", ""))
+    });
+    let patient = three().nodes(["n1", "n2", "n3", "n4"]);
+    let patient = patient.fail_from("kubernetes.network", 1, ErrorKind::NotFound);
+    let bed =
+        Bed::seen(patient, Setup { rules: Some(rules.collect()), ..Setup::new(Mode::Auto) }).await;
+    for node in BROKEN {
+        bed.patient.set_node(node, NodeState::NotReady);
+    }
+    bed.pass(300).await;
+    bed
+}
+
+async fn assert_asked_then_applied(bed: &Bed) {
+    let last = async |bed: &Bed| bed.runs().await.pop();
+    bed.until(600, "it asks", async |bed| last(bed).await.is_some_and(|run| run.is_asking())).await;
+    let run = last(bed).await.unwrap();
+    assert_eq!(run.plan.params["file"].as_str(), Some("/cni.yaml"));
+    assert_eq!(bed.patient.effects_of("kubernetes.apply"), 0);
+    bed.approve(&run, None).await.unwrap();
+    bed.pass(60).await;
+    assert_eq!(last(bed).await.unwrap().finished.map(|end| end.0), Some(Outcome::Succeeded));
+    let calls =
+        bed.patient.calls().into_iter().map(|(action, _)| action).collect::<Vec<_>>().join(" ");
+    assert!(calls.ends_with("pause_gitops kubernetes.apply"), "{calls}");
+}
+
+/// Rows: C14, C(k), E26.
+#[tokio::test(start_paused = true)]
+async fn where_no_restart_helps_the_manifest_that_the_cluster_names_is_proposed() {
+    let bed = broken().await;
+    let (mut cluster, target) = bed.clusters[0].clone();
+    let labels = [("network_manifest", "/cni.yaml"), ("network_sha256", "ab")];
+    Arc::make_mut(&mut cluster)
+        .labels
+        .extend(labels.map(|(key, value)| (key.into(), value.into())));
+    bed.reload_clusters(vec![(cluster, target)]).await;
+    for node in BROKEN {
+        bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
+    }
+    assert_asked_then_applied(&bed).await;
+}
+
+/// Rows: C(k).
+#[tokio::test(start_paused = true)]
+async fn who_orders_a_manifest_is_asked_too() {
+    let bed = broken().await;
+    run_with(&bed, "network-apply", &[("file", "/cni.yaml"), ("sha256", "ab")], &[]).await.unwrap();
+    assert_asked_then_applied(&bed).await;
+}
