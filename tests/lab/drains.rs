@@ -167,10 +167,27 @@ fn a_drain_keeps_to_what_is_allowed(kubernetes: &Kubernetes) {
     let held = ours.try_for(Duration::from_secs(12), &drain).unwrap_err();
     assert_eq!(held.kind, ErrorKind::RefusedByGuard, "{held}");
     assert!(held.message.contains("keep-web") && !held.message.contains("bare"), "{held}");
+    another_try_is_the_same_drain(&ours, &drain);
     kubernetes.delete(&format!("{budgets}/keep-web"));
     let done = ours.try_for(GENEROUS, &drain).unwrap().output;
     assert_eq!(done.to_json()["stuck"], json!([]));
     assert_eq!(kubernetes.get(&format!("{PODS}/bare")), Json::Null);
+}
+
+/// It has no time of its own, and does not overlook that the node was uncordoned between the two.
+fn another_try_is_the_same_drain(ours: &Hands, drain: &Call) {
+    let again = |before: &Value| {
+        let deadline = Deadline::after(Duration::from_mins(30));
+        let act = ours.cluster.act(drain, before, &deadline);
+        wait_for(async { tokio::time::timeout(GENEROUS, act).await }).unwrap().unwrap_err().message
+    };
+    assert!(ours.changes("kubernetes.cordon", &[("node", "n2")]));
+    let before = wait_for(ours.cluster.before(drain)).unwrap();
+    let began = before.get("began_ms").and_then(Value::as_int).unwrap();
+    let late = again(&Value::map([("began_ms", Value::Int(began - 30 * 60_000))]));
+    assert!(late.contains("2 pods are still on n2"), "{late}");
+    assert!(ours.changes("kubernetes.uncordon", &[("node", "n2")]));
+    assert!(again(&before).contains("somebody has uncordoned"));
 }
 
 /// Rows: A22, E23. Pods of a kubelet that is gone never end; nobody takes their volumes away on a guess.

@@ -3,6 +3,8 @@
 //! Nothing is evicted before every pod was asked about. A budget that refuses is waited for until the step's
 //! time is over, and is then named. Pods whose kubelet nobody hears from never go; they are told, and not forced:
 //! who forces them while their machine runs has two of each.
+//!
+//! All tries of a step are one drain: its time counts from the first, and so does whether the node was cordoned.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +12,7 @@ use std::{
 };
 
 use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
 use serde_json::json;
 
 use super::{
@@ -77,11 +80,21 @@ impl Action for Drain {
         &self.0
     }
 
-    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async move {
+            let cordoned = Value::Bool(is_cordoned(&Subject::of(on).await?.object));
+            let began = Value::Int(Timestamp::now().as_millisecond());
+            Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
+        })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let spent = spent(before);
             let subject = Subject::of(on).await?;
             let mut drained = Drained::of(&subject, &allowed(on.call)).await?;
-            let (all, stuck) = (drained.left.len(), drained.wait(on).await?);
+            drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
+            let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await?);
             let count = i64::try_from(all).unwrap_or(i64::MAX);
             let output = Value::map([
                 ("uid", Value::str(subject.uid())),
@@ -101,6 +114,13 @@ impl Action for Drain {
         let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
         vec![kubectl(&words)]
     }
+}
+
+/// What earlier tries took of the step's time.
+fn spent(before: &Value) -> Duration {
+    let began = before.get("began_ms").and_then(Value::as_int);
+    let spent = began.and_then(|at| u64::try_from(Timestamp::now().as_millisecond() - at).ok());
+    Duration::from_millis(spent.unwrap_or_default())
 }
 
 fn allowed(call: &Call) -> Vec<&str> {
@@ -183,7 +203,7 @@ impl Drained {
     }
 
     /// Until all are gone, or only such are left as never will be.
-    async fn wait(&mut self, on: On<'_>) -> Result<Vec<String>, Failure> {
+    async fn wait(&mut self, on: On<'_>, spent: Duration) -> Result<Vec<String>, Failure> {
         loop {
             let node = Subject::of(on).await?;
             if self.was_cordoned && !is_cordoned(&node.object) {
@@ -194,7 +214,7 @@ impl Drained {
             self.evict().await?;
             let there = pods(&self.server, &self.node).await?;
             let mut ours = there.iter().filter(|pod| self.left.contains_key(&pod.metadata.uid));
-            let are_overdue = ours.all(|pod| pod.is_overdue(jiff::Timestamp::now()));
+            let are_overdue = ours.all(|pod| pod.is_overdue(Timestamp::now()));
             let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
             self.left.retain(|uid, _| there.contains(uid.as_str()));
             if self.left.is_empty() {
@@ -205,7 +225,7 @@ impl Drained {
                 return Ok(self.left.values().map(Pod::shown).collect());
             }
             // without the controllers a dead kubelet's node reads as ready
-            if are_overdue || effect::left().is_some_and(|left| left < MARGIN) {
+            if are_overdue || effect::left().is_some_and(|left| left < MARGIN + spent) {
                 return Err(self.late());
             }
             tokio::time::sleep(POLL).await;
@@ -282,16 +302,11 @@ async fn evict(server: &Server, pod: &Pod) -> Result<Answer, Failure> {
         // another one of this name, a budget that changed, or a server that is busy: the next list tells
         0 | 409 | 503 | 504 => Ok(Answer::Held(refusal.failure.message)),
         429 => Ok(Answer::Held(cause(&refusal, "DisruptionBudget"))),
-        403 if has_cause(&refusal, "NamespaceTerminating") => {
+        403 if refusal.has_cause("NamespaceTerminating") => {
             Ok(Answer::Held("its namespace is being deleted".into()))
         }
         _ => Err(refusal.into()),
     }
-}
-
-fn has_cause(refusal: &Refusal, reason: &str) -> bool {
-    let details = refusal.status.as_ref().and_then(|status| status.details.as_ref());
-    details.is_some_and(|details| details.causes.iter().any(|cause| cause.reason == reason))
 }
 
 /// The words of a cause: a budget is named nowhere else.
