@@ -108,6 +108,19 @@ fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes
     let (ours, set) = (Hands::managed(kubernetes, Some(above)), daemon_set(kubernetes, "cilium"));
     let args = [("kind", "daemonset"), ("namespace", "kube-system"), ("name", "cilium")];
     assert!(!ours.changes(pause, &args), "nobody deploys it");
+    let label = |labels: Value| kubernetes.patch(&set, &json!({"metadata": {"labels": labels}}));
+    for release in ["No_Name", "cilium", "net"] {
+        label(json!({"app.kubernetes.io/instance": release}));
+        assert!(!ours.changes(pause, &args), "any chart has that label");
+    }
+    let own = json!({"kind": "DaemonSet", "namespace": "kube-system", "name": "cilium"});
+    above.patch(&application, &json!({"status": {"resources": [own]}}));
+    assert!(ours.changes(pause, &args) && !notes(above, &application).is_null(), "Argo CD 2");
+    assert!(ours.changes(resume, &[]) && notes(above, &application).is_null());
+    let helm = make("helm.toolkit.fluxcd.io/v2", "HelmRelease", json!({"interval": "1m"}));
+    label(
+        json!({"helm.toolkit.fluxcd.io/name": "net", "helm.toolkit.fluxcd.io/namespace": "default"}),
+    );
     kubernetes.patch(&set, &json!({"metadata": {
         "annotations": {"argocd.argoproj.io/tracking-id": "net:apps/DaemonSet:kube-system/cilium"},
         "labels": {"kustomize.toolkit.fluxcd.io/name": "net", "kustomize.toolkit.fluxcd.io/namespace": "default"},
@@ -117,17 +130,18 @@ fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes
         [
             notes(above, &application)["argocd.argoproj.io/skip-reconcile"] == "true",
             above.get(&flux)["spec"]["suspend"] == true,
+            above.get(&helm)["spec"]["suspend"] == true,
         ]
     };
-    assert!(ours.changes(pause, &args) && paused() == [true; 2]);
+    assert!(ours.changes(pause, &args) && paused() == [true; 3]);
     assert!(
         !Hands::managed(kubernetes, Some(above)).changes(resume, &[]),
         "they are not that run's"
     );
-    assert!(ours.changes(resume, &[]) && paused() == [false; 2]);
+    assert!(ours.changes(resume, &[]) && paused() == [false; 3]);
     above.patch(&flux, &json!({"spec": {"suspend": true}}));
     assert!(ours.changes(pause, &args) && ours.changes(resume, &[]));
-    assert_eq!(paused(), [false, true], "a person's pause stays");
+    assert_eq!(paused(), [false, true, false], "a person's pause stays");
     let sync = json!({"phase": "Running", "operation": {}, "startedAt": "2026-01-02T03:04:05Z"});
     above.patch(&application, &json!({"status": {"operationState": sync}}));
     assert_refused(&ours, pause, &args, "at work");

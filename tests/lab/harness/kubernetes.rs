@@ -196,17 +196,24 @@ impl Kubernetes {
 
     /// The paths of all objects and lists that quorate's account has asked for so far.
     pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests_at().into_iter().map(|(path, _)| path).collect()
+    }
+
+    /// The same, each with the time at which it came.
+    pub(crate) fn requests_at(&self) -> Vec<(String, jiff::Timestamp)> {
         let log = fs::read_to_string(self.dir.join("audit")).unwrap_or_default();
         let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        events.map(|event| event["requestURI"].as_str().unwrap().to_owned()).collect()
+        let told =
+            events.map(|event| json!([event["requestURI"], event["requestReceivedTimestamp"]]));
+        told.map(|pair| serde_json::from_value(pair).unwrap()).collect()
     }
 
     /// Has it know the objects of Cluster API, Argo CD and Flux, as their makers define them.
     #[track_caller]
     pub(crate) fn define_healers(&self) {
-        for file in fs::read_dir(Tools::crds()).unwrap() {
-            let crd: Value =
-                serde_yaml::from_slice(&fs::read(file.unwrap().path()).unwrap()).unwrap();
+        let files = fs::read_dir(Tools::crds()).unwrap().map(|file| file.unwrap().path());
+        let crds = files.map(|file| serde_yaml::from_slice(&fs::read(file).unwrap()).unwrap());
+        for crd in crds.chain([helm_releases()]) {
             self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &crd);
             let spec = &crd["spec"];
             let stored =
@@ -285,6 +292,21 @@ impl Kubernetes {
     fn ask(&self, method: &reqwest::Method, path: &str, body: Option<&Value>) -> Answer {
         ask(&self.url, method, path, body)
     }
+}
+
+/// The one definition that is in no Go module, as far as a pause goes.
+fn helm_releases() -> Value {
+    let object = |fields: Value| json!({"type": "object", "properties": fields});
+    let spec = object(json!({"interval": {"type": "string"}, "suspend": {"type": "boolean"}}));
+    let schema = json!({"openAPIV3Schema": object(json!({"spec": spec}))});
+    json!({
+        "metadata": {"name": "helmreleases.helm.toolkit.fluxcd.io"},
+        "spec": {
+            "group": "helm.toolkit.fluxcd.io", "scope": "Namespaced",
+            "names": {"kind": "HelmRelease", "plural": "helmreleases"},
+            "versions": [{"name": "v2", "served": true, "storage": true, "schema": schema}],
+        },
+    })
 }
 
 /// What kwok does with nodes and pods.

@@ -2,7 +2,8 @@
 //! a workload.
 //!
 //! The workload itself says who deploys it. One who is named there and cannot be found is not paused, and keeps
-//! the run away.
+//! the run away. Argo CD before 3 names itself only by a label that every Helm chart sets, too: that counts where an
+//! application of this name lists the workload as its own.
 
 use serde_json::Value as Json;
 
@@ -34,6 +35,8 @@ struct Deployer {
     pause: (&'static str, &'static str),
     /// Which of them a workload names.
     of: fn(&Json) -> Option<Named<'_>>,
+    /// A label that may name one, or mean something else.
+    hint: Option<&'static str>,
 }
 
 const DEPLOYERS: [Deployer; 3] = [
@@ -43,6 +46,7 @@ const DEPLOYERS: [Deployer; 3] = [
         resource: "applications",
         pause: ("argocd.argoproj.io/skip-reconcile", "true"),
         of: application,
+        hint: Some("app.kubernetes.io/instance"),
     },
     Deployer {
         name: "flux",
@@ -50,6 +54,7 @@ const DEPLOYERS: [Deployer; 3] = [
         resource: "kustomizations",
         pause: SUSPEND,
         of: |workload| labelled(workload, "kustomize"),
+        hint: None,
     },
     Deployer {
         name: "flux-helm",
@@ -57,6 +62,7 @@ const DEPLOYERS: [Deployer; 3] = [
         resource: "helmreleases",
         pause: SUSPEND,
         of: |workload| labelled(workload, "helm"),
+        hint: None,
     },
 ];
 
@@ -75,13 +81,24 @@ const VERBS: &[Verbs] = &[
     },
 ];
 
-/// `NAME:…`, and `NAMESPACE_NAME:…` of an application outside of Argo CD's own namespace. Not by
-/// `app.kubernetes.io/instance`, as older ones have it: every Helm chart sets that.
 fn application(workload: &Json) -> Option<Named<'_>> {
     let label = || workload["metadata"]["labels"]["argocd.argoproj.io/instance"].as_str();
     let own =
         annotation(workload, "argocd.argoproj.io/tracking-id").or_else(label)?.split(':').next()?;
-    Some(own.split_once('_').map_or((None, own), |(namespace, own)| (Some(namespace), own)))
+    Some(instance(own))
+}
+
+/// `NAME`, and `NAMESPACE_NAME` of an application outside of Argo CD's own namespace.
+fn instance(text: &str) -> Named<'_> {
+    text.split_once('_').map_or((None, text), |(namespace, own)| (Some(namespace), own))
+}
+
+/// Whether an application counts a workload among what it deploys.
+fn lists(application: &Json, workload: &Json) -> bool {
+    application["status"]["resources"].as_array().into_iter().flatten().any(|one| {
+        one["kind"] == workload["kind"]
+            && ["namespace", "name"].iter().all(|key| one[key] == workload["metadata"][key])
+    })
 }
 
 fn labelled<'w>(workload: &'w Json, by: &str) -> Option<Named<'w>> {
@@ -113,16 +130,21 @@ impl Deployer {
 
     /// Pauses the one that a workload names; whether it names one.
     async fn pause(&self, on: On<'_>, workload: &Json) -> Result<bool, Failure> {
-        let Some((namespace, own)) = (self.of)(workload) else { return Ok(false) };
+        let named = (self.of)(workload);
+        let hinted = self.hint.and_then(|key| workload["metadata"]["labels"][key].as_str());
+        let hinted = hinted.map(instance).filter(|(_, own)| name(own).is_ok());
+        let Some((namespace, own)) = named.or(hinted) else { return Ok(false) };
         let mut found =
             self.list(on, &format!("?fieldSelector=metadata.name%3D{}", name(own)?)).await?;
         found.retain(|one| namespace.is_none_or(|it| one.object["metadata"]["namespace"] == it));
+        found.retain(|one| named.is_some() || lists(&one.object, workload));
         let refused = |why: &str| {
             let message = format!("{} deploys it by {}/{own}, {why}", self.name, self.resource);
             Err(Failure::new(ErrorKind::Conflict, message))
         };
         let deployer = match &found[..] {
             [one] => mark(one, &[self.pause], &on.call.run.to_string()).await?,
+            [] if named.is_none() => return Ok(false),
             [] => {
                 return refused(
                     "which is not here: name the cluster that has it as `kubernetes.management`",
