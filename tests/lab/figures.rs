@@ -17,10 +17,11 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Quorate, Shell, Unit, Webhook,
-        eventually,
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Shell, Unit,
+        Webhook, eventually,
     },
-    roles::{order, watching},
+    nodes,
+    roles::{assert_lacks, await_node, order, watching},
     story::{
         CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
         await_verdict, incidents, resolve, runs,
@@ -163,7 +164,7 @@ fn of_three_machines_over_ssh() {
 }
 
 /// Nodes that are ready and have leases, each as large as one with fifty images. Nobody renews them.
-fn add_nodes(kubernetes: &Kubernetes, numbers: std::ops::RangeInclusive<usize>) {
+fn add_nodes(kubernetes: &Kubernetes, numbers: impl Iterator<Item = usize>) {
     let image = |n| json!({"names": [format!("images.example/app-{n}@sha256:{n:064}"), format!("images.example/app-{n}:1")]});
     let images: Vec<Value> = (0..50).map(image).collect();
     let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "images": images});
@@ -177,13 +178,16 @@ fn add_nodes(kubernetes: &Kubernetes, numbers: std::ops::RangeInclusive<usize>) 
     }
 }
 
-/// Drains a node; how many requests that took, beside those for the leases that looks list meanwhile.
-fn drain(kubernetes: &Kubernetes, quorate: &Quorate, node: &str) -> String {
+/// Drains a node; how many requests that took, beside the one with which each look meanwhile lists the leases.
+fn drain(kubernetes: &Kubernetes, quorate: &Quorate, node: &str) -> usize {
     let before = kubernetes.requests().len();
     order(quorate, &["node-drain", &format!("--set=node={node}")]);
     await_run(quorate, &["succeeded"]);
     let all = kubernetes.requests().split_off(before);
-    all.iter().filter(|path| !path.contains("kube-node-lease")).count().to_string()
+    let is_of_look = |path: &&String| path.contains("kube-node-lease") || path.contains("watch=");
+    assert!(all.iter().any(|path| path.contains("kube-node-lease")), "{all:#?}");
+    assert!(!all.iter().any(|path| path.contains("continue=")), "a list has pages: {all:#?}");
+    all.len() - all.iter().filter(is_of_look).count()
 }
 
 #[test]
@@ -192,16 +196,71 @@ fn of_five_thousand_nodes() {
     let kubernetes = Kubernetes::bare(&etcd);
     add_nodes(&kubernetes, 1..=5);
     let mut quorate = watching(&etcd, &kubernetes);
-    tell("few_requests", &drain(&kubernetes, &quorate, "n2"));
+    tell("few_requests", &drain(&kubernetes, &quorate, "n2").to_string());
     quorate.sigterm();
-    add_nodes(&kubernetes, 6..=5000);
-    let began = Instant::now();
+    std::thread::scope(|scope| {
+        for first in 6..14 {
+            let kubernetes = &kubernetes;
+            scope.spawn(move || add_nodes(kubernetes, (first..=5000).step_by(8)));
+        }
+    });
+    let began = Timestamp::now();
     quorate.start();
     eventually(GENEROUS, "all have a verdict", || {
         quorate.metric("quorate_nodes", &[("verdict", "ready")]) == Some(5000.0)
     });
-    figure("verdicts_ms", began.elapsed());
-    tell("many_requests", &drain(&kubernetes, &quorate, "n3"));
+    let judged = Timestamp::now();
+    // the watch is asked for when the last page is read
+    let mut requests = kubernetes.requests_at().into_iter();
+    let (_, synced) = requests.find(|(path, at)| *at > began && path.contains("watch=")).unwrap();
+    figure("sync_ms", synced.duration_since(began).unsigned_abs());
+    figure("verdicts_ms", judged.duration_since(synced).unsigned_abs());
+    tell("many_requests", &drain(&kubernetes, &quorate, "n3").to_string());
     let resident = quorate.metric("process_resident_memory_bytes", &[]).unwrap();
     tell("resident_mb", &format!("{:.0}", resident / 1_048_576.0));
+}
+
+/// From the alert to the new process, less the grace; with exactly the playbook's role, and then with one verb less.
+/// Rows: C14, C15.
+#[test]
+fn of_a_kubelet_that_is_restarted() {
+    Hosts::with(3, "figures::of_a_kubelet_that_is_restarted", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 1, By::Unit);
+        let (kubernetes, shell) = (planes.with_nodes(3), machines.shell());
+        let (playbook, grace) = ("node-restart-kubelet", Duration::from_secs(9));
+        kubernetes.allow(&Kubernetes::role_for(&[playbook]));
+        let quorate = nodes::prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.account()))
+            .start();
+        let lose = |n: u8| {
+            for node in ["n1", "n2", "n3"] {
+                await_node(&quorate, node, "ready");
+            }
+            shell.run(n, "systemctl kill --signal=KILL kubelet");
+            await_node(&quorate, &format!("n{n}"), "unreachable");
+        };
+        lose(3);
+        // the API server lets no such name or label in; these a kubelet may choose freely
+        let (mark, n3) = (quorate.path("reached"), "/api/v1/nodes/n3");
+        let hostile = format!("-oProxyCommand=$(mkdir -p {})", mark.display());
+        kubernetes.patch(n3, &json!({"spec": {"providerID": hostile}}));
+        let addresses =
+            ["Hostname", "InternalIP"].map(|kind| json!({"type": kind, "address": hostile}));
+        kubernetes.patch(&format!("{n3}/status"), &json!({"status": {"addresses": addresses}}));
+        let alerted = Timestamp::now();
+        nodes::alert(&quorate, "n3");
+        await_run(&quorate, &["succeeded"]);
+        let since = "systemctl show --timestamp=us+utc -P ExecMainStartTimestamp kubelet";
+        let started = shell.run(3, &format!("date -Ins -d \"$({since})\""));
+        let took = started.parse::<Timestamp>().unwrap().duration_since(alerted);
+        figure("kubelet_ms", Duration::try_from(took).unwrap().saturating_sub(grace));
+        assert!(!mark.exists());
+        shell.run(3, &format!("test ! -e {}", mark.display()));
+
+        lose(2);
+        assert_lacks(&kubernetes, &quorate, &[playbook, "--set=node=n2"], ["patch", "nodes", "n2"]);
+        assert_eq!(shell.run(2, "systemctl show -P MainPID kubelet"), "0");
+    });
 }

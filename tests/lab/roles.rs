@@ -1,12 +1,15 @@
 //! Playbooks about nodes from their first step to their last, with no more rights than `quorate rbac` prints.
 //!
-//! Those that need machines have theirs in `chain` and `planes`.
+//! `node-restart-kubelet` needs machines, and has its turn in `figures`. `api-server-restart` has no verb of its own
+//! that it could lack, and runs with its role in `planes`.
+
+use std::{fs, process::Command};
 
 use serde_json::{Value, json};
 
 use crate::{
-    drains::deploy,
-    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, eventually},
+    drains::{Hands, deploy},
+    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, eventually, repository},
     healers::{daemon_set, machine},
     nodes::prompt,
     story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
@@ -24,19 +27,30 @@ pub(crate) fn watching(etcd: &Etcd, kubernetes: &Kubernetes) -> Quorate {
 }
 
 #[track_caller]
-fn await_node(quorate: &Quorate, node: &str, verdict: &str) {
+pub(crate) fn await_node(quorate: &Quorate, node: &str, verdict: &str) {
     eventually(GENEROUS, &format!("{node} is {verdict}"), || {
         cluster(quorate)["nodes"][node]["verdict"] == verdict
     });
 }
 
+/// A person has a playbook run; the run, once it asks or has failed.
+#[track_caller]
+fn propose(quorate: &Quorate, playbook: &[&str]) -> Value {
+    let how = ["--cluster", CLUSTER, "--reason", "it is due", "--override", "backoff"];
+    cli(quorate, &[&["run"], playbook, &how].concat());
+    await_run(quorate, &["awaiting_approval", "failed"])
+}
+
+#[track_caller]
+fn approve(quorate: &Quorate, run: &Value) {
+    assert_eq!(run["state"], "awaiting_approval", "{run:#}");
+    cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+}
+
 /// A person has a playbook run, and says yes when it asks.
 #[track_caller]
 pub(crate) fn order(quorate: &Quorate, playbook: &[&str]) {
-    let how = ["--cluster", CLUSTER, "--reason", "it is due", "--override", "backoff"];
-    cli(quorate, &[&["run"], playbook, &how].concat());
-    let run = await_run(quorate, &["awaiting_approval"]);
-    cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    approve(quorate, &propose(quorate, playbook));
 }
 
 /// Whether nothing of a run stands on a node, or on kured.
@@ -51,9 +65,9 @@ fn is_clean(kubernetes: &Kubernetes, node: &str) -> bool {
     })
 }
 
-/// With one verb less the playbook says which, and leaves nothing on the node. Then it is begun with its role.
+/// With one verb less the playbook says which, and leaves nothing on the node. Then it is given its role.
 #[track_caller]
-fn begin(
+pub(crate) fn assert_lacks(
     kubernetes: &Kubernetes,
     quorate: &Quorate,
     playbook: &[&str],
@@ -67,13 +81,83 @@ fn begin(
         rule["verbs"] != json!([])
     });
     kubernetes.allow(&less);
-    order(quorate, playbook);
+    let run = propose(quorate, playbook);
+    if run["state"] != "failed" {
+        approve(quorate, &run);
+    }
     let run = await_run(quorate, &["failed"]);
     let why = run["failure"]["message"].as_str().unwrap();
     assert!(why.contains(&format!("cannot {verb} resource \"{resource}\"")), "{why}");
     assert!(run["outcome"] == "undone" && is_clean(kubernetes, node), "{run:#}");
     kubernetes.allow(&role);
+}
+
+/// The same, and it is begun with its role.
+#[track_caller]
+fn begin(kubernetes: &Kubernetes, quorate: &Quorate, playbook: &[&str], less: [&str; 3]) {
+    assert_lacks(kubernetes, quorate, playbook, less);
     order(quorate, playbook);
+}
+
+/// The plugin has another image than its manifest, and its config map is gone.
+fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin: &str) {
+    let pods = |image: &str| json!({"template": {"spec": {"containers": [{"name": "c", "image": image}]}}});
+    let metadata = json!({"name": "weave-net", "namespace": "kube-system"});
+    let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": metadata, "spec": pods("good")});
+    let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"mtu": "1400"}});
+    let file = kubernetes.dir().join("network.yaml");
+    fs::write(&file, format!("{set}\n---\n{map}\n")).unwrap();
+    let sum =
+        String::from_utf8(Command::new("sha256sum").arg(&file).output().unwrap().stdout).unwrap();
+    let (file, pin) = (file.to_str().unwrap(), &sum[..64]);
+    let stands = || {
+        let map = kubernetes.get("/api/v1/namespaces/kube-system/configmaps/weave-net");
+        let set = kubernetes.get(plugin);
+        json!([set["spec"]["template"]["spec"]["containers"][0]["image"], map["data"]["mtu"]])
+    };
+
+    let hands = Hands::on(kubernetes);
+    let args = [("file", file), ("sha256", pin), ("conflicts", "overwrite")];
+    let refused = hands.try_("kubernetes.diff", &args[..2]).unwrap_err();
+    assert!(refused.message.contains("`conflicts: overwrite`"), "{refused}");
+    let shown = hands.try_("kubernetes.diff", &args).unwrap().output.to_json();
+    let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
+    kubernetes.patch(plugin, &json!({"spec": pods("theirs")}));
+    let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
+    assert!(refused.message.contains("was not shown"), "{refused}");
+
+    kubernetes.set_network("n2", false);
+    await_node(quorate, "n2", "not_ready");
+    let set = args.map(|(name, value)| format!("--set={name}={value}"));
+    let playbook =
+        ["network-apply", &set[0], &set[1], &set[2], "--override=cooldown", "--override=attempts"];
+    assert_lacks(kubernetes, quorate, &playbook, ["patch", "configmaps", "n2"]);
+    let run = propose(quorate, &playbook);
+    let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
+    for line in [r#"containers[0].image: "theirs" -> "good""#, r#".data.mtu: null -> "1400""#] {
+        assert!(told.contains(line), "{told}");
+    }
+    assert_eq!(stands(), json!(["theirs", null]), "nothing was written until now");
+    approve(quorate, &run);
+    eventually(GENEROUS, "it is applied", || stands() == json!(["good", "1400"]));
+    kubernetes.set_network("n2", true);
+    await_run(quorate, &["succeeded"]);
+    hands.try_("kubernetes.apply", &apply).expect("a second try finds nothing left to do");
+}
+
+/// Whoever ships another one has it lack a verb, too.
+#[test]
+fn these_are_all_that_need_more_than_a_look_does() {
+    let least = Kubernetes::role_for(&["etcd-start-members"]);
+    let files =
+        fs::read_dir(repository("rules/playbooks")).unwrap().map(|file| file.unwrap().path());
+    let names: Vec<String> =
+        files.map(|file| file.file_stem().unwrap().to_str().unwrap().into()).collect();
+    let tried =
+        ["network-apply", "network-restart", "node-drain", "node-replace", "node-restart-kubelet"];
+    let others: Vec<_> =
+        names.iter().map(String::as_str).filter(|name| !tried.contains(name)).collect();
+    assert_eq!(Kubernetes::role_for(&others), least);
 }
 
 /// Rows: C14, C(k), E26.
@@ -86,6 +170,10 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     let [_, plugin, proxy] =
         ["kured", "weave-net", "kube-proxy"].map(|name| daemon_set(&kubernetes, name));
     deploy(&kubernetes, "web", "n1");
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    for n in 0..200 {
+        kubernetes.make(leases, &json!({"metadata": {"name": format!("other-{n}")}}));
+    }
     let quorate = watching(&etcd, &kubernetes);
 
     begin(
@@ -104,6 +192,7 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     kubernetes.set_network("n2", true);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(generation(&proxy), 1, "the plugin helped");
+    what_was_shown_is_applied(&kubernetes, &quorate, &plugin);
 
     let machine = machine(&kubernetes, &kubernetes, "n3");
     kubernetes.set_kubelet("n3", false);
@@ -111,6 +200,9 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     begin(&kubernetes, &quorate, &["node-replace", "--set=node=n3"], ["patch", "machines", "n3"]);
     await_run(&quorate, &["succeeded"]);
     assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
+    let mut lists = kubernetes.requests();
+    lists.retain(|path| path.starts_with(leases));
+    assert!(!lists.is_empty() && !lists.concat().contains("continue="), "a look is one request");
 }
 
 /// A budget holds the drain up. A person stops it by uncordoning; the next time its way back is gone with the quorum.
