@@ -27,7 +27,9 @@ spec:
     - name: differs
       expect:
         that: 'steps.tried.output.diff != ""'
-        message: All stands as the manifest has it. Nothing was applied.
+        message: >-
+          Every field of the manifest stands as it has it, so nothing was applied. Fields that somebody added, such as a node
+          selector, are neither compared nor taken away: `kubectl get --show-managed-fields -o yaml` shows them.
     - name: one_at_a_time
       expect:
         that: 'size(steps.tried.output.namespaces) <= 1'
@@ -37,7 +39,7 @@ spec:
     - name: still_needed        # the question may have stood for long
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
-        message: The nodes came back meanwhile. Nothing was applied.
+        message: The nodes came back meanwhile, or others work on them by now. Nothing was applied.
     - name: gitops              # refused while Argo CD or Flux rolls it out, or where nobody can tell
       when: 'size(steps.tried.output.namespaces) == 1'
       kubernetes.pause_gitops:
@@ -52,18 +54,23 @@ spec:
         conflicts: "${params.conflicts}"
         diff: "${steps.tried.output.diff}"
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
-    - name: helps
+    - name: helps               # all are back; or some are, and the rest are few enough to be repaired one by one
       on_error: continue
       wait:
-        until: '!nodes.exists(n, nodes[n].verdict == "not_ready")'
+        until: >-
+          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         for: 10s
         timeout: 10m
         poll: 5s
     - name: ready               # a node that fell silent is not one that got well
       expect:
         that: >-
-          !nodes.exists(n, nodes[n].verdict == "not_ready"
-            || (nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
+          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
+            && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
         message: >-
           The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
           are not ready: `quorate clusters ${cluster.name}` says what is known of each.

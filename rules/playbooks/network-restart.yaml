@@ -28,17 +28,18 @@ spec:
     - name: still_needed        # the question may have stood for long
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
-        message: The nodes came back meanwhile. Nothing was restarted.
+        message: The nodes came back meanwhile, or others work on them by now. Nothing was restarted.
     - name: begun               # what becomes of nodes from now on is put down to this run
       kubernetes.network: {also: "${params.also}"}
     - name: parts
       foreach:
         in: '["plugin", "proxy"]'
         as: part
-        # a node fell silent; or some are back, and the rest are few enough to be repaired one by one
+        # a node fell silent; or all are back; or some are, and the rest are few enough to be repaired one by one
         until: >-
           nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-          || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
+          || nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         do:
           - name: restart
@@ -56,7 +57,8 @@ spec:
                   wait:
                     until: >-
                       nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-                      || (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
+                      || nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+                      || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
                         && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
                     for: 10s
                     timeout: 10m
@@ -68,7 +70,8 @@ spec:
     - name: ready
       expect:
         that: >-
-          (nodes.exists(n, nodes[n].ready && nodes[n].since >= steps.begun.output.at)
+          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-
           The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still

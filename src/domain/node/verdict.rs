@@ -147,6 +147,8 @@ pub struct NodeState {
     pub since: Time,
     /// Whether it was ever seen ready.
     pub was_ready: bool,
+    /// When it was last seen to get well. That it can be seen again, after a restart of ours or of the API, is not that.
+    pub recovered_at: Option<Time>,
     /// Whether its lease moves; `None` is unknown.
     pub lease_fresh: Option<bool>,
     /// Since when its lease was renewed twice, at least.
@@ -197,7 +199,11 @@ pub fn judge(look: &Look<'_>, before: Option<&Judgement>) -> Judgement {
             Some(why) => (Verdict::Unknown, Why::Unread(why.clone())),
             None => one(node, pulse, was_ready, look),
         };
+        let was_ill = last
+            .is_some_and(|last| matches!(last.verdict, Verdict::NotReady | Verdict::Unreachable));
+        let recovered_at = (was_ill && verdict == Verdict::Ready).then_some(look.now);
         let state = NodeState {
+            recovered_at: recovered_at.or_else(|| last?.recovered_at),
             verdict,
             why,
             since: last.filter(|last| last.verdict == verdict).map_or(look.now, |last| last.since),

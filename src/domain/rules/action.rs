@@ -180,6 +180,8 @@ pub struct ActionSpec {
     pub proves: bool,
     /// Whether a person has to see it first: a playbook that calls it asks, whatever the mode.
     pub is_shown: bool,
+    /// Whether what it writes stays on the way back: a run that has begun it fails, and is never called undone.
+    pub stays: bool,
     /// What it asks of the Kubernetes API, at most.
     pub verbs: &'static [Verbs],
     /// Time limit of one try where the step names none.
@@ -218,6 +220,7 @@ impl ActionSpec {
             chooses: false,
             proves: false,
             is_shown: false,
+            stays: false,
             verbs: &[],
             timeout: if changes == Changes::Nothing { READ } else { WRITE },
         }

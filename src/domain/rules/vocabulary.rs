@@ -138,6 +138,7 @@ fn nodes() -> Type {
         ("verdict", Type::Word(NODE_VERDICTS)),
         ("ready", Type::Bool),
         ("since", Type::Time),
+        ("recovered_at", Type::Time),
         ("lease_fresh", Type::Bool),
         ("renewed_twice_since", Type::Time),
         ("cordoned", Type::Bool),

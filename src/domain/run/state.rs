@@ -304,9 +304,14 @@ impl Run {
 
     /// Whether a step has begun that changes such things.
     pub fn has_changed(&self, such: impl Fn(Changes) -> bool) -> bool {
+        self.has_called(|_, changes| such(changes))
+    }
+
+    /// Whether a step has begun with such an action, by its name and by what it changes.
+    pub fn has_called(&self, such: impl Fn(&str, Changes) -> bool) -> bool {
         let begun = self.steps.iter().filter(|(_, row)| row.started);
         let mut kinds = begun.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
-        kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.traits.changes)))
+        kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.action.as_str(), call.traits.changes)))
     }
 
     /// The yes that it goes on with. One to an earlier question is none to a later one, which the guards

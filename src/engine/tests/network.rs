@@ -66,3 +66,36 @@ async fn who_orders_a_manifest_is_asked_too() {
     run_with(&bed, "network-apply", &[("file", "/cni.yaml"), ("sha256", "ab")], &[]).await.unwrap();
     assert_asked_then_applied(&bed).await;
 }
+
+/// Rows: C(f).
+#[tokio::test(start_paused = true)]
+async fn nodes_that_were_ready_all_along_are_no_success_after_a_restart_of_ours() {
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Auto)).await;
+    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.pass(30).await;
+    run_with(&bed, "network-restart", &[], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.until(60, "the plugin is restarted", async |bed| restarts(bed) == 1).await;
+    bed.patient.set_node("n4", NodeState::NotReady);
+    let bed = bed.restart().await;
+    bed.until(900, "it did not help: kube-proxy is next", async |bed| restarts(bed) == 2).await;
+}
+
+fn restarts(bed: &Bed) -> usize {
+    bed.patient.effects_of("kubernetes.rollout_restart")
+}
+
+/// Rows: C(f).
+#[tokio::test(start_paused = true)]
+async fn a_manifest_that_brings_no_node_back_has_failed_and_is_not_called_undone() {
+    let bed = broken().await;
+    run_with(&bed, "network-apply", &[("file", "/cni.yaml"), ("sha256", "ab")], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.until(60, "it is applied", async |bed| bed.patient.effects_of("kubernetes.apply") == 1)
+        .await;
+    for node in BROKEN {
+        bed.patient.set_node(node, NodeState::NotReady);
+        bed.patient.cordon(node);
+    }
+    assert_eq!(bed.until_rest(900).await.finished.map(|end| end.0), Some(Outcome::Failed));
+}

@@ -140,6 +140,9 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
         };
         next.push(format!("give it up ({back}): quorate abandon {} --reason …", run.id));
     }
+    if run.outcome.as_deref() == Some("failed") && run.past_return.is_none() {
+        next.push(format!("see what it may have left changed: quorate runs {}", run.id));
+    }
     for left in &run.leftovers {
         next.push(format!("by hand: {}: {}", left.what, left.commands.join(" ; ")));
     }

@@ -179,6 +179,11 @@ impl Draft {
                 outcome = Outcome::Cancelled;
             }
         }
+        let stays =
+            |action: &str, _| self.cell.setup.catalogue.get(action).is_some_and(|row| row.stays);
+        if outcome == Outcome::Undone && run.has_called(stays) {
+            outcome = Outcome::Failed;
+        }
         self.record(run.id, RunEvent::UnwindStarted { outcome, failure, undo: true });
         true
     }

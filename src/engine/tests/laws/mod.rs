@@ -304,9 +304,13 @@ impl Life {
     }
 
     /// What every life comes to: a whole cluster, or what was there before. Nothing in between, but
-    /// where an undo itself failed: then it is not called undone.
+    /// where an undo itself failed, or a manifest may have been applied: then it is not called undone.
     async fn assert_ended_well(&self, run: &Run, what: &str) {
+        let has_applied = run.has_called(|action, _| action == "kubernetes.apply");
         let ends_well = match outcome(run) {
+            Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied => {
+                end == Outcome::Failed
+            }
             Some(Outcome::Succeeded) => is_repaired(run, &self.bed.patient),
             // who is started again on the way back is better off than before
             Some(Outcome::Undone | Outcome::Cancelled)
@@ -323,7 +327,7 @@ impl Life {
         let mut left = self.bed.patient.restraints();
         match (outcome(run), self.case.playbook) {
             (Some(Outcome::Succeeded), "node-drain") => left.retain(|one| one != "n3 is cordoned"),
-            (Some(Outcome::Failed), _) => left.clear(),
+            (Some(Outcome::Failed), _) if undo_is_broken(run) => left.clear(),
             _ => {}
         }
         if !ends_well || !left.is_empty() {

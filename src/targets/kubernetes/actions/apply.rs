@@ -107,6 +107,7 @@ impl Apply {
             args: args().into_iter().chain([diff]).collect(),
             output: Type::record([("at", Type::Time)]),
             is_shown: true,
+            stays: true,
             verbs: VERBS,
             ..ActionSpec::new(
                 "kubernetes.apply",
@@ -131,8 +132,9 @@ impl Action for Apply {
             for wanted in &all {
                 again(|| as_shown(&server, on.call, wanted)).await?;
             }
-            for wanted in &all {
-                again(|| write(&server, on.call, wanted)).await?;
+            for (nth, wanted) in all.iter().enumerate() {
+                let written = again(|| write(&server, on.call, wanted)).await;
+                written.map_err(|failure| after(&all[..nth], failure))?;
             }
             let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
             Ok(Done { output, changed: !word(on.call, "diff", "").is_empty() })
@@ -149,6 +151,17 @@ impl Action for Apply {
         let diff = word(on.call, "diff", "<diff>").lines().map(|line| format!("#   {line}"));
         [command].into_iter().chain(diff).collect()
     }
+}
+
+/// The API has no write of several objects: one may be refused only at its turn.
+fn after(applied: &[Wanted], failure: Failure) -> Failure {
+    if applied.is_empty() {
+        return failure;
+    }
+    let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
+    let message =
+        format!("a part was applied and stays so ({}), then: {failure}", applied.join(", "));
+    Failure { message, ..failure }
 }
 
 /// What a dry run said of one object.
