@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     drains::{Hands, deploy},
-    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, eventually, repository},
+    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, repository},
     healers::{daemon_set, machine},
     nodes::prompt,
     story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
@@ -134,7 +134,7 @@ fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin:
     assert_lacks(kubernetes, quorate, &playbook, ["patch", "configmaps", "n2"]);
     let run = propose(quorate, &playbook);
     let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
-    for line in [r#"containers[0].image: "theirs" -> "good""#, r#".data.mtu: null -> "1400""#] {
+    for line in [r#"containers.c.image: "theirs" -> "good""#, r#".data.mtu: null -> "1400""#] {
         assert!(told.contains(line), "{told}");
     }
     assert_eq!(stands(), json!(["theirs", null]), "nothing was written until now");
@@ -200,6 +200,16 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     begin(&kubernetes, &quorate, &["node-replace", "--set=node=n3"], ["patch", "machines", "n3"]);
     await_run(&quorate, &["succeeded"]);
     assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
+
+    let hook = Relay::start();
+    kubernetes.set_network("n2", false);
+    await_node(&quorate, "n2", "not_ready");
+    let by_hook = format!("--set=hook={}", hook.url());
+    let run = propose(&quorate, &["node-replace", "--set=node=n2", &by_hook]);
+    assert!(hook.seen().is_empty());
+    approve(&quorate, &run);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(hook.seen().len(), 1);
     let mut lists = kubernetes.requests();
     lists.retain(|path| path.starts_with(leases));
     assert!(!lists.is_empty() && !lists.concat().contains("continue="), "a look is one request");

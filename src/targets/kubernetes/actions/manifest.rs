@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, fs::File, io::Read as _, path::PathBuf};
 
+use granit_parser::{Event, Parser};
 use serde::Deserialize as _;
 use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
@@ -74,6 +75,7 @@ fn sha256(bytes: &[u8]) -> String {
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<Wanted>, Failure> {
+    must_have_no_aliases(&String::from_utf8_lossy(bytes))?;
     let mut all: Vec<Wanted> = Vec::new();
     for document in serde_yaml::Deserializer::from_slice(bytes) {
         let object = Json::deserialize(document).map_err(|error| invalid(error.to_string()))?;
@@ -93,8 +95,37 @@ fn parse(bytes: &[u8]) -> Result<Vec<Wanted>, Failure> {
     Ok(all)
 }
 
+/// Each is a copy: half a megabyte of them comes to gigabytes.
+fn must_have_no_aliases(text: &str) -> Result<(), Failure> {
+    for event in Parser::new_from_str(text) {
+        if let (Event::Alias(..), span) = event.map_err(|error| invalid(error.to_string()))? {
+            let line = span.start.line();
+            return Err(invalid(format!(
+                "aliases are not supported: write the one in line {line} out"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// `defaultMode: 0400` is a number to kubectl, whose YAML is older than ours.
+fn read_octal_modes(volumes: &mut Json) {
+    volumes.as_array_mut().into_iter().flatten().for_each(read_octal_modes);
+    let is_item = volumes.get("path").is_some();
+    for (key, value) in volumes.as_object_mut().into_iter().flatten() {
+        let text = value.as_str().filter(|_| key == "defaultMode" || (is_item && key == "mode"));
+        match text.and_then(|text| u32::from_str_radix(text.strip_prefix('0')?, 8).ok()) {
+            Some(mode) => *value = mode.into(),
+            None => read_octal_modes(value),
+        }
+    }
+}
+
 impl Wanted {
-    fn of(object: Json) -> Result<Self, Failure> {
+    fn of(mut object: Json) -> Result<Self, Failure> {
+        if let Some(volumes) = object.pointer_mut("/spec/template/spec/volumes") {
+            read_octal_modes(volumes);
+        }
         let kind = &object["kind"];
         let (group, resource) = match kind.as_str() {
             Some("ConfigMap") => ("/api/v1", "configmaps"),
@@ -126,6 +157,9 @@ fn diff(at: &str, old: &Json, new: &Json) -> Vec<String> {
     if old == new || UNTOLD.contains(&at) {
         return Vec::new();
     }
+    if let Some((old, new)) = by_name(old).zip(by_name(new)) {
+        return diff(at, &old, &new);
+    }
     let both = [old, new].into_iter();
     let keys: BTreeSet<_> =
         both.clone().filter_map(Json::as_object).flat_map(|it| it.keys()).collect();
@@ -138,6 +172,16 @@ fn diff(at: &str, old: &Json, new: &Json) -> Vec<String> {
     fields
         .chain((0..items).flat_map(|nth| diff(&format!("{at}[{nth}]"), &old[nth], &new[nth])))
         .collect()
+}
+
+/// A list of things with names as a map, with their order. By their places, all behind a new one would seem to
+/// change, and their values be shown: also a password that somebody has put into a variable.
+fn by_name(list: &Json) -> Option<Json> {
+    let items = list.as_array()?;
+    let names: Vec<&str> = items.iter().map(|item| item["name"].as_str()).collect::<Option<_>>()?;
+    let order = ("(order)", Json::from(names.join(" ")));
+    let named: Json = names.into_iter().zip(items.iter().cloned()).chain([order]).collect();
+    (named.as_object()?.len() > items.len()).then_some(named)
 }
 
 #[cfg(test)]
@@ -181,10 +225,27 @@ mod tests {
             ("name: a", "name: ../a", "not a valid name"),
             ("b}", "c}", "two of a kind"),
             ("}", "", "line"),
+            ("a, namespace: b", "&x c, namespace: *x", "the one in line 7"),
         ] {
             let refused = with(from, to).unwrap_err();
             assert!(refused.message.contains(told), "{refused}");
         }
+    }
+
+    #[test]
+    fn modes_are_read_as_kubectl_reads_them() {
+        let volume = "{defaultMode: 0400, items: [{path: '017', mode: 0644}]}";
+        let text = format!("{SET}spec: {{template: {{spec: {{volumes: [{volume}]}}}}}}");
+        let read = parse(text.as_bytes()).unwrap().remove(0).object;
+        let volume = json!({"defaultMode": 0o400, "items": [{"path": "017", "mode": 0o644}]});
+        assert_eq!(read["spec"]["template"]["spec"]["volumes"][0], volume);
+    }
+
+    #[test]
+    fn a_value_that_only_moves_in_its_list_is_not_shown() {
+        let secret = json!({"name": "B", "value": "secret"});
+        let lines = diff("", &json!([secret]), &json!([{"name": "A"}, secret]));
+        assert_eq!(lines, [r#".(order): "B" -> "A B""#, r#".A.name: null -> "A""#]);
     }
 
     #[test]
