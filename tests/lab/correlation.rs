@@ -2,17 +2,25 @@
 //!
 //! quorate only observes, so each situation stays as it was made. A line is printed for each.
 
-use std::{collections::BTreeMap, time::Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use serde_json::json;
 
 use crate::{
-    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, Setup, eventually, tell},
+    harness::{
+        Etcd, GENEROUS, Hosts, Kubernetes, Layout, Quorate, Setup, Webhook, eventually, tell,
+    },
     nodes::{alert, prompt},
-    story::{CLUSTER, await_seen, cluster, runs},
+    roles::await_node,
+    story::{CLUSTER, await_seen, cluster, incidents, runs},
 };
 
 const NODES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
+/// A zone of its own, and few enough for the cluster to do without.
+const ZONE: &[&str] = &["n5", "n6"];
 const QUORUM: &str = "etcdInsufficientMembers";
 const API: &str = "KubeAPIDown";
 
@@ -24,6 +32,8 @@ struct Situation {
     dead: &'static [&'static str],
     /// Nodes whose network is broken.
     unready: &'static [&'static str],
+    /// A node that is deleted.
+    deleted: Option<&'static str>,
     /// Alerts by name; that of a node stands for `KubeNodeNotReady` about it.
     alerts: &'static [&'static str],
     /// Of etcd and of the API servers.
@@ -32,15 +42,15 @@ struct Situation {
     decided: &'static [(&'static str, &'static str)],
 }
 
-fn observer(etcd: &Etcd, kubernetes: &Kubernetes) -> Quorate {
-    let mut setup = prompt(Setup::of(etcd, CLUSTER))
+fn observer(setup: Setup, kubernetes: &Kubernetes) -> Quorate {
+    let mut setup = setup
         .set("/clusters/0/mode", json!("observe"))
         .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
-        .set("/clusters/0/hosts/h1/control_plane", json!(true))
-        .set("/clusters/0/hosts/h4/transport", json!("local"));
-    for n in 1..=4 {
-        setup =
-            setup.set(&format!("/clusters/0/hosts/h{n}/provider_id"), json!(format!("lab://n{n}")));
+        .set("/clusters/0/hosts/h1/control_plane", json!(true));
+    for n in 1..=NODES.len() {
+        setup = setup
+            .set(&format!("/clusters/0/hosts/h{n}/transport"), json!("local"))
+            .set(&format!("/clusters/0/hosts/h{n}/provider_id"), json!(format!("lab://n{n}")));
     }
     let quorate = setup.start();
     await_seen(&quorate, 1);
@@ -61,6 +71,11 @@ impl Situation {
             }
             etcd.wait_leader();
             kubernetes.await_api();
+        }
+        match self.deleted {
+            Some(node) if works => kubernetes.add_nodes(&[node]),
+            Some(node) => kubernetes.delete(&format!("/api/v1/nodes/{node}")),
+            None => {}
         }
         for node in nodes {
             kubernetes.set_kubelet(node, works);
@@ -93,24 +108,33 @@ impl Situation {
             && view["api"]["verdict"] == self.verdicts[1]
             && self.decided.iter().all(is_decided)
     }
+
+    /// Its alerts fire, and quorate makes of them what it should.
+    fn is_answered_by(&self, quorate: &Quorate) {
+        let Self { name, alerts, verdicts: [of_etcd, of_api], decided, .. } = self;
+        let began = Instant::now();
+        for one in *alerts {
+            alert(quorate, one);
+        }
+        eventually(GENEROUS, name, || self.is_met(quorate));
+        // the diagnosis changes nothing, and is made in every mode
+        assert_eq!(runs(quorate).len(), usize::from(*of_etcd == "leaderless_alive"));
+        let took = began.elapsed();
+        tell(&format!("{name} | etcd {of_etcd}, API {of_api} | {decided:?} | {took:.0?}"));
+    }
 }
 
 fn check(situations: &[Situation]) {
     let etcd = Layout::of(3).start();
     let mut kubernetes = Kubernetes::on(&etcd, &NODES);
+    for node in ZONE {
+        let zone = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "b"}}});
+        kubernetes.patch(&format!("/api/v1/nodes/{node}"), &zone);
+    }
     for situation in situations {
-        let Situation { name, alerts, verdicts: [of_etcd, of_api], decided, .. } = situation;
-        let (quorate, began) = (observer(&etcd, &kubernetes), Instant::now());
+        let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
         situation.set(&etcd, &mut kubernetes, false);
-        for one in *alerts {
-            alert(&quorate, one);
-        }
-        eventually(GENEROUS, name, || situation.is_met(&quorate));
-        assert!(runs(&quorate).is_empty());
-        tell(&format!(
-            "{name} | etcd {of_etcd}, API {of_api} | {decided:?} | {:.0?}",
-            began.elapsed()
-        ));
+        situation.is_answered_by(&quorate);
         drop(quorate);
         situation.set(&etcd, &mut kubernetes, true);
     }
@@ -194,5 +218,82 @@ fn without_them_one_node_is_told_from_many_and_from_the_api() {
             decided: &[("api-server-down", "api-server-restart"), ("node-not-ready", "inhibited")],
             ..Situation::default()
         },
+        Situation {
+            name: "the kubelets of one zone die",
+            dead: ZONE,
+            alerts: ZONE,
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "budget")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "all kubelets die",
+            dead: &NODES,
+            alerts: &NODES,
+            verdicts: ["healthy", "up"],
+            decided: &[("network-down", "not_confirmed"), ("node-not-ready", "budget")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "a node is deleted, and its alert fires on",
+            deleted: Some("n4"),
+            alerts: &["n4"],
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "unknown")],
+            ..Situation::default()
+        },
     ]);
+}
+
+/// Rows: C9, E10.
+#[test]
+fn members_that_run_without_a_leader_hold_all_other_repairs_back() {
+    let test = "correlation::members_that_run_without_a_leader_hold_all_other_repairs_back";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let kubernetes = Kubernetes::on(&etcd, &NODES);
+        let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
+        (1..=3).for_each(|n| hosts.cut_peer_port(n));
+        let situation = Situation {
+            name: "the peer ports are closed, and a worker is said to be away",
+            alerts: &["etcdNoLeader", API, "n4"],
+            verdicts: ["leaderless_alive", "down"],
+            decided: &[
+                ("etcd-leaderless", "cooldown"),
+                ("api-server-down", "inhibited"),
+                ("node-not-ready", "inhibited"),
+            ],
+            ..Situation::default()
+        };
+        situation.is_answered_by(&quorate);
+    });
+}
+
+/// Rows: C4, E24.
+#[test]
+fn a_node_that_flaps_under_two_alerts_is_one_incident_and_never_confirmed() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
+    let quorate = prompt(Setup::of(&etcd, CLUSTER))
+        .grace("{for: 45s, samples: 15, max_gap: 15s}")
+        .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
+        .start();
+    await_node(&quorate, "n3", "ready");
+    alert(&quorate, "n3");
+    let other = Webhook::firing("KubeNodeUnreachable", "2026-11-21T03:33:52.24Z");
+    assert_eq!(quorate.receive(&other.label("cluster", CLUSTER).label("node", "n3")).code, 200);
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_mins(1) {
+        for (works, verdict) in [(false, "not_ready"), (true, "ready")] {
+            kubernetes.set_network("n3", works);
+            await_node(&quorate, "n3", verdict);
+        }
+    }
+    let [incident] = incidents(&quorate, "node-not-ready").try_into().unwrap();
+    let mut events = incident["timeline"].as_array().unwrap().iter();
+    assert!(
+        !events.any(|event| event["text"].as_str().unwrap().starts_with("confirmed")),
+        "{incident:#}"
+    );
+    assert!(runs(&quorate).is_empty());
 }

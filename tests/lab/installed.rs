@@ -12,8 +12,8 @@ use serde_json::json;
 
 use crate::{
     harness::{
-        GENEROUS, Hosts, Kubernetes, Layout, Machines, PROGRAM, Setup, TestDir, Tools, eventually,
-        eventually_some, repository,
+        GENEROUS, Hosts, Kubernetes, Layout, Machines, PROGRAM, Quorate, Setup, TestDir, Tools,
+        eventually, eventually_some, repository,
     },
     story::{CLUSTER, cluster, script},
 };
@@ -83,13 +83,38 @@ fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
         said.is_ok_and(|said| fs::write(&kubeconfig, said).is_ok())
     });
 
-    let quorate = Setup::of(&etcd, CLUSTER)
-        .set("/clusters/0/kubernetes", json!({"kubeconfig": kubeconfig}))
-        .start();
-    eventually(GENEROUS, "the API server is up, and the node ready", || {
-        let view = cluster(&quorate);
-        view["api"]["verdict"] == "up" && view["nodes"]["n1"]["verdict"] == "ready"
-    });
+    let by = |way| Setup::of(&etcd, CLUSTER).set("/clusters/0/kubernetes", way).write();
+    let mut inside = by(json!({"in_cluster": true}));
+    as_in_a_pod(&mut inside, &kubernetes, &kubeconfig);
+    for mut quorate in [by(json!({"kubeconfig": kubeconfig})), inside] {
+        quorate.start();
+        eventually(GENEROUS, "the API server is up, and the node ready", || {
+            let view = cluster(&quorate);
+            view["api"]["verdict"] == "up" && view["nodes"]["n1"]["verdict"] == "ready"
+        });
+    }
+}
+
+/// Gives it the account of a kubeconfig as a kubelet would: by variables, and by files that it alone sees.
+fn as_in_a_pod(quorate: &mut Quorate, kubernetes: &Kubernetes, kubeconfig: &Path) {
+    let read: serde_json::Value = serde_yaml::from_slice(&fs::read(kubeconfig).unwrap()).unwrap();
+    let account = quorate.path("run/secrets/kubernetes.io/serviceaccount");
+    fs::create_dir_all(&account).unwrap();
+    fs::write(account.join("token"), read["users"][0]["user"]["token"].as_str().unwrap()).unwrap();
+    fs::write(account.join("namespace"), "quorate").unwrap();
+    fs::copy(kubernetes.dir().join("certs/apiserver.crt"), account.join("ca.crt")).unwrap();
+    let server = read["clusters"][0]["cluster"]["server"].as_str().unwrap();
+    let daemon = quorate.daemon();
+    daemon.env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
+    daemon.env("KUBERNETES_SERVICE_PORT", server.rsplit(':').next().unwrap());
+    daemon.wrapped_in(&[
+        "unshare",
+        "--mount",
+        "sh",
+        "-c",
+        r#"mount -n --bind run /var/run && exec "$@""#,
+        "sh",
+    ]);
 }
 
 /// The API server and its exec are real; what plays the kubelet starts the command on this machine.
