@@ -3,7 +3,7 @@
 # Of this machine's own release, so that every program that runs here runs there too. All packages come through apt,
 # with the options and from the mirror that apt is set up with here.
 
-host_packages=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,procps
+host_packages=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,procps,containerd
 
 # finish_root DIR: what mmdebstrap runs at the end. Each host gets its own identity when it is first started.
 finish_root() {
@@ -20,6 +20,8 @@ finish_root() {
     install -d -o "$(chroot "$1" id -u etcd)" -g "$(chroot "$1" id -g etcd)" "$1/var/lib/etcd"
     rm -f "$1"/etc/ssh/ssh_host_* "$1/var/lib/dbus/machine-id" "$1/etc/apt/apt.conf.d/99mmdebstrap"
     : >"$1/etc/machine-id"
+    # Only a machine that is made a node has a container runtime, by a unit of its own.
+    rm -f "$1"/{lib/systemd/system,etc/systemd/system/multi-user.target.wants}/containerd.service
     # Nobody sits at the console, and nothing is to be fetched at a time of its own.
     local unit
     for unit in console-getty.service getty.target systemd-firstboot.service apt-daily.timer apt-daily-upgrade.timer; do
@@ -66,7 +68,7 @@ find_host_root() {
         mirror=$(debian_mirror)
     fi
     [ -n "$mirror" ] || die "apt on this machine names no Debian mirror: the tests' hosts cannot be built"
-    step "root file system of the tests' hosts (Debian $release with systemd and sshd, 170 MB), built once" "40–80 s"
+    step "root file system of the tests' hosts (Debian $release with systemd, sshd and containerd, 280 MB), built once" "40–80 s"
     build_root "$host_root" "$release" "$mirror" || die "cannot build $host_root"
     done_step
 }

@@ -29,6 +29,7 @@ mod healers;
 mod hosts;
 mod installed;
 mod kills;
+mod kubelets;
 mod leaderless;
 mod losses;
 mod members;

@@ -43,6 +43,28 @@ impl Group {
         trees().map(|tree| tree.join(&self.0)).collect()
     }
 
+    /// Makes it in the trees that single controllers have on older systems, too: containers need them.
+    pub(super) fn with_controllers(&self) -> Vec<PathBuf> {
+        for dir in self.controlled() {
+            fs::create_dir(&dir).unwrap();
+            // nobody can enter a set without processors
+            for file in
+                ["cpuset.cpus", "cpuset.mems"].into_iter().filter(|file| dir.join(file).exists())
+            {
+                fs::write(dir.join(file), fs::read(dir.with_file_name(file)).unwrap()).unwrap();
+            }
+        }
+        [self.dirs(), self.controlled()].concat()
+    }
+
+    /// Its folders there: below the test's own, whose limits hold for it.
+    fn controlled(&self) -> Vec<PathBuf> {
+        let own = fs::read_to_string("/proc/self/cgroup").unwrap();
+        let own = own.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        let own = own.filter(|(tree, _)| !tree.is_empty() && !tree.starts_with("name="));
+        own.map(|(tree, path)| format!("{}/{tree}{path}/{}", TREES[0], self.0).into()).collect()
+    }
+
     /// Whether the process is in this group, in a unit of this name.
     pub(super) fn holds(&self, pid: u32, unit: &str) -> bool {
         let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
@@ -66,7 +88,7 @@ impl Group {
     /// The same, and the group is gone too.
     pub(super) fn end(&self) {
         self.kill();
-        self.dirs().iter().for_each(|dir| remove(dir));
+        self.dirs().iter().chain(&self.controlled()).for_each(|dir| remove(dir));
     }
 }
 

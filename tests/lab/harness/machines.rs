@@ -35,11 +35,23 @@ impl<'h> Machines<'h> {
     /// Boots one on every host, all at once, and waits until each lets people in.
     #[track_caller]
     pub(crate) fn boot_all(hosts: &'h Hosts) -> Self {
+        Self::boot_with(hosts, false)
+    }
+
+    /// The same, with a kubelet on each and the rights that its containers need.
+    #[track_caller]
+    pub(crate) fn boot_for_containers(hosts: &'h Hosts) -> Self {
+        Self::boot_with(hosts, true)
+    }
+
+    #[track_caller]
+    fn boot_with(hosts: &'h Hosts, has_containers: bool) -> Self {
         let began = Instant::now();
         let dir = TestDir::new("machines");
         claim::leave(hosts.id(), dir.path());
         let shell = Shell::write(dir.path(), hosts);
-        let each = (1..=hosts.count()).map(|n| Machine::create(hosts, n, &dir)).collect();
+        let each =
+            (1..=hosts.count()).map(|n| Machine::create(hosts, n, &dir, has_containers)).collect();
         let mut machines = Self { hosts, each, shell, dir };
         (1..=hosts.count()).for_each(|n| machines.switch_on(n));
         (1..=hosts.count()).for_each(|n| machines.wait_up(n));
@@ -132,7 +144,7 @@ impl Drop for Machines<'_> {
 
 impl Machine {
     /// A new disk that tells this machine from all others, and what boots it.
-    fn create(hosts: &Hosts, n: u8, dir: &TestDir) -> Self {
+    fn create(hosts: &Hosts, n: u8, dir: &TestDir, has_containers: bool) -> Self {
         let name = format!("h{n}");
         let home = dir.join(&name);
         let etc = home.join("disk/etc");
@@ -157,10 +169,14 @@ impl Machine {
         let mut argv = vec!["unshare".to_owned(), "--mount".to_owned()];
         let paths = [&power, &home, Tools::host_root()];
         argv.extend(paths.map(|path| path.display().to_string()));
-        let groups: Vec<String> =
-            group.dirs().iter().map(|dir| dir.display().to_string()).collect();
+        let groups = if has_containers { group.with_controllers() } else { group.dirs() };
+        let groups: Vec<String> = groups.iter().map(|dir| dir.display().to_string()).collect();
         argv.extend([hosts.host(n), name, groups.join(" ")]);
         argv.extend(programs());
+        if has_containers {
+            argv.splice(..0, ["env", "CONTAINERS=yes"].map(str::to_owned));
+            argv.push(format!("{}/kubelet:/usr/bin/kubelet", Tools::kubernetes().display()));
+        }
         Self { group, power: Daemon::new(argv, Path::new("/"), &home.join("console.log")) }
     }
 }

@@ -1,8 +1,7 @@
 //! Control planes as real machines have them: an API server on each, which systemd runs, or a kubelet.
 //!
 //! All keep what they have in the etcd beside them, and show one certificate. A kubelet and its containers are
-//! played: a real one needs a container runtime and its control groups, which a machine in a container does not get.
-//! What plays it does what matters here as the real one does (`units/kubelet`).
+//! real (`units/node`), or played where it has to leave a pod down (`units/kubelet`).
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -21,8 +20,10 @@ const MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 pub(crate) enum By {
     /// A unit of its own.
     Unit,
-    /// A kubelet, by a manifest.
+    /// What plays a kubelet, by a manifest.
     Kubelet,
+    /// A real kubelet, in a container. Every machine is a node then: `n1` and on.
+    Containerd,
 }
 
 /// The API servers on the first machines.
@@ -46,6 +47,11 @@ impl Planes {
         let certs = super::Certs::write(&dir.join("certs"), &addresses, None);
         let planes = Self { by, count, shell: machines.shell().clone(), urls, dir };
         planes.write_kubeconfig(&certs.ca(), &addresses[0].to_string());
+        for n in (1..=hosts.count()).filter(|_| by == By::Containerd) {
+            planes.give_kubeconfig(n, "/etc/kubernetes");
+            planes.shell.write_file(n, "/run/node", include_str!("units/node"));
+            planes.shell.run(n, &format!("bash /run/node n{n} {}", hosts.address(n)));
+        }
         let clients: Vec<&str> = etcd.members().iter().map(|one| one.client.as_str()).collect();
         for (n, address) in (1..).zip(&addresses) {
             for (name, file) in [("server.crt", "crt"), ("server.key", "key")] {
@@ -75,6 +81,7 @@ impl Planes {
             )
         };
         let name = match self.by {
+            By::Containerd => return self.shell.write_file(n, MANIFEST, static_pod(argv)),
             By::Unit => {
                 let unit = unit(&argv.join(" "));
                 self.shell.write_file(n, "/etc/systemd/system/kube-apiserver.service", unit);
@@ -117,7 +124,7 @@ impl Planes {
     pub(crate) fn entry(&self) -> Value {
         let service = match self.by {
             By::Unit => "kube-apiserver.service",
-            By::Kubelet => MANIFEST,
+            By::Kubelet | By::Containerd => MANIFEST,
         };
         json!({"kubeconfig": self.dir.join("kubeconfig"), "services": {"api_server": service}})
     }
@@ -127,14 +134,26 @@ impl Planes {
         Kubernetes::at(&self.urls[0], &self.dir.join("kubeconfig"))
     }
 
+    /// The same, with controllers that run until it is dropped.
+    pub(crate) fn with_controllers(&self) -> Kubernetes {
+        let mut kubernetes = self.first();
+        kubernetes.start_controllers();
+        kubernetes
+    }
+
+    fn give_kubeconfig(&self, n: u8, folder: &str) {
+        let ca = self.dir.join("certs/ca.crt");
+        let kubeconfig = fs::read_to_string(self.dir.join("kubeconfig")).unwrap();
+        let kubeconfig = kubeconfig.replace(ca.to_str().unwrap(), "ca.crt");
+        self.shell.write_file(n, &format!("{folder}/ca.crt"), fs::read(&ca).unwrap());
+        self.shell.write_file(n, &format!("{folder}/kubeconfig"), kubeconfig);
+    }
+
     /// Starts the controllers, and makes machine `n` the node `n<n>`, for each of the first `count`: kwok is its
     /// `kubelet.service`, and reports the machine's own id.
     #[track_caller]
     pub(crate) fn with_nodes(&self, count: u8) -> Kubernetes {
-        let mut kubernetes = self.first();
-        kubernetes.start_controllers();
-        let ca = self.dir.join("certs/ca.crt");
-        let kubeconfig = fs::read_to_string(kubernetes.kubeconfig()).unwrap();
+        let kubernetes = self.with_controllers();
         for n in 1..=count {
             let unit = format!(
                 "[Service]\nEnvironment=HOME=/root\nExecStart=/usr/bin/kwok --kubeconfig=/etc/kwok/kubeconfig \
@@ -142,12 +161,7 @@ impl Planes {
                  [Install]\nWantedBy=multi-user.target\n"
             );
             self.shell.write_file(n, "/etc/systemd/system/kubelet.service", unit);
-            self.shell.write_file(n, "/etc/kwok/ca.crt", fs::read(&ca).unwrap());
-            self.shell.write_file(
-                n,
-                "/etc/kwok/kubeconfig",
-                kubeconfig.replace(ca.to_str().unwrap(), "ca.crt"),
-            );
+            self.give_kubeconfig(n, "/etc/kwok");
             self.shell.write_file(n, "/etc/kwok/stages", stages());
             let id = self.shell.run(n, "systemctl enable -q --now kubelet && cat /etc/machine-id");
             let node = json!({"metadata": {"name": format!("n{n}")}, "status": {"nodeInfo": {"machineID": id}}});
@@ -196,13 +210,29 @@ impl Planes {
     pub(crate) fn misguide(&self, n: u8) {
         let file = match self.by {
             By::Unit => "/etc/systemd/system/kube-apiserver.service",
-            By::Kubelet => MANIFEST,
+            By::Kubelet | By::Containerd => MANIFEST,
         };
         self.shell.run(
             n,
             &format!("sed -i s/--secure-port/--secure-door/ {file} && systemctl daemon-reload"),
         );
     }
+}
+
+/// Without a probe of its own: no kubelet restarts it when it hangs.
+fn static_pod(argv: &[String]) -> String {
+    let shared = [("programs", "/usr/bin"), ("libraries", "/lib"), ("keys", "/etc/kubernetes/pki")];
+    let container = json!({
+        "name": "kube-apiserver", "image": "lab.example/base:1", "imagePullPolicy": "Never", "command": argv,
+        "volumeMounts": shared.map(|(name, path)| json!({"name": name, "mountPath": path})),
+    });
+    let spec = json!({
+        "hostNetwork": true, "terminationGracePeriodSeconds": 2, "containers": [container],
+        "volumes": shared.map(|(name, path)| json!({"name": name, "hostPath": {"path": path}})),
+    });
+    let metadata = json!({"name": "kube-apiserver", "namespace": "kube-system"});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
+    serde_yaml::to_string(&pod).unwrap()
 }
 
 fn arguments(etcd: &str, address: &str) -> Vec<String> {

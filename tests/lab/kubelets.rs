@@ -1,0 +1,52 @@
+//! Real kubelets and container runtimes, and an API server that is a real static pod.
+
+use serde_json::json;
+
+use crate::{
+    harness::{By, GENEROUS, Hosts, Layout, Machines, Planes, Unit, eventually},
+    nodes::{alert, prompt},
+    roles::await_node,
+    story::{automatic, await_run, runs},
+};
+
+/// Rows: C13, C14, C(i).
+#[test]
+fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
+    let test = "kubelets::of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 1, By::Containerd);
+        let (_controllers, shell) = (planes.with_controllers(), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .start();
+        let pids = || {
+            let all = (1..=3)
+                .flat_map(|n| ["kubelet", "containerd", "kube-apiserver"].map(|name| (n, name)));
+            all.map(|(n, name)| ((n, name), shell.ask(n, &format!("pgrep -x {name}")).ok()))
+                .collect::<Vec<_>>()
+        };
+        let faults = [
+            (3, "kubelet", "KILL", "n3"),
+            (2, "containerd", "KILL", "n2"),
+            (1, "kube-apiserver", "STOP", "KubeAPIDown"),
+        ];
+        for (earlier, (n, name, signal, fires)) in faults.into_iter().enumerate() {
+            for node in ["n1", "n2", "n3"] {
+                await_node(&quorate, node, "ready");
+            }
+            let before = pids();
+            shell.run(n, &format!("pkill -{signal} -x {name}"));
+            alert(&quorate, fires);
+            eventually(GENEROUS, &format!("{name} is seen to"), || runs(&quorate).len() > earlier);
+            await_run(&quorate, &["succeeded"]);
+            let new = pids().into_iter().filter(|one| !before.contains(one));
+            let new: Vec<_> = new.map(|(which, pid)| (which, pid.is_some())).collect();
+            assert_eq!(new, [((n, name), true)]);
+        }
+        assert!(planes.is_ready(1));
+        assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+    });
+}
