@@ -6,6 +6,7 @@
 //! | every way leads to a server that is ready | up |
 //! | some do | degraded |
 //! | none, and one that may be ready does not let us ask | unknown |
+//! | none, and the host of one finds it ready | unknown |
 //! | none, and at least one positive no | down |
 //! | silence, and nobody else says why | unknown |
 //!
@@ -18,6 +19,7 @@ use super::evidence::{Evidence, Readiness, Server};
 use crate::domain::{
     base::id::HostName,
     etcd::reading::{Answer, Reading},
+    host::{API_SERVER, evidence::Hosts},
 };
 
 /// What one look says of all API servers together.
@@ -62,6 +64,8 @@ pub enum Standing {
     Gone,
     /// It answers, and does not let us ask: that is ours to mend.
     Refuses,
+    /// Its host finds it ready, and we do not get there.
+    Unreached,
     /// Nothing answers, and nobody says why.
     Silent,
 }
@@ -74,7 +78,7 @@ impl Standing {
             Self::NoEtcd | Self::Stopping | Self::Starting | Self::Failing | Self::Gone => {
                 Some(false)
             }
-            Self::Refuses | Self::Silent => None,
+            Self::Refuses | Self::Unreached | Self::Silent => None,
         }
     }
 }
@@ -114,17 +118,18 @@ impl Judgement {
 }
 
 /// Draws the verdict. `blind`: why we are cut off ourselves, if we are; `reachable`: hosts that answered by
-/// their own transport at about the same time.
+/// their own transport at about the same time; `hosts`: what those that were looked at found.
 pub fn judge(
     evidence: &Evidence,
     blind: Option<&str>,
     reachable: &BTreeSet<HostName>,
+    hosts: &Hosts,
 ) -> Judgement {
     if let Some(why) = blind.or(evidence.unasked.as_deref()) {
         return Judgement::unknown(why);
     }
     let servers: Vec<ServerState> =
-        evidence.servers.iter().map(|server| state(server, reachable)).collect();
+        evidence.servers.iter().map(|server| state(server, reachable, hosts)).collect();
     let (verdict, reason) = verdict(&servers);
     Judgement { verdict, reason, servers }
 }
@@ -155,6 +160,9 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
     if !of(|standing| standing == Standing::Refuses).is_empty() {
         return (Verdict::Unknown, format!("{others}; mend what quorate shows or trusts"));
     }
+    if !of(|standing| standing == Standing::Unreached).is_empty() {
+        return (Verdict::Unknown, format!("{others}; look at the balancer, routes and firewalls"));
+    }
     if of(|standing| standing.is_ready() == Some(false)).is_empty() {
         let text = format!(
             "{others}; nobody else says whether it runs: mark the hosts of the control planes with \
@@ -165,9 +173,23 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
     (Verdict::Down, others)
 }
 
-fn state(server: &Server, reachable: &BTreeSet<HostName>) -> ServerState {
+fn state(server: &Server, reachable: &BTreeSet<HostName>, hosts: &Hosts) -> ServerState {
     let has_host = server.host.as_ref().is_some_and(|host| reachable.contains(host));
-    let (standing, why) = standing(server, has_host);
+    let there = server
+        .host
+        .as_ref()
+        .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.answer.as_ref());
+    let (standing, why) = match standing(server, has_host) {
+        (Standing::Gone | Standing::Silent, _)
+            if there.is_some_and(|said| said.failing.is_empty()) =>
+        {
+            (
+                Standing::Unreached,
+                format!("it is ready at its host, and {} does not lead there", server.url),
+            )
+        }
+        heard => heard,
+    };
     let name = server.host.as_ref().map_or(server.url.as_str(), HostName::as_str);
     ServerState { host: server.host.clone(), standing, why: format!("{name}: {why}") }
 }

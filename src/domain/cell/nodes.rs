@@ -201,7 +201,7 @@ impl Draft {
         let recent = look.filter(|look| self.now.since(look.evidence.at) < HOSTS_AGE_MAX);
         let reachable = recent.map(|look| answering(&look.evidence)).unwrap_or_default();
         let blind = look.and_then(|look| look.judgement.blind.as_deref());
-        servers::judge(&looked.servers, blind, &reachable)
+        servers::judge(&looked.servers, blind, &reachable, &looked.hosts)
     }
 
     /// The verdicts on the nodes; none where they were never read.

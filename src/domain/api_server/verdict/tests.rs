@@ -1,7 +1,7 @@
 //! The table of the verdict on API servers, row by row.
 
 use super::*;
-use crate::domain::{base::time::Time, etcd::reading::Cause};
+use crate::domain::{base::time::Time, etcd::reading::Cause, host::evidence::HostSeen};
 
 fn says(failing: &[&str]) -> Reading<Readiness> {
     let failing = failing.iter().map(|check| (*check).to_owned()).collect();
@@ -26,7 +26,7 @@ fn hung(name: &str, rest: Reading<Readiness>) -> Server {
 #[track_caller]
 fn check(servers: impl Into<Vec<Server>>, expected: Verdict, told: &str) {
     let evidence = Evidence { servers: servers.into(), unasked: None };
-    let judgement = judge(&evidence, None, &BTreeSet::from(["cp1".into()]));
+    let judgement = judge(&evidence, None, &BTreeSet::from(["cp1".into()]), &Hosts::new());
     assert_eq!(judgement.verdict, expected, "{judgement:#?}");
     assert!(judgement.reason.contains(told), "{}", judgement.reason);
 }
@@ -76,8 +76,25 @@ fn a_server_that_does_not_let_us_ask_is_not_down() {
 #[test]
 fn nothing_is_said_by_who_is_cut_off_or_could_not_ask() {
     let evidence = Evidence { servers: vec![server("", says(&["etcd"]))], unasked: None };
-    let judgement = judge(&evidence, Some("no control target answers"), &BTreeSet::new());
+    let judgement =
+        judge(&evidence, Some("no control target answers"), &BTreeSet::new(), &Hosts::new());
     assert_eq!(judgement, Judgement::unknown("no control target answers"));
     let unasked = Evidence { servers: Vec::new(), unasked: Some("no context `a`".into()) };
-    assert_eq!(judge(&unasked, None, &BTreeSet::new()), Judgement::unknown("no context `a`"));
+    assert_eq!(
+        judge(&unasked, None, &BTreeSet::new(), &Hosts::new()),
+        Judgement::unknown("no context `a`")
+    );
+}
+
+/// Rows: C(h).
+#[test]
+fn a_server_that_its_host_finds_ready_is_not_down() {
+    let mut seen = HostSeen::default();
+    seen.services.entry(API_SERVER.into()).or_default().answer = says(&[]).value().cloned();
+    let hosts = Hosts::from([("cp1".into(), Reading::known(seen, Time(0), 1))]);
+    let evidence =
+        Evidence { servers: vec![server("cp1", silence(Cause::Refused))], unasked: None };
+    let judgement = judge(&evidence, None, &BTreeSet::from(["cp1".into()]), &hosts);
+    assert_eq!(judgement.verdict, Verdict::Unknown);
+    assert!(judgement.reason.contains("balancer"), "{}", judgement.reason);
 }
