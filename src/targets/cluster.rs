@@ -178,7 +178,12 @@ impl Target for HostsTarget {
     fn examine(&self, at_rest: Vec<MemberName>) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(self.tokens.with(async move {
             let certificates = self.certificates.of(&self.cluster).await;
-            Box::pin(etcd::examine::examine(&self.cluster, &certificates, &at_rest)).await
+            let of_etcd = Box::pin(etcd::examine::examine(&self.cluster, &certificates, &at_rest));
+            let (mut all, api) =
+                join(of_etcd, Box::pin(super::kubernetes::examine(&self.cluster))).await;
+            all.extend(api);
+            all.sort_by_key(|found| found.what);
+            all
         }))
     }
 

@@ -93,6 +93,15 @@ fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
             view["api"]["verdict"] == "up" && view["nodes"]["n1"]["verdict"] == "ready"
         });
     }
+
+    let mut quorate = by(json!({"kubeconfig": kubeconfig}));
+    quorate.start();
+    let await_told = |words| {
+        eventually(GENEROUS, words, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(words))
+    };
+    await_told("nodes and their leases can be read");
+    kubernetes.allow(&json!({"rules": []}));
+    await_told("`quorate rbac` prints the role");
 }
 
 /// Gives it the account of a kubeconfig as a kubelet would: by variables, and by files that it alone sees.

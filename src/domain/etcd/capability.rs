@@ -26,6 +26,8 @@ pub enum Capability {
     Rights,
     /// No certificate ends soon.
     Certificates,
+    /// The API lets quorate read nodes and their leases.
+    Kubernetes,
     /// Prometheus has all members.
     Prometheus,
     /// The Alertmanager answers.
@@ -36,7 +38,7 @@ pub enum Capability {
 
 impl Capability {
     /// All, in the order in which they are shown.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Host,
         Self::Clock,
         Self::Service,
@@ -47,6 +49,7 @@ impl Capability {
         Self::Read,
         Self::Rights,
         Self::Certificates,
+        Self::Kubernetes,
         Self::Prometheus,
         Self::Alertmanager,
         Self::Alerts,
@@ -65,6 +68,7 @@ impl Capability {
             Self::Read => "read",
             Self::Rights => "rights",
             Self::Certificates => "certificates",
+            Self::Kubernetes => "kubernetes",
             Self::Prometheus => "prometheus",
             Self::Alertmanager => "alertmanager",
             Self::Alerts => "alerts",

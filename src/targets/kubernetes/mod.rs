@@ -24,7 +24,7 @@ mod servers;
 
 use std::{fmt, time::Instant};
 
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join3, try_join};
 use tokio::time::timeout;
 
 pub(crate) use self::client::config;
@@ -36,7 +36,10 @@ use self::{
 use super::{http::Silence, notice::Notice};
 use crate::domain::{
     api_server::evidence::Evidence as Servers,
-    etcd::reading::Reading,
+    etcd::{
+        capability::{Capability, Finding},
+        reading::Reading,
+    },
     inventory::Cluster,
     node::evidence::{Evidence as Nodes, Lease},
     rules::action::Verbs,
@@ -54,6 +57,21 @@ pub const ALWAYS: &[Verbs] = &[
         verbs: &["get", "create", "patch"],
     },
 ];
+
+/// Whether nodes and leases can be read, where the cluster has any: leases are not asked for until the night.
+pub(crate) async fn examine(cluster: &Cluster) -> Option<Finding> {
+    cluster.kubernetes.as_ref()?;
+    let nodes = objects::find(cluster, "/api/v1/nodes?limit=1");
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?limit=1";
+    let found = match try_join(nodes, objects::find(cluster, leases)).await {
+        Ok(_) => Ok("its nodes and their leases can be read".to_owned()),
+        Err(refusal) => Err(format!(
+            "{}: try its kubeconfig with kubectl; `quorate rbac` prints the role that it needs",
+            refusal.failure
+        )),
+    };
+    Some(Finding::new(Capability::Kubernetes, &cluster.name, found))
+}
 
 /// One cluster's Kubernetes.
 pub(crate) struct Kubernetes {
