@@ -15,7 +15,7 @@ use crate::{
     },
     nodes::{alert, prompt},
     roles::await_node,
-    story::{CLUSTER, await_seen, cluster, incidents, runs},
+    story::{CLUSTER, await_seen, cli, cluster, incidents, runs},
 };
 
 const NODES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
@@ -119,6 +119,11 @@ impl Situation {
         eventually(GENEROUS, name, || self.is_met(quorate));
         // the diagnosis changes nothing, and is made in every mode
         assert_eq!(runs(quorate).len(), usize::from(*of_etcd == "leaderless_alive"));
+        if decided.contains(&("node-not-ready", "budget")) {
+            let held = incidents(quorate, "node-not-ready").pop().unwrap();
+            let why = cli(quorate, &["why", held["id"].as_str().unwrap()]);
+            assert!(why.contains("quorate run PLAYBOOK"), "{why}");
+        }
         let took = began.elapsed();
         tell(&format!("{name} | etcd {of_etcd}, API {of_api} | {decided:?} | {took:.0?}"));
     }

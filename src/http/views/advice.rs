@@ -159,6 +159,11 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
              `clusters`; a changed file is in force within seconds"
         ),
         "approval" => format!("to be asked no more: quorate pause {name} --reason …"),
+        "budget" => format!(
+            "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
+             --set node=NODE --reason …",
+            decision.text
+        ),
         "paused" => format!("end the pause: quorate unpause {name} --reason …"),
         "permanence" => {
             let dead = cluster.members.iter().filter(|member| {
