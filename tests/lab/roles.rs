@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use crate::{
     drains::{Hands, deploy},
-    harness::{Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, repository},
+    harness::{
+        Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, eventually_some, repository,
+    },
     healers::{daemon_set, machine},
     nodes::prompt,
     story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
@@ -99,17 +101,43 @@ fn begin(kubernetes: &Kubernetes, quorate: &Quorate, playbook: &[&str], less: [&
     order(quorate, playbook);
 }
 
+/// A manifest of two objects: its file, and its digest.
+fn pinned(kubernetes: &Kubernetes, [first, second]: &[Value; 2]) -> [String; 2] {
+    let file = kubernetes.dir().join("network.yaml");
+    fs::write(&file, format!("{first}\n---\n{second}\n")).unwrap();
+    let sum = Command::new("sha256sum").arg(&file).output().unwrap().stdout;
+    [file.display().to_string(), String::from_utf8_lossy(&sum[..64]).into()]
+}
+
+/// A quota has room for either of two, and not for both.
+fn half_a_manifest_is_told(kubernetes: &Kubernetes) {
+    let (quotas, hard) = ("/api/v1/namespaces/default/resourcequotas", json!({"configmaps": "1"}));
+    kubernetes.make(quotas, &json!({"metadata": {"name": "one"}, "spec": {"hard": hard}}));
+    let status = json!({"status": {"hard": hard, "used": {"configmaps": "0"}}});
+    kubernetes.patch(&format!("{quotas}/one/status"), &status);
+    let map = |name| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "default"}});
+    let [file, pin] = pinned(kubernetes, &["a", "b"].map(map));
+    let (hands, args) = (Hands::on(kubernetes), [("file", &*file), ("sha256", &*pin)]);
+    let shown = eventually_some(GENEROUS, "the quota is known", || {
+        hands.try_("kubernetes.diff", &args).ok()
+    });
+    let shown = shown.output.to_json();
+    let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
+    let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
+    assert!(
+        refused.message.contains("stays so (/api/v1/namespaces/default/configmaps/a)"),
+        "{refused}"
+    );
+}
+
 /// The plugin has another image than its manifest, and its config map is gone.
 fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin: &str) {
     let pods = |image: &str| json!({"template": {"spec": {"containers": [{"name": "c", "image": image}]}}});
     let metadata = json!({"name": "weave-net", "namespace": "kube-system"});
     let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": metadata, "spec": pods("good")});
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"mtu": "1400"}});
-    let file = kubernetes.dir().join("network.yaml");
-    fs::write(&file, format!("{set}\n---\n{map}\n")).unwrap();
-    let sum =
-        String::from_utf8(Command::new("sha256sum").arg(&file).output().unwrap().stdout).unwrap();
-    let (file, pin) = (file.to_str().unwrap(), &sum[..64]);
+    let [file, pin] = pinned(kubernetes, &[set, map]);
+    let (file, pin) = (file.as_str(), pin.as_str());
     let stands = || {
         let map = kubernetes.get("/api/v1/namespaces/kube-system/configmaps/weave-net");
         let set = kubernetes.get(plugin);
@@ -193,6 +221,7 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     await_run(&quorate, &["succeeded"]);
     assert_eq!(generation(&proxy), 1, "the plugin helped");
     what_was_shown_is_applied(&kubernetes, &quorate, &plugin);
+    half_a_manifest_is_told(&kubernetes);
 
     let machine = machine(&kubernetes, &kubernetes, "n3");
     kubernetes.set_kubelet("n3", false);
