@@ -59,8 +59,11 @@ spec:
           - name: runtime
             when: 'steps.found.output[h].look.trouble == "runtime"'
             host.service.restart: {host: "${h}", service: runtime}
+          - name: again            # the kubelet may have ended with it
+            when: 'has(steps.runtime.output)'
+            host.service.diagnose: {host: "${h}", service: api_server}
           - name: kubelet
-            when: 'steps.found.output[h].look.trouble == "kubelet"'
+            when: '(has(steps.again.output) ? steps.again.output.trouble : steps.found.output[h].look.trouble) == "kubelet"'
             host.service.restart: {host: "${h}", service: kubelet}
           - name: unit
             when: '!steps.found.output[h].look.pod && steps.found.output[h].look.trouble != "starts"'

@@ -46,12 +46,12 @@ spec:
       kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
 
-    - name: runtime
-      when: 'steps.look.output.trouble == "runtime"'
+    - name: runtime               # dead, or it hangs: beside such a one no kubelet comes up again
+      when: 'steps.look.output.trouble == "runtime" || nodes[params.node].runtime_down'
       host.service.restart: {host: "${hosts.of_node(params.node)}", service: runtime}
       retry: {attempts: 2, delay: 5s}
     - name: kubelet               # one that runs finds its runtime again by itself
-      when: 'steps.look.output.trouble != "runtime" || !steps.look.output.running'
+      when: '!has(steps.runtime.output) || !steps.look.output.running'
       host.service.restart: {host: "${hosts.of_node(params.node)}", service: kubelet}
       retry: {attempts: 2, delay: 5s}
 

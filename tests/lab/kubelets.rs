@@ -21,6 +21,7 @@ fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
         let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
             .set("/clusters/0/kubernetes", planes.entry())
             .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
             .start();
         let pids = || {
             let all = (1..=3)
@@ -31,20 +32,22 @@ fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
         let faults = [
             (3, "kubelet", "KILL", "n3"),
             (2, "containerd", "KILL", "n2"),
+            (3, "containerd", "STOP", "n3"),
             (1, "kube-apiserver", "STOP", "KubeAPIDown"),
+            (1, "kubelet|containerd|kube-apiserver", "KILL", "KubeAPIDown"),
         ];
         for (earlier, (n, name, signal, fires)) in faults.into_iter().enumerate() {
             for node in ["n1", "n2", "n3"] {
                 await_node(&quorate, node, "ready");
             }
             let before = pids();
-            shell.run(n, &format!("pkill -{signal} -x {name}"));
+            shell.run(n, &format!("pkill -{signal} -x '{name}'"));
             alert(&quorate, fires);
             eventually(GENEROUS, &format!("{name} is seen to"), || runs(&quorate).len() > earlier);
             await_run(&quorate, &["succeeded"]);
             let new = pids().into_iter().filter(|one| !before.contains(one));
             let new: Vec<_> = new.map(|(which, pid)| (which, pid.is_some())).collect();
-            assert_eq!(new, [((n, name), true)]);
+            assert_eq!(new, name.split('|').map(|name| ((n, name), true)).collect::<Vec<_>>());
         }
         assert!(planes.is_ready(1));
         assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");

@@ -159,6 +159,13 @@ pub struct NodeState {
     pub node: Arc<Node>,
 }
 
+impl NodeState {
+    /// Whether its kubelet says that the container runtime does not answer. One that hangs has a process all the same.
+    pub fn is_runtime_down(&self) -> bool {
+        matches!(&self.why, Why::Kubelet(_, message) if message.contains("container runtime is down"))
+    }
+}
+
 /// What one look says of all nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Judgement {

@@ -233,6 +233,7 @@ fn node_value(state: &NodeState, is_read: bool) -> Value {
     if *verdict != Verdict::Unknown {
         fields.push(("verdict", Value::str(verdict.label())));
         fields.push(("ready", Value::Bool(*verdict == Verdict::Ready)));
+        fields.push(("runtime_down", Value::Bool(state.is_runtime_down())));
         fields.push(("since", Value::Time(since.0)));
     }
     Value::map(fields)

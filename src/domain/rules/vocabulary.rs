@@ -139,6 +139,7 @@ fn nodes() -> Type {
         ("ready", Type::Bool),
         ("since", Type::Time),
         ("recovered_at", Type::Time),
+        ("runtime_down", Type::Bool),
         ("lease_fresh", Type::Bool),
         ("renewed_twice_since", Type::Time),
         ("cordoned", Type::Bool),
