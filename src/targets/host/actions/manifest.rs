@@ -216,4 +216,30 @@ mod tests {
             ["new", "kind: Pod"]
         );
     }
+
+    /// Rows: C(i).
+    #[tokio::test(start_paused = true)]
+    async fn a_copy_beside_a_manifest_is_named_and_no_process_that_came_later_is_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = format!("copied-{}", std::process::id());
+        let (cluster, home, call) = bed(dir.path(), &program);
+        let (out, copy) = (call("move_out"), home.with_extension("bak"));
+        fs::write(&home, "metadata: {name: a}").and_then(|()| fs::copy(&home, &copy)).unwrap();
+        let refused = act(&cluster, &out).await.unwrap_err();
+        assert!(
+            refused.message.contains(".bak defines the same pod") && home.exists(),
+            "{refused}"
+        );
+        fs::rename(&copy, home.with_file_name(".hidden")).unwrap();
+        let comes = async {
+            while home.exists() {
+                tokio::task::yield_now().await;
+            }
+            let mut sleep = tokio::process::Command::new("sleep");
+            sleep.arg0(&program).arg("600").kill_on_drop(true).spawn().unwrap()
+        };
+        let (done, mut process) = tokio::join!(act(&cluster, &out), comes);
+        assert!(done.unwrap().changed);
+        assert_eq!(process.try_wait().unwrap(), None);
+    }
 }

@@ -139,12 +139,35 @@ pub(crate) async fn stands(manifest: &Path) -> Result<(bool, bool), Failure> {
     blocking(move |_| Ok((exists(&home)?, exists(&kept)?))).await
 }
 
+/// Fails where another file of the folder defines the same pod: the kubelet would go on by that one.
+fn must_have_no_twin(manifest: &Path) -> Result<(), Failure> {
+    let pod = |file: &Path| {
+        let text = file.is_file().then(|| fs::read(file))?.ok()?;
+        let pod: serde_json::Value = serde_yaml::from_slice(&text).ok()?;
+        Some((pod["metadata"]["name"].as_str()?.to_owned(), pod["metadata"]["namespace"].clone()))
+    };
+    let Some(own) = pod(manifest).or_else(|| pod(&kept(manifest))) else { return Ok(()) };
+    let is_read = |file: &PathBuf| {
+        file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'))
+    };
+    let mut all =
+        files::entries(manifest.parent().unwrap_or(manifest))?.into_iter().filter(is_read);
+    all.find(|file| file != manifest && pod(file).as_ref() == Some(&own)).map_or(Ok(()), |twin| {
+        let message = format!(
+            "{} defines the same pod, and the kubelet takes now one, now the other: move it out of that folder",
+            twin.display()
+        );
+        Err(Failure::new(ErrorKind::Conflict, message))
+    })
+}
+
 /// Moves its manifest out of use, and waits until the kubelet has ended it. One that is out already was moved by
 /// quorate, and is to come back like any other.
 pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
     let before = process(manifest).await?;
     let (home, kept) = (manifest.to_owned(), kept(manifest));
     let was_in_use = blocking(move |_| {
+        must_have_no_twin(&home)?;
         if !exists(&home)? && exists(&kept)? {
             return Ok(false);
         }
@@ -163,6 +186,14 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
         // asked after the process was found: one of a new manifest is never taken for the old one
         if let (true, _) = stands(manifest).await? {
             break;
+        }
+        // one that began since is somebody else's, and may be the one that serves
+        if before.as_ref().is_none_or(|old| old.pid != process.pid) {
+            if began.elapsed() >= ENDS {
+                break;
+            }
+            tokio::time::sleep(POLL).await;
+            continue;
         }
         match told {
             // a kubelet that has not reached the API since its start ends no pod
