@@ -326,8 +326,12 @@ impl Network {
 }
 
 impl FaultDomain for Network {
+    /// Nodes that fell silent, or were not heard yet, no longer speak against it, and do not speak for it.
     fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
-        Self::nodes(cell).map(|_| true)
+        let mut counts = Self::nodes(cell)?.counts();
+        counts.remove(&node::Verdict::Excluded);
+        let ready = counts.remove(&node::Verdict::Ready)?;
+        (ready > counts.values().sum()).then_some(true)
     }
 
     fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {

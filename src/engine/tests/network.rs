@@ -99,3 +99,22 @@ async fn a_manifest_that_brings_no_node_back_has_failed_and_is_not_called_undone
     }
     assert_eq!(bed.until_rest(900).await.finished.map(|end| end.0), Some(Outcome::Failed));
 }
+
+/// Rows: C(f).
+#[tokio::test(start_paused = true)]
+async fn a_network_whose_nodes_fall_silent_has_not_recovered() {
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Observe)).await;
+    for (state, is_open) in
+        [(NodeState::NotReady, true), (NodeState::Dead, true), (NodeState::Ready, false)]
+    {
+        for node in BROKEN {
+            bed.patient.set_node(node, state);
+            bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
+        }
+        bed.pass(300).await;
+        let open = bed.known(|state| {
+            state.open_incidents().any(|one| one.subject.response.as_str() == "network-down")
+        });
+        assert_eq!(open.await, is_open, "{state:?}");
+    }
+}
