@@ -125,5 +125,10 @@ fn a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone() 
             assert_eq!(shell.run(n, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
             assert_eq!(shell.run(n, "ls -A /etc/kubernetes"), "manifests\npki");
         }
+
+        planes.expire(1);
+        eventually(GENEROUS, "a server that was spoken to before is seen to have expired", || {
+            cluster(&quorate)["api"].to_string().contains("certificate expired")
+        });
     });
 }

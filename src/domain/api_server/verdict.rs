@@ -158,7 +158,10 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
         return (Verdict::Degraded, text);
     }
     if !of(|standing| standing == Standing::Refuses).is_empty() {
-        return (Verdict::Unknown, format!("{others}; mend what quorate shows or trusts"));
+        return (
+            Verdict::Unknown,
+            format!("{others}; mend what quorate shows or trusts, or the server's own certificate"),
+        );
     }
     if !of(|standing| standing == Standing::Unreached).is_empty() {
         return (Verdict::Unknown, format!("{others}; look at the balancer, routes and firewalls"));

@@ -78,7 +78,9 @@ pub fn of(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
     let seen = host.services.get(service)?;
     let answer = seen.answer.as_ref().map(said);
     if matches!(&answer, Some((Standing::Ready, _))) {
-        return Some((Trouble::None, format!("{service} is ready")));
+        // its host asks without looking at the certificate, and no client does
+        return expired(service, host)
+            .or_else(|| Some((Trouble::None, format!("{service} is ready"))));
     }
     let found = off(service, seen)
         .or_else(|| full(host))

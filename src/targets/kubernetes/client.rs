@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
 use hyper_util::{
     client::legacy::{self, connect::HttpConnector},
     rt::TokioExecutor,
@@ -15,6 +16,7 @@ use kube::{
     client::{Body, ConfigExt as _},
     config::{KubeConfigOptions, Kubeconfig},
 };
+use rustls::{client::Resumption, pki_types::ServerName};
 use tower::{BoxError, ServiceBuilder};
 
 use crate::{
@@ -131,7 +133,15 @@ fn open(config: &Config) -> kube::Result<Client> {
     connector.set_keepalive(Some(ALIVE));
     connector.set_keepalive_interval(Some(ALIVE));
     connector.set_keepalive_retries(Some(2));
-    let connector = config.rustls_https_connector_with_connector(connector)?;
+    let mut tls = config.rustls_client_config()?;
+    tls.resumption = Resumption::disabled(); // a resumed session shows no certificate, also none that has expired
+    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = config.tls_server_name.clone() {
+        let name =
+            ServerName::try_from(name).map_err(|error| kube::Error::Service(error.into()))?;
+        https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+    }
+    let connector = https.enable_http1().wrap_connector(connector);
     let mut http = legacy::Client::builder(TokioExecutor::new());
     let http = http.pool_max_idle_per_host(0).build::<_, Body>(connector);
     let service = ServiceBuilder::new()

@@ -205,6 +205,14 @@ impl Planes {
         }
     }
 
+    /// The API server on machine `n` finds that its certificate is an expired one.
+    pub(crate) fn expire(&self, n: u8) {
+        for kind in ["crt", "key"] {
+            let text = fs::read(self.dir.join(&format!("certs/expired-server.{kind}"))).unwrap();
+            self.shell.write_file(n, &format!("/etc/kubernetes/pki/server.{kind}"), text);
+        }
+    }
+
     /// From its next start on it ends at once, on machine `n`: somebody gave it an argument that it does not know.
     #[track_caller]
     pub(crate) fn misguide(&self, n: u8) {

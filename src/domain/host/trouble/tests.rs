@@ -86,6 +86,7 @@ fn the_cause_is_found_before_what_it_causes() {
         host.reaches_etcd = Some(false);
         expires(host, API_SERVER);
     });
+    check(API_SERVER, Trouble::Certificate, |host| expires(host, API_SERVER));
     check(API_SERVER, Trouble::DiskFull, |host| {
         dies(host, API_SERVER);
         expires(host, API_SERVER);
