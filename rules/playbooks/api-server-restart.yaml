@@ -31,6 +31,10 @@ spec:
         message: >-
           etcd is ${etcd.verdict}, and without it no API server works: nothing was restarted. Once etcd is back, they come
           back by themselves, a static pod within five minutes.
+    - name: any_down
+      expect:
+        that: 'size(steps.found.output) + size(steps.found.failed) > 0'
+        message: "No host with `control_plane: true` has an API server that is not ready, so nothing was restarted."
     - name: helps
       expect:
         that: >-

@@ -73,4 +73,5 @@ spec:
             && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
         message: >-
           The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
-          are not ready: `quorate clusters ${cluster.name}` says what is known of each.
+          are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
+          when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason …` does that.

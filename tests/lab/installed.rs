@@ -97,7 +97,7 @@ fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
     let mut quorate = by(json!({"kubeconfig": kubeconfig}));
     quorate.start();
     let await_told = |words| {
-        eventually(GENEROUS, words, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(words))
+        eventually(GENEROUS, words, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(words));
     };
     await_told("nodes and their leases can be read");
     kubernetes.allow(&json!({"rules": []}));

@@ -180,8 +180,8 @@ fn by_name(list: &Json) -> Option<Json> {
     let items = list.as_array()?;
     let names: Vec<&str> = items.iter().map(|item| item["name"].as_str()).collect::<Option<_>>()?;
     let order = ("(order)", Json::from(names.join(" ")));
-    let named: Json = names.into_iter().zip(items.iter().cloned()).chain([order]).collect();
-    (named.as_object()?.len() > items.len()).then_some(named)
+    let map: Json = names.into_iter().zip(items.iter().cloned()).chain([order]).collect();
+    (map.as_object()?.len() > items.len()).then_some(map)
 }
 
 #[cfg(test)]
