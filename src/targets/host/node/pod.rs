@@ -9,10 +9,11 @@ use std::{
     fs,
     io::{Read as _, Seek as _, SeekFrom},
     path::{Path, PathBuf},
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use rustix::process::Signal;
+use tokio::time::Instant;
 
 use super::unit::last_lines;
 use crate::{
