@@ -1,6 +1,6 @@
 //! Calls that fail, once or until somebody mends them: taken back, or parked with a way to the end.
 
-use super::{CASES, Case, Hurt, Life, calls, instants, outcome};
+use super::{CASES, Case, Hurt, Life, calls, has_applied, instants, outcome};
 use crate::{
     domain::{rules::action::ErrorKind, run::event::Outcome},
     engine::tests::bed::three,
@@ -41,7 +41,8 @@ async fn fails(case: Case, (action, nth): &(String, u32), how: How) -> (Life, Op
     let what = format!("{case:?}: {action} {nth} fails: {how:?}");
     life.assert_ended_well(&run, &what).await;
     let ended = outcome(&run);
-    assert!(how == How::Until || ended != Some(Outcome::Failed), "{what}");
+    let may_fail = how == How::Until || has_applied(&run);
+    assert!(may_fail || ended != Some(Outcome::Failed), "{what}");
     (life, ended)
 }
 

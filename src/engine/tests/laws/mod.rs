@@ -306,9 +306,8 @@ impl Life {
     /// What every life comes to: a whole cluster, or what was there before. Nothing in between, but
     /// where an undo itself failed, or a manifest may have been applied: then it is not called undone.
     async fn assert_ended_well(&self, run: &Run, what: &str) {
-        let has_applied = run.has_called(|action, _| action == "kubernetes.apply");
         let ends_well = match outcome(run) {
-            Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied => {
+            Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied(run) => {
                 end == Outcome::Failed
             }
             Some(Outcome::Succeeded) => is_repaired(run, &self.bed.patient),
@@ -396,6 +395,11 @@ async fn finish(bed: &Bed, parks: &mut usize, mends: &[String]) -> Run {
     }
     bed.show().await;
     panic!("the run neither ends nor parks");
+}
+
+/// A manifest is never taken back, and a call that failed may have written some of its objects.
+fn has_applied(run: &Run) -> bool {
+    run.has_called(|action, _| action == "kubernetes.apply")
 }
 
 fn undo_is_broken(run: &Run) -> bool {
