@@ -84,7 +84,8 @@
 //!   row; the modelled world wants one of the same name.
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
 //!   implementation of [`domain::cell::fault::FaultDomain`], and a word in
-//!   [`domain::rules::response::About`]; the compiler then names each `match` that has to choose for it.
+//!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
+//!   choose for it.
 //!   Evidence that no look brings yet is a new input (below) from a method of [`targets::Target`], as
 //!   `domain/cell/nodes.rs` has it; expressions know it by `domain/rules/{vocabulary,bindings}.rs`.
 //! - *Where does a new input go?* A variant of [`domain::cell::input::Input`], and an arm in

@@ -87,7 +87,7 @@ impl<'c> Aim<'c> {
             About::Etcd => Part::Etcd,
             About::Api => Part::Api,
             About::Network => return None,
-            About::Node => Part::Node(self.subject.labels.first()?.1.as_str().into()),
+            About::Node => Part::Node(self.subject.node()?.into()),
         };
         cell.state.health.get(&part).map(|ill| ill.since)
     }

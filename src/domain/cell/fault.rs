@@ -191,15 +191,8 @@ fn unseen(cell: &Cell) -> (String, String) {
 struct Node;
 
 impl Node {
-    /// Its name, by the label of the subject that holds it: `node`, unless the response calls it otherwise.
-    fn name(subject: &Subject) -> Option<&str> {
-        let labels = &subject.labels;
-        let label = labels.iter().find(|(name, _)| name == "node").or_else(|| labels.first());
-        label.map(|(_, name)| name.as_str())
-    }
-
     fn of<'c>(cell: &'c Cell, subject: &Subject) -> Option<&'c NodeState> {
-        cell.node(Self::name(subject)?)
+        cell.node(subject.node()?)
     }
 }
 
@@ -251,7 +244,7 @@ impl FaultDomain for Node {
         limits: &Guards,
         by_person: bool,
     ) -> Vec<Guard> {
-        let name = Self::name(subject).unwrap_or_default();
+        let name = subject.node().unwrap_or_default();
         node_guards::guards(cell, name, limits.max_unhealthy_nodes, by_person)
     }
 

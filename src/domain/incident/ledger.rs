@@ -27,6 +27,14 @@ pub struct Subject {
     pub labels: Vec<(String, String)>,
 }
 
+impl Subject {
+    /// The node, of one that is about a node: its label `node`, unless the response calls that otherwise.
+    pub fn node(&self) -> Option<&str> {
+        let named = self.labels.iter().find(|(name, _)| name == "node");
+        named.or_else(|| self.labels.first()).map(|(_, node)| node.as_str())
+    }
+}
+
 impl std::fmt::Display for Subject {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.cluster)?;

@@ -115,6 +115,11 @@ impl ActionTraits {
         let is_member = self.takes.get("member").is_some_and(|arg| arg.shape == Shape::Member);
         args.get("member")?.as_str().filter(|_| is_member)
     }
+
+    /// The argument that names a node, of an action that is about one.
+    pub fn node_argument(&self) -> Option<&str> {
+        self.takes.iter().find(|(_, arg)| arg.shape == Shape::Node).map(|(name, _)| name.as_str())
+    }
 }
 
 impl StepKind {

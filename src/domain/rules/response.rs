@@ -43,6 +43,14 @@ impl About {
         }
     }
 
+    /// Whether its repairs go through Kubernetes, and so end when etcd or the API servers go.
+    pub fn is_of_kubernetes(self) -> bool {
+        match self {
+            Self::Etcd => false,
+            Self::Node | Self::Api | Self::Network => true,
+        }
+    }
+
     /// The fault domain that a word names.
     pub fn parse(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|about| about.label() == word)

@@ -69,7 +69,7 @@ impl HealthView {
 /// What was repaired for a subject; of a response that is not loaded any more its labels tell.
 fn part_of(cell: &Cell, subject: &Subject) -> Option<Part> {
     let response = cell.response(subject.response.as_str());
-    let node = subject.labels.first().map(|(_, name)| Part::Node(name.as_str().into()));
+    let node = subject.node().map(|name| Part::Node(name.into()));
     match response.map(|response| response.about) {
         Some(About::Api) => Some(Part::Api),
         Some(About::Network) => None, // each of its nodes has a row

@@ -75,7 +75,7 @@ impl Draft {
 
     /// Why a run about nodes or API servers ends, whoever began it and however far it is.
     fn why_kubernetes_run_ends(&self, run: &Run) -> Option<String> {
-        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about != About::Etcd)?;
+        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
         let is_api_down =
             self.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
         if self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
@@ -100,7 +100,7 @@ impl Draft {
     /// Why such a run is not wanted any more, whoever said yes: the cluster was paused, or the node that it takes
     /// away is back. Only a person drains one that is well.
     pub(super) fn why_unwanted(&self, run: &Run) -> Option<String> {
-        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about != About::Etcd)?;
+        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
         let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
         let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
         let is_back = aim.about == About::Node

@@ -81,8 +81,8 @@ impl Draft {
         }
         // what takes off only this run's own marks harms no other node, and not all of them stood on the node
         let is_own = self.cell.unmarking(run, &(key.clone(), entry), self.now).is_some();
-        let node =
-            args.get("node").and_then(Value::as_str).filter(|_| !is_own || key.list == List::Undo);
+        let node = traits.node_argument().and_then(|name| args.get(name)?.as_str());
+        let node = node.filter(|_| !is_own || key.list == List::Undo);
         if let Some(why) = node.and_then(|node| self.cell.replaced(&run.plan, node)) {
             self.record(run.id, RunEvent::EntrySkipped { entry: key, why });
             return true;
