@@ -6,9 +6,10 @@ use serde_json::json;
 
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
+    losses::assert_losses_are_true,
     members,
     story::{
-        REPAIR, alert, assert_new_cluster, assert_rebuilt, attest, automatic, await_reason,
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_reason,
         await_run, await_seen, cli, cluster, identities, runs,
     },
     users::{PASSWORD, with_password},
@@ -68,13 +69,20 @@ fn left_alone(machines: &mut Machines<'_>, etcd: &Etcd) -> (Quorate, BTreeMap<St
     let before = identities(etcd);
     machines.power_cut(2);
     machines.power_cut(3);
+    let off = format!("{:.3}", jiff::Timestamp::now());
     alert(&quorate);
     await_reason(&quorate, "unknown");
-    attest(&quorate, &["m2", "m3"]);
+    for member in ["m2", "m3"] {
+        let why = ["--gone", "--despite-data", "--since", &off, "--reason", "no power"];
+        cli(&quorate, &[&["attest", CLUSTER, member], &why[..]].concat());
+    }
     let asked = await_run(&quorate, &["awaiting_approval"]);
     cli(&quorate, &["approve", asked["id"].as_str().unwrap(), "--reason", "they are off"]);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(1));
+    assert_losses_are_true(etcd, &quorate);
+    let loss = &quorate.get("losses").json()["items"][0];
+    assert_eq!(loss["until"], off, "nothing but their word ends the writes: {loss:#}");
     (quorate, before)
 }
 

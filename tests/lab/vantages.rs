@@ -12,7 +12,7 @@ use crate::{
     story::{
         CLUSTER, alert, assert_left_alone, assert_rebuilt, attest, automatic, await_closed,
         await_member_at, await_reached, await_reason, await_run, await_seen, await_verdict, cli,
-        cluster, holding, runs, script,
+        cluster, holding, incidents, runs, script,
     },
 };
 
@@ -54,6 +54,9 @@ fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
     assert_eq!(view["members"][1]["permanence"], json!(null), "{view:#}");
     let said = view["reason"].as_str().unwrap();
     assert!(said.contains("h2 shows no process of it, as it was said while"), "{said}");
+    let incident = &incidents(&quorate, "etcd-quorum-lost")[0];
+    let why = cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
+    assert!(why.contains(told), "{why}");
     for name in ["m2", "m3"] {
         etcd.resume(name);
     }
