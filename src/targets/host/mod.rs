@@ -15,6 +15,7 @@ pub(crate) mod files;
 pub(crate) mod force;
 mod hang_up;
 pub(crate) mod lock;
+mod manifests;
 pub(crate) mod mounts;
 pub(crate) mod node;
 pub(crate) mod places;

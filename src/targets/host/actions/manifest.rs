@@ -14,6 +14,7 @@ use crate::{
     targets::{
         action::{Action, Doing, On, arg, done},
         host::{
+            manifests::kept,
             node::{self, pod},
             run::typed,
         },
@@ -100,7 +101,7 @@ impl Action for Manifest {
                 (true, true) | (false, false) => Probed::Unknown(format!(
                     "{} is at both places, or at neither: look there and at {}",
                     manifest.display(),
-                    pod::kept(manifest).display()
+                    kept(manifest).display()
                 )),
             })
         })
@@ -111,7 +112,7 @@ impl Action for Manifest {
         let Ok(home) = manifest(on) else {
             return vec![format!("{} [on {host}]", self.spec.name)];
         };
-        let kept = pod::kept(home);
+        let kept = kept(home);
         let (from, to) = if self.is_out { (home, &*kept) } else { (&*kept, home) };
         let argv = ["mv".to_owned(), from.display().to_string(), to.display().to_string()];
         vec![format!("{} [on {host}]", typed(&argv))]
@@ -180,11 +181,11 @@ mod tests {
         assert!(!act(&cluster, &back).await.unwrap().changed);
         assert!(!dir.path().join(".quorate").exists(), "nothing is left behind");
         fs::create_dir(dir.path().join(".quorate")).unwrap();
-        fs::write(pod::kept(&home), "somebody's").unwrap();
+        fs::write(kept(&home), "somebody's").unwrap();
         let was = before(&cluster, &out).await.unwrap();
         assert_eq!(Says::of(&probe(&cluster, &out, &was).await.unwrap()), Says::Unknown);
         assert_eq!(act(&cluster, &out).await.unwrap_err().kind, ErrorKind::Conflict);
-        fs::remove_file(pod::kept(&home)).and_then(|()| fs::remove_file(&home)).unwrap();
+        fs::remove_file(kept(&home)).and_then(|()| fs::remove_file(&home)).unwrap();
         assert!(!act(&cluster, &back).await.unwrap().changed, "a person has taken it away");
     }
 
@@ -210,7 +211,7 @@ mod tests {
         assert_eq!(Says::of(&probe(&cluster, &back, &was).await.unwrap()), Says::NotDone);
         assert!(!act(&cluster, &back).await.unwrap().changed);
         assert_eq!(Says::of(&probe(&cluster, &back, &was).await.unwrap()), Says::Done);
-        let old = pod::kept(&home).with_extension(format!("superseded-{}", back.run));
+        let old = kept(&home).with_extension(format!("superseded-{}", back.run));
         assert_eq!(
             [&home, &old].map(|file| fs::read_to_string(file).unwrap()),
             ["new", "kind: Pod"]

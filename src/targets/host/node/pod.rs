@@ -1,9 +1,7 @@
 //! A static pod: a manifest in a folder of the kubelet's, and the process that this comes to.
 //!
-//! The kubelet takes every file of that folder whose name does not begin with a dot for a manifest, copies and
-//! backups too. So a manifest that is out of use stands beside the folder, never in it, and gets there by a
-//! rename: there is never half a manifest, nor two. One that somebody writes meanwhile, as `kubeadm upgrade` does,
-//! is the newer word: it stays, and so does its process.
+//! A manifest that somebody writes while ours is out of use, as `kubeadm upgrade` does, is the newer word: it
+//! stays, and so does its process.
 
 use std::{
     fs,
@@ -25,6 +23,7 @@ use crate::{
     },
     targets::host::{
         files::{self, blocking, exists, failure, make_dir, rename},
+        manifests::{NOTICES, kept, must_have_no_twin},
         process::{self, signal_that},
         service::POLL,
     },
@@ -34,8 +33,6 @@ use crate::{
 const LOGS: &str = "/var/log/pods";
 /// How much of a log is read from its end.
 const TAIL: u64 = 8 * 1024;
-/// How often a kubelet looks for itself where nothing tells it that a manifest went (20 s), and some more.
-const NOTICES: Duration = Duration::from_secs(25);
 /// How long a kubelet has to end the pod: its grace of 30 s after that.
 const ENDS: Duration = Duration::from_mins(1);
 /// After that the process is told by us, and killed this much later.
@@ -44,12 +41,6 @@ const TOLD: Duration = Duration::from_secs(10);
 /// The program of a static pod, which gives its manifest and its process their names.
 fn program(manifest: &Path) -> &str {
     manifest.file_stem().and_then(|name| name.to_str()).unwrap_or_default()
-}
-
-/// Where a manifest stands while it is out of use, whoever moved it there.
-pub(crate) fn kept(manifest: &Path) -> PathBuf {
-    let above = manifest.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
-    above.join(".quorate").join(manifest.file_name().unwrap_or_default())
 }
 
 /// Its process: a host may run the API servers of other clusters in pods of theirs.
@@ -138,28 +129,6 @@ fn log(logs: &Path, name: &str) -> Option<(u32, Vec<String>)> {
 pub(crate) async fn stands(manifest: &Path) -> Result<(bool, bool), Failure> {
     let (home, kept) = (manifest.to_owned(), kept(manifest));
     blocking(move |_| Ok((exists(&home)?, exists(&kept)?))).await
-}
-
-/// Fails where another file of the folder defines the same pod: the kubelet would go on by that one.
-fn must_have_no_twin(manifest: &Path) -> Result<(), Failure> {
-    let pod = |file: &Path| {
-        let text = file.is_file().then(|| fs::read(file))?.ok()?;
-        let pod: serde_json::Value = serde_yaml::from_slice(&text).ok()?;
-        Some((pod["metadata"]["name"].as_str()?.to_owned(), pod["metadata"]["namespace"].clone()))
-    };
-    let Some(own) = pod(manifest).or_else(|| pod(&kept(manifest))) else { return Ok(()) };
-    let is_read = |file: &PathBuf| {
-        file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'))
-    };
-    let mut all =
-        files::entries(manifest.parent().unwrap_or(manifest))?.into_iter().filter(is_read);
-    all.find(|file| file != manifest && pod(file).as_ref() == Some(&own)).map_or(Ok(()), |twin| {
-        let message = format!(
-            "{} defines the same pod, and the kubelet takes now one, now the other: move it out of that folder",
-            twin.display()
-        );
-        Err(Failure::new(ErrorKind::Conflict, message))
-    })
 }
 
 /// Moves its manifest out of use, and waits until the kubelet has ended it. One that is out already was moved by
