@@ -7,7 +7,7 @@ kubernetes_dir="$QUORATE_CACHE/kubernetes"
 
 has_kubernetes() {
     local program
-    for program in kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet; do [ -x "$1/$program" ] || return 1; done
+    for program in kube-apiserver kube-controller-manager kube-scheduler kubectl kubelet kubeadm; do [ -x "$1/$program" ] || return 1; done
 }
 
 need_go() {
@@ -37,10 +37,10 @@ find_kubernetes() {
         step "Kubernetes, built from source once and kept in $kubernetes_dir" "5–10 min on two cores"
         version=$(sed -n 's/^require k8s.io\/kubernetes //p' "$root/deploy/lib/go/kubernetes/go.mod")
         build_go kubernetes "$kubernetes_bin" "-X k8s.io/component-base/version.gitVersion=$version" \
-            k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl,kubelet} ||
+            k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl,kubelet,kubeadm} ||
             die "go could not build Kubernetes"
     fi
-    has_kubernetes "$kubernetes_bin" || die "$kubernetes_bin lacks a part of the control plane, kubectl or kubelet"
+    has_kubernetes "$kubernetes_bin" || die "$kubernetes_bin lacks a part of the control plane, kubectl, kubelet or kubeadm"
     done_step
 }
 

@@ -77,6 +77,12 @@ spec:
       expect:
         that: '!etcd.members[params.member].closed'
         message: "${params.member} ended before it had caught up: its own log says why"
+    - name: own_manifest        # restarts a static pod: now that costs nothing, and of two voters it would cost the quorum
+      when: 'cluster.etcd.layout == "static_pods"'
+      host.service.reset_args: {member: "${params.member}"}
+    - name: serves_again        # etcd would promote one that is down, too
+      when: 'cluster.etcd.layout == "static_pods"'
+      wait: {until: 'etcd.members[params.member].serving', for: 1s, timeout: 5m, poll: 500ms}
     - name: one_cluster         # as a voter it could not be taken out again
       expect: {that: 'etcd.verdict != "unknown"', message: "${params.member} was not promoted: ${etcd.reason}."}
     - name: promote

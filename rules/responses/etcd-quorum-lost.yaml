@@ -48,5 +48,5 @@ spec:
           && has(etcd.members[m].data) && etcd.members[m].data == "present"
           && !has(etcd.members[m].permanence))
         && !etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)
-    - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout == "hosts"'}
+    - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"]'}
   approval: {role: approver, timeout: 15m}

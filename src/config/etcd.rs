@@ -66,12 +66,7 @@ pub(super) fn read(
     sink: &mut Sink<'_>,
 ) -> Option<Etcd> {
     let mut fields = Fields::of(node, sink)?;
-    if let Some(node) = fields.need("layout", sink)
-        && let Some(layout) = word(node, LAYOUTS, sink).filter(|layout| *layout != "hosts")
-    {
-        let message = format!("layout `{layout}` is not supported yet");
-        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, "write `layout: hosts`");
-    }
+    let layout = fields.need("layout", sink);
     let listed = fields.need("members", sink);
     let tls = fields.get("tls").and_then(|node| tls(node, shared, sink));
     let auth = fields.get("auth").and_then(|node| auth(node, shared.folder, sink));
@@ -88,6 +83,7 @@ pub(super) fn read(
     let allow =
         allow.iter().filter_map(|item| word(item, ALLOW, sink)).map(str::to_owned).collect();
 
+    let layout = layout.and_then(|node| Some((node, supported(node, sink)?)));
     let listed = listed?;
     let items = list(listed, sink)?;
     if items.is_empty() {
@@ -125,7 +121,30 @@ pub(super) fn read(
         places.push((machine, place));
     }
     let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
+    if let Some((node, layout)) = layout {
+        laid_out(&members, node, layout, sink);
+    }
     Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
+}
+
+fn supported(node: &Node, sink: &mut Sink<'_>) -> Option<&'static str> {
+    let layout = word(node, LAYOUTS, sink)?;
+    if layout == "statefulset" {
+        let message = format!("layout `{layout}` is not supported yet");
+        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, "write `hosts` or `static_pods`");
+        return None;
+    }
+    Some(layout)
+}
+
+/// Playbooks go by the layout, so it has to be true of every member.
+fn laid_out(members: &[Member], node: &Node, layout: &str, sink: &mut Sink<'_>) {
+    let is_pod = |member: &Member| matches!(member.service, Service::StaticPod(_));
+    if let Some(other) = members.iter().find(|one| is_pod(one) != (layout == "static_pods")) {
+        let message = format!("the service of {} is not one of layout `{layout}`", other.name);
+        let help = "`layout: static_pods` goes with `service: {static_pod: FILE}`, for all members or none";
+        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, help);
+    }
 }
 
 fn member(
@@ -204,7 +223,7 @@ fn unique(
             (a.metrics.is_some() && a.metrics == member.metrics, "metrics"),
             // local hosts are all names for this machine
             (*on == machine && nested(lies, place), "data_dir"),
-            (*on == machine && a.service == member.service && is_unit(member), "service"),
+            (*on == machine && a.service == member.service && is_named(member), "service"),
         ]
     };
     for (other, lies) in before.iter().zip(places) {
@@ -217,8 +236,9 @@ fn unique(
     }
 }
 
-fn is_unit(member: &Member) -> bool {
-    matches!(member.service, Service::Systemd(_))
+/// Whether its service is one thing of its host.
+fn is_named(member: &Member) -> bool {
+    matches!(member.service, Service::Systemd(_) | Service::StaticPod(_))
 }
 
 /// Whether one path is the other or lies inside it.

@@ -21,14 +21,22 @@ pub(super) fn service(
 ) -> Option<Service> {
     let mut fields = Fields::of(node, sink)?;
     let systemd = fields.get("systemd");
-    let command = match systemd {
+    let pod = fields.get("static_pod");
+    let command = match systemd.or(pod) {
         Some(_) => fields.get("command"),
         None => fields.need("command", sink),
     };
     fields.finish(sink);
-    if let (Some(_), Some(command)) = (systemd, command) {
-        let message = "a member has one service: `systemd` or `command`";
-        sink.add(&codes::MISSING_KEY, &head(sink.text(), &command.span), message);
+    if let Some(second) = [systemd, pod, command].into_iter().flatten().nth(1) {
+        let message = "a member has one service: `systemd`, `static_pod` or `command`";
+        sink.add(&codes::MISSING_KEY, &head(sink.text(), &second.span), message);
+    }
+    if let Some(node) = pod {
+        if let Some(args) = args {
+            let message = "a static pod gets other arguments by a copy of its manifest";
+            sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "leave `args` out");
+        }
+        return host_path(node, member, sink).map(Service::StaticPod);
     }
     if let Some(node) = systemd {
         let by = args.map_or(Some(ArgsBy::DropIn), |node| args_by(node, member, sink));

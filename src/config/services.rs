@@ -67,15 +67,19 @@ pub(super) fn check(
     sink: &mut Sink<'_>,
 ) {
     for member in members {
-        let Service::Systemd(own) = &member.service else { continue };
+        let (own, called) = match &member.service {
+            Service::Command(_) => continue,
+            Service::Systemd(unit) => (HostService::Unit(unit.name.clone()), unit.name.clone()),
+            Service::StaticPod(file) => {
+                (HostService::Pod(file.clone()), file.display().to_string())
+            }
+        };
         let services = hosts.get(&member.host).map(|host| &host.services);
-        let is_it =
-            |service: &HostService| matches!(service, HostService::Unit(name) if *name == own.name);
-        let twice = services.into_iter().flatten().find(|(_, service)| is_it(service));
+        let twice = services.into_iter().flatten().find(|(_, service)| **service == own);
         if let Some((name, _)) = twice {
             let message = format!(
-                "the service `{name}` of {} is {}, and so is member {}",
-                member.host, own.name, member.name
+                "the service `{name}` of {} is {called}, and so is member {}",
+                member.host, member.name
             );
             let help = "a member of etcd is restarted as a member, and by no other name";
             sink.add_help(&codes::NOT_UNIQUE, span, message, help);

@@ -130,6 +130,14 @@ pub struct Etcd {
     pub allow: Vec<String>,
 }
 
+impl Etcd {
+    /// The word for it in YAML and expressions.
+    pub fn layout(&self) -> &'static str {
+        let is_pod = |member: &Member| matches!(member.service, Service::StaticPod(_));
+        if self.members.iter().any(is_pod) { "static_pods" } else { "hosts" }
+    }
+}
+
 /// One member.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Member {
@@ -166,14 +174,17 @@ pub enum Service {
     Command(Commands),
     /// A unit of systemd.
     Systemd(Unit),
+    /// A static pod of the host's kubelet, by its manifest.
+    StaticPod(PathBuf),
 }
 
 impl Service {
     /// How it is asked whether the process runs.
-    pub fn asked(&self) -> &[String] {
+    pub fn asked(&self) -> Vec<String> {
         match self {
-            Self::Command(commands) => &commands.status,
-            Self::Systemd(unit) => std::slice::from_ref(&unit.name),
+            Self::Command(commands) => commands.status.clone(),
+            Self::Systemd(unit) => vec![unit.name.clone()],
+            Self::StaticPod(manifest) => vec![manifest.display().to_string()],
         }
     }
 }

@@ -52,6 +52,7 @@ mod returns;
 mod roles;
 mod scripts;
 mod space;
+mod static_pods;
 mod stopped;
 mod story;
 mod survivors;

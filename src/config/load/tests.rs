@@ -106,6 +106,7 @@ fn keys_are_known_and_those_to_come_are_told_as_such() {
     );
     with("    mode: auto", "    agent: copied", &[("Q104", 24, 12)]);
     with("layout: hosts", "layout: statefulset", &[("Q108", 7, 15)]);
+    with("layout: hosts", "layout: static_pods", &[("Q108", 7, 15)]);
     with("layout: hosts", "layout: host", &[("Q104", 7, 15)]);
     with("args: command", "args: drop_in", &[("Q108", 17, 13)]);
     with("{transport: local}", "{transport: local, agent: push}", &[("Q108", 21, 30)]);

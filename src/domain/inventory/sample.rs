@@ -73,7 +73,9 @@ impl Member {
     pub fn commands(&mut self) -> &mut Commands {
         match &mut self.service {
             Service::Command(commands) => commands,
-            Service::Systemd(unit) => panic!("{} has a unit, no commands", unit.name),
+            other @ (Service::Systemd(_) | Service::StaticPod(_)) => {
+                panic!("{other:?} has no commands")
+            }
         }
     }
 }

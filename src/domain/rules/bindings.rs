@@ -96,7 +96,7 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
         ("name", Value::str(cluster.name.as_str())),
         ("labels", Value::map(labels)),
         ("mode", Value::str(cluster.mode.label())),
-        ("etcd", Value::map([("layout", Value::str("hosts"))])),
+        ("etcd", Value::map([("layout", Value::str(cluster.etcd.layout()))])),
         ("hosts", Value::map(hosts)),
     ])
 }

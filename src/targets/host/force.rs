@@ -37,9 +37,23 @@ pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
         let said = config.get("peer-transport-security")?.get(setting)?;
         return said.as_str().map(str::to_owned);
     }
-    let in_environment = format!("ETCD_PEER_{}", setting.replace('-', "_").to_uppercase());
-    let said = flag(argv, &format!("peer-{setting}"));
-    said.or_else(|| variable(&environment, &in_environment)).map(str::to_owned)
+    self::setting(process, &format!("peer-{setting}"))
+}
+
+/// What it was given for a setting, as an argument or as a variable.
+pub(super) fn setting(process: &Process, name: &str) -> Option<String> {
+    let given = || variable(&environment(&proc(process)), &variable_of(name)).map(str::to_owned);
+    flag(&process.argv, name).map(str::to_owned).or_else(given)
+}
+
+/// The variable by which etcd takes an argument, too.
+pub(super) fn variable_of(argument: &str) -> String {
+    format!("ETCD_{}", argument.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Where we find a file that it names.
+pub(super) fn seen_by(process: &Process, file: &Path) -> PathBuf {
+    inside(&proc(process), file)
 }
 
 /// A file that it names, as it sees it.
@@ -58,12 +72,15 @@ fn environment(proc: &Path) -> Vec<String> {
 }
 
 /// A file as the process sees it, which may have a root of its own.
-fn read(proc: &Path, file: &Path) -> Option<String> {
-    let inside = match file.strip_prefix("/") {
+fn inside(proc: &Path, file: &Path) -> PathBuf {
+    match file.strip_prefix("/") {
         Ok(rest) => proc.join("root").join(rest),
         Err(_) => proc.join("cwd").join(file),
-    };
-    fs::read_to_string(inside).ok()
+    }
+}
+
+fn read(proc: &Path, file: &Path) -> Option<String> {
+    fs::read_to_string(inside(proc, file)).ok()
 }
 
 fn told_to_join(
@@ -105,7 +122,7 @@ pub(super) fn place(
     is_set.then(|| "as ETCD_FORCE_NEW_CLUSTER in its environment".into())
 }
 
-fn config_file<'a>(argv: &'a [String], environment: &'a [String]) -> Option<&'a str> {
+pub(super) fn config_file<'a>(argv: &'a [String], environment: &'a [String]) -> Option<&'a str> {
     flag(argv, "config-file").or_else(|| variable(environment, "ETCD_CONFIG_FILE"))
 }
 

@@ -29,13 +29,16 @@ pub(super) fn must_have_no_twin(manifest: &Path) -> Result<(), Failure> {
         let pod: serde_json::Value = serde_yaml::from_slice(&text).ok()?;
         Some((pod["metadata"]["name"].as_str()?.to_owned(), pod["metadata"]["namespace"].clone()))
     };
-    let Some(own) = pod(manifest).or_else(|| pod(&kept(manifest))) else { return Ok(()) };
+    let own: Vec<_> = [manifest, &kept(manifest)].into_iter().filter_map(pod).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
     let is_read = |file: &PathBuf| {
         file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'))
     };
     let mut all =
         files::entries(manifest.parent().unwrap_or(manifest))?.into_iter().filter(is_read);
-    all.find(|file| file != manifest && pod(file).as_ref() == Some(&own)).map_or(Ok(()), |twin| {
+    all.find(|file| file != manifest && pod(file).is_some_and(|pod| own.contains(&pod))).map_or(Ok(()), |twin| {
         let message = format!(
             "{} defines the same pod, and the kubelet takes now one, now the other: move it out of that folder",
             twin.display()

@@ -20,7 +20,7 @@ pub(crate) struct Certs {
 }
 
 impl Certs {
-    /// Writes `ca.crt`, `server.{crt,key}` for `addresses` and `client.{crt,key}` into `dir`, valid for
+    /// Writes `ca.{crt,key}`, `server.{crt,key}` for `addresses` and `client.{crt,key}` into `dir`, valid for
     /// long or until `end`; beside them `expired.{crt,key}`, and `stranger.{crt,key}` of another authority,
     /// which no member takes. `expired-server` and `stranger-server` are the same for members.
     pub(crate) fn write(dir: &Path, addresses: &[IpAddr], end: Option<Date>) -> Self {
@@ -32,6 +32,7 @@ impl Certs {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
         fs::write(certs.ca(), issuer.pem()).unwrap();
+        fs::write(certs.file("ca", "key"), issuer.key().serialize_pem()).unwrap();
         let sans: Vec<SanType> =
             addresses.iter().map(|address| SanType::IpAddress(*address)).collect();
         // A member shows its certificate to its peers as a client too, hence both usages.
@@ -89,10 +90,19 @@ impl Certs {
         }
     }
 
+    /// Copies the authority with its key into another folder, for whoever makes certificates there.
+    pub(crate) fn put_authority(&self, dir: &Path) {
+        self.put(dir, &["ca.crt", "ca.key"]);
+    }
+
     /// Copies what a member needs into another folder.
     pub(crate) fn put_for_member(&self, dir: &Path) {
+        self.put(dir, &["ca.crt", "server.crt", "server.key"]);
+    }
+
+    fn put(&self, dir: &Path, names: &[&str]) {
         fs::create_dir_all(dir).unwrap();
-        for name in ["ca.crt", "server.crt", "server.key"] {
+        for name in names {
             fs::copy(self.dir.join(name), dir.join(name)).unwrap();
         }
     }

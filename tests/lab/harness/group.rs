@@ -72,6 +72,14 @@ impl Group {
         groups.lines().any(|line| line.contains(&host) && line.ends_with(&unit))
     }
 
+    /// Whether the process is in this group, in a pod, and of this program.
+    pub(super) fn holds_in_a_pod(&self, pid: u32, program: &str) -> bool {
+        let read = |file| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();
+        let is_its =
+            |line: &str| line.contains(&format!("/{}/", self.0)) && line.contains("kubepods");
+        read("comm").trim() == program && read("cgroup").lines().any(is_its)
+    }
+
     /// Kills every process in it at once, and waits until none is left.
     pub(super) fn kill(&self) {
         for dir in self.dirs() {

@@ -175,7 +175,9 @@ impl Machine {
         argv.extend(programs());
         if has_containers {
             argv.splice(..0, ["env", "CONTAINERS=yes"].map(str::to_owned));
-            argv.push(format!("{}/kubelet:/usr/bin/kubelet", Tools::kubernetes().display()));
+            let from = Tools::kubernetes();
+            let of_nodes = ["kubelet", "kubeadm"];
+            argv.extend(of_nodes.map(|name| format!("{}/{name}:/usr/bin/{name}", from.display())));
         }
         Self { group, power: Daemon::new(argv, Path::new("/"), &home.join("console.log")) }
     }

@@ -99,7 +99,7 @@ impl ResetArgs {
                 "host.service.reset_args",
                 Changes::Service,
                 OnResume::Rerun,
-                "Puts the member's own arguments back in force.",
+                "Puts the member's own arguments back in force; a static pod that runs with others is restarted by that.",
             )
         })
     }

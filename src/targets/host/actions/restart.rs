@@ -177,7 +177,7 @@ async fn is_of(member: &Member, shown: &Shown) -> bool {
             let own = unit::shown(&own.name, STATUS).await;
             own.is_ok_and(|own| own.id() == shown.id())
         }
-        Service::Command(_) => {
+        Service::Command(_) | Service::StaticPod(_) => {
             let process = service::status(member, STATUS).await.ok().flatten();
             let own = shown.processes(STATUS).await.unwrap_or_default();
             process.is_some_and(|process| own.contains(&process.pid))

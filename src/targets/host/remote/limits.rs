@@ -65,6 +65,7 @@ impl Limits {
                     ArgsBy::EnvFile(file) | ArgsBy::ConfigFile(file) => self.path(file),
                 }
             }
+            Service::StaticPod(manifest) => self.path(manifest),
             Service::Command(Commands { start, stop, status, mask, unmask, is_masked }) => {
                 let some = [mask, unmask, is_masked].into_iter().flatten();
                 let mut programs = [start, stop, status].into_iter().chain(some);

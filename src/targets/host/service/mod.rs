@@ -4,6 +4,7 @@
 //! Nobody outside knows which manager it is, and nobody here what a run does with it.
 
 mod command;
+mod static_pod;
 pub(super) mod systemd;
 
 use std::{
@@ -104,6 +105,7 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
             " Either that process has ended (a stale pid file): let the command print nothing then. Or",
         ),
         Service::Systemd(unit) => (format!("systemd names, for {} of {name},", unit.name), ""),
+        Service::StaticPod(_) => (format!("the pod of {name} has"), ""),
     };
     let message = format!(
         "{who} process {pid} {when}, and /proc does not show it: whether the member runs is unknown.{stale} \
@@ -117,6 +119,7 @@ pub(super) async fn says(member: &Member, limit: Duration) -> Result<Says, Failu
     match &member.service {
         Service::Command(commands) => command::says(&member.name, commands, limit).await,
         Service::Systemd(unit) => systemd::says(unit, limit).await,
+        Service::StaticPod(home) => static_pod::says(member, home, limit).await,
     }
 }
 
@@ -133,6 +136,7 @@ pub(super) async fn start(
             command::start(commands, flags, limit).await
         }
         Service::Systemd(unit) => systemd::start(unit, args, limit).await,
+        Service::StaticPod(home) => static_pod::start(member, home, args).await,
     }
 }
 
@@ -141,6 +145,7 @@ pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
     match &member.service {
         Service::Command(_) => Ok(None),
         Service::Systemd(unit) => systemd::forces(unit).await,
+        Service::StaticPod(home) => static_pod::forces(home).await,
     }
 }
 
@@ -150,6 +155,7 @@ pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
     match &member.service {
         Service::Command(commands) => command::stop(commands).await,
         Service::Systemd(unit) => systemd::stop(unit).await.map(|()| true),
+        Service::StaticPod(home) => static_pod::stop(member, home).await.map(|()| true),
     }
 }
 
@@ -157,7 +163,7 @@ pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
 /// before it does.
 pub(super) async fn told_by_stop(member: &Member, pid: u32) -> Result<Vec<u32>, Failure> {
     let mut pids = match &member.service {
-        Service::Command(_) => Vec::new(),
+        Service::Command(_) | Service::StaticPod(_) => Vec::new(),
         Service::Systemd(unit) => systemd::processes(unit).await?,
     };
     if !pids.contains(&pid) {
@@ -176,19 +182,19 @@ pub(super) async fn mask(
         Service::Command(_) if masked == Some(true) => Ok(false),
         Service::Command(commands) => command::mask(commands.mask.as_ref()).await,
         Service::Systemd(unit) => Ok(systemd::mask(unit, run).await? && masked != Some(true)),
+        Service::StaticPod(home) => Ok(static_pod::mask(home, run).await? && masked != Some(true)),
     }
 }
 
 /// Which other run than this one keeps it from being started. One at a time works on a cluster: that one has left
 /// it so, and no person wants it off.
 pub(super) async fn left_by(member: &Member, run: RunId) -> Result<Option<String>, Failure> {
-    match &member.service {
-        Service::Command(_) => Ok(None),
-        Service::Systemd(unit) => {
-            let by = systemd::blocked_by(unit).await?;
-            Ok(by.filter(|by| *by != run.to_string()))
-        }
-    }
+    let by = match &member.service {
+        Service::Command(_) => None,
+        Service::Systemd(unit) => systemd::blocked_by(unit).await?,
+        Service::StaticPod(home) => static_pod::blocked_by(home).await?,
+    };
+    Ok(by.filter(|by| *by != run.to_string()))
 }
 
 /// Takes away what a run left on a member that runs; in words, what that was.
@@ -196,6 +202,7 @@ pub(crate) async fn sweep(member: &Member) -> Result<Option<String>, Failure> {
     match &member.service {
         Service::Command(_) => Ok(None),
         Service::Systemd(unit) => systemd::sweep(unit).await,
+        Service::StaticPod(home) => static_pod::sweep(home).await,
     }
 }
 
@@ -206,13 +213,14 @@ pub(super) async fn unmask(member: &Member, masked: Option<bool>) -> Result<bool
         Service::Command(_) if masked == Some(false) => Ok(false),
         Service::Command(commands) => command::mask(commands.unmask.as_ref()).await,
         Service::Systemd(unit) => systemd::unmask(unit).await,
+        Service::StaticPod(home) => static_pod::unmask(home).await,
     }
 }
 
 /// Whether a person put a mask on it that no command of the inventory puts back.
 pub(super) async fn masked_by_hand(member: &Member) -> Result<bool, Failure> {
     match &member.service {
-        Service::Command(_) => Ok(false),
+        Service::Command(_) | Service::StaticPod(_) => Ok(false),
         Service::Systemd(unit) => systemd::masked_by_hand(unit).await,
     }
 }
@@ -220,7 +228,7 @@ pub(super) async fn masked_by_hand(member: &Member) -> Result<bool, Failure> {
 /// Has a mask of ours stand for such a one, so that its manager reads the service again.
 pub(super) async fn take_over(member: &Member, run: RunId) -> Result<(), Failure> {
     match &member.service {
-        Service::Command(_) => Ok(()),
+        Service::Command(_) | Service::StaticPod(_) => Ok(()),
         Service::Systemd(unit) => systemd::take_over(unit, run).await,
     }
 }
@@ -228,7 +236,7 @@ pub(super) async fn take_over(member: &Member, run: RunId) -> Result<(), Failure
 /// Puts such a one; with a mask of ours beside it or without.
 pub(super) async fn mask_by_hand(member: &Member, and_ours: Option<RunId>) -> Result<(), Failure> {
     match &member.service {
-        Service::Command(_) => Ok(()),
+        Service::Command(_) | Service::StaticPod(_) => Ok(()),
         Service::Systemd(unit) => systemd::mask_by_hand(unit, and_ours).await,
     }
 }
@@ -238,13 +246,14 @@ pub(crate) async fn masked(service: &Service, limit: Duration) -> Result<Option<
     match service {
         Service::Command(commands) => command::masked(commands, limit).await,
         Service::Systemd(unit) => systemd::masked(unit, limit).await.map(Some),
+        Service::StaticPod(home) => static_pod::masked(home, limit).await.map(Some),
     }
 }
 
 /// Whether its manager leaves it alone at boot; nothing where that cannot be told.
 pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
     match &member.service {
-        Service::Command(_) => Ok(None),
+        Service::Command(_) | Service::StaticPod(_) => Ok(None),
         Service::Systemd(unit) => systemd::disabled(unit).await.map(Some),
     }
 }
@@ -255,6 +264,7 @@ pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Fai
     match &member.service {
         Service::Command(_) => Ok(String::new()),
         Service::Systemd(unit) => systemd::fits(unit, limit).await,
+        Service::StaticPod(home) => static_pod::fits(home, limit).await.map(|()| String::new()),
     }
 }
 
@@ -263,6 +273,7 @@ pub(super) async fn why(member: &Member) -> String {
     match &member.service {
         Service::Command(_) => String::new(),
         Service::Systemd(unit) => systemd::why(unit).await,
+        Service::StaticPod(_) => static_pod::why().await,
     }
 }
 
@@ -275,6 +286,7 @@ pub(super) async fn set_args(
     match &member.service {
         Service::Command(_) => Ok(false),
         Service::Systemd(unit) => systemd::set_args(unit, args).await,
+        Service::StaticPod(home) => static_pod::set_args(member, home, args).await,
     }
 }
 
@@ -307,6 +319,7 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
     let commands = match &member.service {
         Service::Command(commands) => commands,
         Service::Systemd(unit) => return Some(systemd::typed(unit, verb)),
+        Service::StaticPod(home) => return Some(static_pod::typed(home, verb)),
     };
     let argv = match verb {
         Verb::Start => Some(&commands.start),
@@ -337,6 +350,10 @@ pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Opti
             "{} runs process {pid}, which does not use the data of {name}: correct `service` or `data_dir` in \
              the inventory",
             unit.name
+        ),
+        Service::StaticPod(_) => format!(
+            "the pod of {name} runs process {pid}, which does not use the data of {name}: `data_dir` in the \
+             inventory is the directory on the host, the `hostPath` of its manifest"
         ),
     })
 }
@@ -376,6 +393,10 @@ pub(crate) async fn hidden(member: &Member, limit: Duration) -> Option<String> {
             "{} has no process, and one holds the lock on the database of {name}: it was started by something \
              else. Stop it, or correct `service` in the inventory",
             unit.name
+        ),
+        Service::StaticPod(_) => format!(
+            "no pod runs {name}, and a process holds the lock on its database: it was started by something else. \
+             Stop it, or correct `service` in the inventory"
         ),
     })
 }

@@ -1,4 +1,4 @@
-//! Members that systemd keeps running on `Machines`, by the two units that most people have.
+//! Members that systemd keeps running on `Machines`, by the two units that most people have; or a kubelet.
 
 use std::{fmt::Write as _, fs, path::Path};
 
@@ -15,6 +15,8 @@ pub(crate) enum Unit {
     Debian,
     /// The usual guide's: a unit in /etc, as root, settings in `ExecStart`, always started again.
     Tarball,
+    /// No unit: kubeadm's static pod, on machines for containers and with TLS. Its kubelet alone starts it.
+    Kubeadm,
 }
 
 impl Unit {
@@ -22,18 +24,24 @@ impl Unit {
     pub(super) fn data(self) -> &'static str {
         match self {
             Self::Debian => "/var/lib/etcd/default",
-            Self::Tarball => "/var/lib/etcd",
+            Self::Tarball | Self::Kubeadm => "/var/lib/etcd",
         }
     }
 
     /// Writes its files below `stage`; returns the command that does the rest on the machine.
-    fn write(self, stage: &Path, flags: &[String]) -> String {
+    fn write(self, stage: &Path, member: &Member, flags: &[String]) -> String {
         let put = |path: &str, text: &str| {
             let path = stage.join(path);
             fs::create_dir_all(path.parent().expect("below the stage")).unwrap();
             fs::write(path, text).unwrap();
         };
-        match self {
+        let prepare = match self {
+            Self::Kubeadm => {
+                put("root/node", include_str!("../units/node"));
+                put("root/kubeadm", include_str!("units/kubeadm"));
+                let Member { name, address, .. } = member;
+                return format!("bash /root/kubeadm {name} {address} {}", flags.join(" "));
+            }
             Self::Debian => {
                 put("lib/systemd/system/etcd.service", include_str!("units/debian.service"));
                 put("etc/default/etcd", &variables(flags));
@@ -45,13 +53,15 @@ impl Unit {
                 put("etc/systemd/system/etcd.service", &unit);
                 "ln -s /usr/bin/etcd /usr/bin/etcdctl /usr/bin/etcdutl /usr/local/bin".to_owned()
             }
-        }
+        };
+        format!("{prepare} && systemctl daemon-reload && systemctl enable -q etcd")
     }
 }
 
 /// The units of one cluster, member `m1` on machine `h1` and so on.
 #[derive(Debug)]
 pub(super) struct Units {
+    unit: Unit,
     shell: Shell,
     groups: Vec<Group>,
 }
@@ -73,22 +83,25 @@ impl Units {
             let listeners = [&member.client, &member.peer, &member.metrics];
             let mut flags = member.flags(members, &member.data, listeners.map(String::as_str));
             let stage = stage.join(&member.name);
-            if let Some(certs) = certs {
+            if let Some(certs) = certs.filter(|_| unit == Unit::Kubeadm) {
+                certs.put_authority(&stage.join("etc/kubernetes/pki/etcd"));
+            } else if let Some(certs) = certs {
                 certs.put_for_member(&stage.join(CERTS));
                 flags.extend(Certs::etcd_args_in(&Path::new("/").join(CERTS)));
             }
             flags.extend(args.iter().cloned());
-            let prepare = unit.write(&stage, &flags);
-            let command =
-                format!("{prepare} && systemctl daemon-reload && systemctl enable -q etcd");
+            let command = unit.write(&stage, member, &flags);
             shell.unpack(n, &stage, &command);
             groups.push(machines.group(n));
         }
-        Self { shell, groups }
+        Self { unit, shell, groups }
     }
 
     /// `start` or `stop`. A start does not wait: without a quorum it would for ninety seconds.
     pub(super) fn ask(&self, verb: &str, member: &str) -> Result<(), String> {
+        if self.unit == Unit::Kubeadm {
+            return self.shell.ask(number(member), &format!("systemctl {verb} kubelet")).map(drop);
+        }
         let wait = if verb == "start" { " --no-block" } else { "" };
         self.shell.ask(number(member), &format!("systemctl {verb}{wait} etcd")).map(drop)
     }
@@ -98,7 +111,7 @@ impl Units {
         let group = &self.groups[usize::from(number(member)) - 1];
         let entries = fs::read_dir("/proc").unwrap().flatten();
         let mut pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        pids.find(|pid| group.holds(*pid, "etcd.service"))
+        pids.find(|pid| group.holds(*pid, "etcd.service") || group.holds_in_a_pod(*pid, "etcd"))
     }
 
     /// Removes a folder on the member's machine.

@@ -13,7 +13,7 @@ use super::{
     drop_in::{self, DropIn, own_command},
     next_start,
     shown::{Shown, show},
-    text::{assigned, config_file, variable, word},
+    text::{assigned, config_file, word},
 };
 use crate::{
     domain::{
@@ -22,6 +22,7 @@ use crate::{
     },
     targets::host::{
         files::{self, blocking},
+        force::variable_of,
         service::STATUS,
     },
 };
@@ -42,7 +43,7 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
             let command = command(&shown).await?;
             not_by_a_file(&shown, &command).await?;
             let flags = args.iter().map(|(name, value)| format!("--{name}={value}"));
-            let names: Vec<String> = args.keys().map(|name| variable(name)).collect();
+            let names: Vec<String> = args.keys().map(|name| variable_of(name)).collect();
             format!("{}UnsetEnvironment={}\n", started(&command, flags), names.join(" "))
         }
         ArgsBy::EnvFile(file) => {

@@ -1,5 +1,7 @@
 //! What stands in the files of a unit: the values in force of a setting, and words as systemd reads them.
 
+use crate::targets::host::force::variable_of;
+
 /// The values of a setting over these files, in the order in which systemd reads them. An empty one takes
 /// back those before it.
 pub(super) fn values(files: &[String], section: &str, setting: &str) -> Vec<String> {
@@ -58,14 +60,9 @@ pub(super) fn word(text: &str) -> String {
     word + "\""
 }
 
-/// The variable by which etcd takes an argument, too.
-pub(super) fn variable(argument: &str) -> String {
-    format!("ETCD_{}", argument.to_ascii_uppercase().replace('-', "_"))
-}
-
 /// A line of a file of variables.
 pub(super) fn assigned(argument: &str, value: &str) -> String {
-    let mut line = variable(argument) + "=\"";
+    let mut line = variable_of(argument) + "=\"";
     for c in value.chars() {
         if matches!(c, '\\' | '"' | '$' | '`') {
             line.push('\\');

@@ -1,0 +1,246 @@
+//! What of a member stands in the kubelet's folder, and beside it. All of it waits for a disk.
+//!
+//! The member's own manifest is only ever renamed. While it has other arguments it stays beside the folder, and a
+//! copy stands in its place.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::manifest::{COPY, Manifest};
+use crate::{
+    domain::{
+        base::id::RunId,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::host::{
+        files::{self, exists, failure, remove_own, rename},
+        manifests::{kept, must_have_no_twin},
+    },
+};
+
+/// What the kubelet finds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InUse {
+    Nothing,
+    /// The member's own manifest, or one that somebody has written since.
+    Own,
+    /// Our copy with other arguments.
+    Copy,
+}
+
+/// The places of one manifest.
+#[derive(Debug)]
+pub(super) struct Folder {
+    home: PathBuf,
+    kept: PathBuf,
+}
+
+impl Folder {
+    pub(super) fn of(home: &Path) -> Self {
+        Self { home: home.to_owned(), kept: kept(home) }
+    }
+
+    /// Names the run that forbids a start.
+    pub(super) fn mask_file(&self) -> PathBuf {
+        self.kept.with_added_extension("mask")
+    }
+
+    /// The copy, from the moment it leaves the folder until the member's own manifest is back: after a crash it
+    /// tells a restart from a stop.
+    fn retired(&self) -> PathBuf {
+        self.kept.with_added_extension("retired")
+    }
+
+    pub(super) fn in_use(&self) -> Result<InUse, Failure> {
+        Ok(match text(&self.home)? {
+            None => InUse::Nothing,
+            // without the one that it was made from, it is all that the member has
+            Some(text) if text.starts_with(COPY) && exists(&self.kept)? => InUse::Copy,
+            Some(_) => InUse::Own,
+        })
+    }
+
+    /// Whether it has no manifest, in use or out.
+    pub(super) fn is_missing(&self) -> Result<bool, Failure> {
+        Ok(!exists(&self.home)? && !exists(&self.kept)?)
+    }
+
+    /// How long ago a manifest came or went; very long where nobody can tell.
+    pub(super) fn changed_ago(&self) -> Duration {
+        let changed = self.home.parent().and_then(|dir| fs::metadata(dir).ok()?.modified().ok());
+        changed.and_then(|at| at.elapsed().ok()).unwrap_or(Duration::MAX)
+    }
+
+    /// The member's own manifest, wherever it stands.
+    pub(super) fn own(&self) -> Result<Manifest, Failure> {
+        let file = if self.in_use()? == InUse::Own { &self.home } else { &self.kept };
+        let Some(text) = text(file)? else {
+            let message = format!(
+                "there is no manifest at {}: somebody took it away, or `service.static_pod` is wrong. Put it back if the \
+                 member has its data; if it is to join again, put it at {}, where no kubelet starts it too early",
+                self.home.display(),
+                self.kept.display()
+            );
+            return Err(Failure::new(ErrorKind::NotFound, message));
+        };
+        Manifest::parse(&text, file)
+    }
+
+    /// The same, where no other file of the folder stands for it.
+    pub(super) fn only(&self) -> Result<Manifest, Failure> {
+        let own = self.own()?;
+        must_have_no_twin(&self.home).map(|()| own)
+    }
+
+    /// Takes out of use whatever is in use. Of two of the member's own the newer one is kept as that, and the older
+    /// one for people.
+    pub(super) fn take_out(&self) -> Result<(), Failure> {
+        must_have_no_twin(&self.home)?;
+        remove_own(&self.retired())?;
+        match self.in_use()? {
+            InUse::Nothing => Ok(()),
+            InUse::Copy => remove_own(&self.home).map(drop),
+            InUse::Own => {
+                if exists(&self.kept)? {
+                    let old = format!("superseded-{}", uuid::Uuid::now_v7());
+                    rename(&self.kept, &self.kept.with_extension(old))?;
+                }
+                rename(&self.home, &self.kept)
+            }
+        }
+    }
+
+    /// Takes our copy out of use; whether the member's own manifest is to follow it.
+    pub(super) fn retire_copy(&self) -> Result<bool, Failure> {
+        match self.in_use()? {
+            InUse::Copy => {
+                remove_own(&self.retired())?;
+                rename(&self.home, &self.retired()).map(|()| true)
+            }
+            InUse::Nothing => exists(&self.retired()),
+            InUse::Own => self.remove(&self.retired()).map(|_| false),
+        }
+    }
+
+    /// Puts its own manifest in use, or this copy. Nothing is in use before.
+    pub(super) fn put_in(&self, copy: Option<&str>) -> Result<(), Failure> {
+        let Some(copy) = copy else {
+            rename(&self.kept, &self.home)?;
+            return self.remove(&self.retired()).map(drop);
+        };
+        let next = self.kept.with_added_extension("next");
+        files::write_atomic(&next, copy)?;
+        let like = fs::metadata(&self.kept).map(|own| own.permissions());
+        like.and_then(|like| fs::set_permissions(&next, like))
+            .map_err(|error| failure("writing", &next, &error))?;
+        rename(&next, &self.home)
+    }
+
+    pub(super) fn masked_by(&self) -> Result<Option<String>, Failure> {
+        Ok(text(&self.mask_file())?.map(|run| run.trim().to_owned()))
+    }
+
+    pub(super) fn mask(&self, run: RunId) -> Result<bool, Failure> {
+        if self.is_missing()? {
+            return Ok(false);
+        }
+        must_have_no_twin(&self.home)?;
+        files::write_atomic(&self.mask_file(), &format!("{run}\n")).map(|()| true)
+    }
+
+    pub(super) fn unmask(&self) -> Result<bool, Failure> {
+        self.remove(&self.mask_file())
+    }
+
+    /// Removes a file of ours, and with the last one their folder.
+    fn remove(&self, file: &Path) -> Result<bool, Failure> {
+        let was_there = remove_own(file)?;
+        file.parent().map(fs::remove_dir).transpose().ok();
+        Ok(was_there)
+    }
+}
+
+fn text(file: &Path) -> Result<Option<String>, Failure> {
+    match fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(failure("reading", file, &error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OWN: &str =
+        "# by hand\nmetadata: {name: etcd}\nspec: {containers: [{command: [etcd]}]}\n";
+
+    fn mk_folder(dir: &Path) -> Folder {
+        fs::create_dir(dir.join("manifests")).unwrap();
+        fs::write(dir.join("manifests/etcd.yaml"), OWN).unwrap();
+        Folder::of(&dir.join("manifests/etcd.yaml"))
+    }
+
+    fn with_copy(folder: &Folder) {
+        folder.take_out().unwrap();
+        let args = [("initial-cluster-state".to_owned(), "existing".to_owned())].into();
+        folder.put_in(Some(&folder.own().unwrap().with(&args, &folder.home).unwrap())).unwrap();
+        assert_eq!(folder.in_use(), Ok(InUse::Copy));
+    }
+
+    /// Rows: E8, E22.
+    #[test]
+    fn its_own_manifest_comes_back_to_the_byte_and_nothing_else_is_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = mk_folder(dir.path());
+        assert_eq!(folder.retire_copy(), Ok(false));
+        with_copy(&folder);
+        assert_eq!(files::entries(&dir.path().join("manifests")).unwrap(), [folder.home.clone()]);
+        assert_eq!(folder.retire_copy(), Ok(true));
+        assert_eq!(folder.retire_copy(), Ok(true), "also after a crash");
+        folder.put_in(None).unwrap();
+        assert_eq!(fs::read_to_string(&folder.home).unwrap(), OWN);
+        assert!(!dir.path().join(".quorate").exists());
+    }
+
+    #[test]
+    fn a_member_that_was_stopped_or_unmasked_is_not_started_by_that() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = mk_folder(dir.path());
+        with_copy(&folder);
+        folder.retire_copy().unwrap();
+        assert_eq!(folder.mask(RunId(uuid::Uuid::nil())), Ok(true));
+        folder.take_out().unwrap();
+        assert_eq!((folder.unmask(), folder.retire_copy()), (Ok(true), Ok(false)));
+        assert_eq!((folder.in_use(), folder.is_missing()), (Ok(InUse::Nothing), Ok(false)));
+    }
+
+    #[test]
+    fn a_manifest_that_is_written_meanwhile_is_its_own_from_then_on() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = mk_folder(dir.path());
+        with_copy(&folder);
+        let upgraded = OWN.replace("by hand", "upgraded");
+        fs::write(&folder.home, &upgraded).unwrap();
+        assert_eq!(folder.retire_copy(), Ok(false));
+        folder.take_out().and_then(|()| folder.put_in(None)).unwrap();
+        assert_eq!(fs::read_to_string(&folder.home).unwrap(), upgraded);
+        let older = files::entries(&dir.path().join(".quorate")).unwrap();
+        assert_eq!(fs::read_to_string(&older[0]).unwrap(), OWN);
+    }
+
+    /// Rows: E5.
+    #[test]
+    fn a_backup_in_the_kubelet_s_folder_is_named_and_nothing_is_called_stopped() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = mk_folder(dir.path());
+        fs::write(folder.home.with_added_extension("bak"), OWN).unwrap();
+        for refused in [folder.take_out(), folder.mask(RunId(uuid::Uuid::nil())).map(drop)] {
+            assert!(refused.unwrap_err().message.contains("etcd.yaml.bak defines the same pod"));
+        }
+        assert_eq!((folder.in_use(), folder.masked_by()), (Ok(InUse::Own), Ok(None)));
+    }
+}

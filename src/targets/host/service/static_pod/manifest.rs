@@ -1,0 +1,149 @@
+//! What stands in a member's manifest, and a copy of it with other arguments.
+
+use std::{collections::BTreeMap, path::Path};
+
+use serde_json::Value;
+
+use crate::{
+    domain::rules::action::{ErrorKind, Failure},
+    targets::host::force,
+};
+
+/// How a copy of ours begins.
+pub(super) const COPY: &str =
+    "# quorate gives this member other arguments until it is one of the cluster again.\n";
+
+/// A pod.
+#[derive(Debug)]
+pub(super) struct Manifest(Value);
+
+impl Manifest {
+    pub(super) fn parse(text: &str, file: &Path) -> Result<Self, Failure> {
+        serde_yaml::from_str(text).map(Self).map_err(|error| {
+            let message = format!("{} is not a manifest: {error}", file.display());
+            Failure::new(ErrorKind::Invalid, message)
+        })
+    }
+
+    /// The pod's name, to which the kubelet adds that of its node.
+    pub(super) fn name(&self) -> &str {
+        self.0["metadata"]["name"].as_str().unwrap_or_default()
+    }
+
+    /// Where it would be told to start as a cluster of its own, if it would. A script is not looked into.
+    pub(super) fn forces(&self, home: &Path) -> Option<String> {
+        let mut containers = items(&self.0["spec"]["containers"]);
+        let place =
+            containers.find_map(|one| force::place(&argv(one), &variables(one), |_| None))?;
+        Some(format!("{place} from the next start on; see {}", home.display()))
+    }
+
+    /// A copy with these arguments behind its own: of two etcd takes the last.
+    pub(super) fn with(
+        &self,
+        args: &BTreeMap<String, String>,
+        home: &Path,
+    ) -> Result<String, Failure> {
+        let refused = |why: &str| {
+            let message = format!("arguments cannot be added to {}: {why}", home.display());
+            Failure::new(ErrorKind::Invalid, message)
+        };
+        if self.forces(home).is_some() {
+            return Err(refused("it holds --force-new-cluster. Take the flag out of there"));
+        }
+        let mut pod = self.0.clone();
+        let containers = pod.pointer_mut("/spec/containers").and_then(Value::as_array_mut);
+        let etcd = containers.into_iter().flatten().find(|one| is_etcd(one));
+        let etcd = etcd.ok_or_else(|| {
+            refused(
+                "no container has etcd itself as its `command`, and a shell would not pass them on",
+            )
+        })?;
+        if force::config_file(&argv(etcd), &variables(etcd)).is_some() {
+            return Err(refused(
+                "with a configuration file etcd ignores them. Write its settings as flags",
+            ));
+        }
+        // etcd ends at once where a variable and an argument have one name
+        if let Some(own) = etcd.get_mut("env").and_then(Value::as_array_mut) {
+            own.retain(|one| !args.keys().any(|name| one["name"] == force::variable_of(name)));
+        }
+        let flags =
+            args.iter().map(|(name, value)| format!("--{name}={}", value.replace('$', "$$")));
+        etcd["args"] = items(&etcd["args"]).cloned().chain(flags.map(Value::from)).collect();
+        // a kubelet without an API server forgets no pod, and would have this one wait for any of its name
+        let name =
+            format!("{}-joins-{:06x}", self.name(), uuid::Uuid::now_v7().as_u128() & 0xff_ffff);
+        let metadata = pod.get_mut("metadata").and_then(Value::as_object_mut);
+        let metadata = metadata.ok_or_else(|| refused("it has no `metadata`"))?;
+        metadata.insert("name".into(), name.into());
+        metadata.remove("uid");
+        // JSON is YAML in which no text can be taken for a number or a yes
+        Ok(format!("{COPY}{pod:#}\n"))
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn is_etcd(container: &Value) -> bool {
+    container["command"][0].as_str().is_some_and(|program| Path::new(program).ends_with("etcd"))
+}
+
+fn argv(container: &Value) -> Vec<String> {
+    let words = items(&container["command"]).chain(items(&container["args"]));
+    words.filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+fn variables(container: &Value) -> Vec<String> {
+    let line = |one: &Value| Some(format!("{}={}", one["name"].as_str()?, one["value"].as_str()?));
+    items(&container["env"]).filter_map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn copy(container: &str) -> Result<Value, String> {
+        let home = Path::new("/m/etcd.yaml");
+        let text = format!(
+            "{{metadata: {{name: etcd}}, spec: {{containers: [{{command: [backup]}}, {container}]}}}}"
+        );
+        let args = [("initial-cluster-state".to_owned(), "existing".to_owned())].into();
+        let copy = Manifest::parse(&text, home).unwrap().with(&args, home);
+        copy.map(|text| serde_yaml::from_str(&text).unwrap()).map_err(|failure| failure.message)
+    }
+
+    #[test]
+    fn arguments_come_last_and_in_the_place_of_variables_in_a_pod_of_another_name() {
+        let container = "{command: [/bin/etcd, --a], args: [--b], \
+                         env: [{name: ETCD_INITIAL_CLUSTER_STATE, value: new}, {name: A, value: 'on'}]}";
+        let pod = copy(container).unwrap();
+        let etcd = json!({
+            "command": ["/bin/etcd", "--a"], "args": ["--b", "--initial-cluster-state=existing"],
+            "env": [{"name": "A", "value": "on"}],
+        });
+        assert_eq!(pod["spec"]["containers"], json!([{"command": ["backup"]}, etcd]));
+        assert!(pod["metadata"]["name"].as_str().unwrap().starts_with("etcd-joins-"));
+    }
+
+    /// Rows: E7, E8.
+    #[test]
+    fn a_pod_that_would_not_mind_them_or_would_go_on_alone_gets_none() {
+        for (container, why) in [
+            ("{command: [sh, -c, 'exec etcd']}", "a shell would not pass them on"),
+            ("{command: [etcd, --config-file=/etcd.yml]}", "with a configuration file"),
+            ("{command: [etcd, --force-new-cluster]}", "Take the flag out"),
+            (
+                "{command: [etcd], env: [{name: ETCD_FORCE_NEW_CLUSTER, value: 'true'}]}",
+                "Take the flag out",
+            ),
+        ] {
+            let refused = copy(container).unwrap_err();
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+}

@@ -1,0 +1,283 @@
+//! A member that is a static pod of its host's kubelet, as kubeadm makes them.
+//!
+//! # Design
+//!
+//! A kubelet knows no stop and no mask: it runs what stands in its folder. So a stop takes the manifest out, only a
+//! start puts one in, and a mask is a note that forbids the start ([`folder`]). A member whose manifest is in
+//! use is never down, only about to be started.
+//!
+//! Nothing here needs an API server: it is down with its etcd. A kubelet that has reached none since its own
+//! start ends no pod, and begins no other one of the same name (kubernetes#105543). So we tell the process to end
+//! ourselves, and a pod with other arguments has another name ([`manifest`]). The kubelet is never restarted.
+
+mod folder;
+mod manifest;
+mod runtime;
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use rustix::process::Signal;
+
+use self::{
+    folder::{Folder, InUse},
+    manifest::Manifest,
+};
+use super::{POLL, STATUS, Says, Verb};
+use crate::{
+    domain::{
+        base::id::RunId,
+        etcd::evidence::Process,
+        inventory::Member,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::host::{
+        files::{self, blocking},
+        force,
+        manifests::{NOTICES, kept},
+        process,
+    },
+};
+
+/// By then a kubelet that was about to start a pod when its manifest went has made the pod's sandbox.
+const BEGINS: Duration = Duration::from_secs(2);
+/// How long a process has to end before its own manifest is put back: a kubelet's usual grace, and some more.
+const ENDS: Duration = Duration::from_secs(40);
+
+/// Something about the folder of a manifest, within a limit.
+async fn looked<T: Send + 'static>(
+    home: &Path,
+    limit: Duration,
+    work: impl FnOnce(&Folder) -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let folder = Folder::of(home);
+    files::looked(home, limit, move |_| work(&folder)).await
+}
+
+/// A change of it.
+async fn changed<T: Send + 'static>(
+    home: &Path,
+    work: impl FnOnce(&Folder) -> Result<T, Failure> + Send + 'static,
+) -> Result<T, Failure> {
+    let folder = Folder::of(home);
+    blocking(move |_| work(&folder)).await
+}
+
+/// Its process, by the host's own list: that answers also where the kubelet or the runtime hangs.
+async fn process(member: &Member, limit: Duration) -> Result<Option<Process>, Failure> {
+    let own = member.clone();
+    files::looked(Path::new("/proc"), limit, move |_| {
+        for found in process::of_program("etcd").into_iter().rev() {
+            if is_in_a_container(&found)? && is_of(&own, &found) {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    })
+    .await
+}
+
+/// Our scratch copies are not, and may call themselves as the member does.
+fn is_in_a_container(process: &Process) -> Result<bool, Failure> {
+    let its = format!("/proc/{}/ns/mnt", process.pid);
+    match fs::read_link(&its) {
+        Ok(its) => Ok(fs::read_link("/proc/self/ns/mnt").is_ok_and(|ours| ours != its)),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            Err(files::failure("reading", Path::new(&its), &error))
+        }
+        Err(_) => Ok(false), // it has ended
+    }
+}
+
+/// A host may run the etcd of other clusters, under the same name and on the same path of their containers.
+fn is_of(member: &Member, process: &Process) -> bool {
+    let peers = force::setting(process, "initial-advertise-peer-urls").unwrap_or_default();
+    let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
+    let has_its_data = || {
+        let dir = force::setting(process, "data-dir");
+        let dir = dir.and_then(|dir| place(&force::seen_by(process, Path::new(&dir))));
+        dir.is_some() && dir == place(&member.data_dir)
+    };
+    peers.split(',').any(|peer| peer == member.peer) || has_its_data()
+}
+
+/// Asks once whether a process runs.
+pub(super) async fn says(member: &Member, home: &Path, limit: Duration) -> Result<Says, Failure> {
+    // before the process is looked for: one that begins in between is not missed by both
+    let stands = looked(home, limit, |folder| {
+        Ok((folder.in_use()?, folder.changed_ago(), folder.own().ok()))
+    });
+    let (in_use, ago, own) = stands.await?;
+    if let Some(mut process) = process(member, limit).await? {
+        process.forces = own.and_then(|own| own.forces(home));
+        return Ok(Says::Runs(process));
+    }
+    let may_begin = in_use != InUse::Nothing
+        || ago < BEGINS
+        || (ago < NOTICES && !runtime::has_ended(own.as_ref().map_or("", Manifest::name)).await);
+    Ok(if may_begin { Says::Changes } else { Says::Nothing })
+}
+
+/// Where a start would tell it to be a cluster of its own.
+pub(super) async fn forces(home: &Path) -> Result<Option<String>, Failure> {
+    Ok(looked(home, STATUS, Folder::own).await?.forces(home))
+}
+
+/// Puts its manifest in use, or a copy with these arguments.
+pub(super) async fn start(
+    member: &Member,
+    home: &Path,
+    args: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    if let Some(run) = looked(home, STATUS, Folder::masked_by).await? {
+        let message = format!("{} is masked by {run}: it is not started", member.name);
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let own = looked(home, STATUS, Folder::only).await?;
+    let copy = (!args.is_empty()).then(|| own.with(args, home)).transpose()?;
+    if copy.is_none() && process(member, STATUS).await?.is_some() {
+        return Ok(()); // its kubelet was quicker
+    }
+    // also one that is in use: after its crashes a kubelet waits for up to five minutes
+    stop(member, home).await?;
+    put_in(member, home, &own, copy).await
+}
+
+async fn put_in(
+    member: &Member,
+    home: &Path,
+    own: &Manifest,
+    copy: Option<String>,
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    while let Some(Process { pid, .. }) = process(member, STATUS).await? {
+        if began.elapsed() >= ENDS {
+            let message = format!(
+                "{} (process {pid}) was told to end and still runs: its manifest is out of use, at {}",
+                member.name,
+                kept(home).display()
+            );
+            return Err(Failure::new(ErrorKind::Timeout, message));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    runtime::forget_crashes(own.name()).await;
+    changed(home, move |folder| folder.put_in(copy.as_deref())).await
+}
+
+/// Takes its manifest out of use, and tells it to end.
+pub(super) async fn stop(member: &Member, home: &Path) -> Result<(), Failure> {
+    changed(home, Folder::take_out).await?;
+    tell_to_end(member).await
+}
+
+/// A kubelet does the same where it can; etcd minds the first signal only.
+async fn tell_to_end(member: &Member) -> Result<(), Failure> {
+    let Some(Process { pid, .. }) = process(member, STATUS).await? else { return Ok(()) };
+    blocking(move |_| process::signal_that(pid, process::ticks(pid), Signal::TERM)).await
+}
+
+/// Fails where a start could not be given these arguments. With none, a member that runs by a copy is started
+/// anew by its own manifest: a pod takes no other arguments while it runs. Whether that changed anything.
+pub(super) async fn set_args(
+    member: &Member,
+    home: &Path,
+    args: &BTreeMap<String, String>,
+) -> Result<bool, Failure> {
+    if !args.is_empty() {
+        return looked(home, STATUS, Folder::only).await?.with(args, home).map(|_| false);
+    }
+    if !changed(home, Folder::retire_copy).await? {
+        return Ok(false);
+    }
+    tell_to_end(member).await?;
+    let log = member.wal_dir.clone().unwrap_or_else(|| member.data_dir.join("member/wal"));
+    // without data its own arguments may make it a cluster of its own
+    let may_run = move |folder: &Folder| Ok(folder.masked_by()?.is_none() && files::exists(&log)?);
+    if looked(home, STATUS, may_run).await? {
+        put_in(member, home, &looked(home, STATUS, Folder::own).await?, None).await?;
+    } else {
+        changed(home, Folder::take_out).await?;
+    }
+    Ok(true)
+}
+
+/// Forbids its start; whether that took anything. One whose manifest somebody took away is masked already.
+pub(super) async fn mask(home: &Path, run: RunId) -> Result<bool, Failure> {
+    changed(home, move |folder| folder.mask(run)).await
+}
+
+/// Takes that back; whether there was anything. Nothing is started by it.
+pub(super) async fn unmask(home: &Path) -> Result<bool, Failure> {
+    changed(home, Folder::unmask).await
+}
+
+/// Which run of quorate forbids its start.
+pub(super) async fn blocked_by(home: &Path) -> Result<Option<String>, Failure> {
+    looked(home, STATUS, Folder::masked_by).await
+}
+
+/// Whether a run forbids its start, or a person has taken its manifest away.
+pub(super) async fn masked(home: &Path, limit: Duration) -> Result<bool, Failure> {
+    looked(home, limit, |folder| Ok(folder.masked_by()?.is_some() || folder.is_missing()?)).await
+}
+
+/// Takes away the mask that a run left on a member that runs; in words, what that was.
+pub(super) async fn sweep(home: &Path) -> Result<Option<String>, Failure> {
+    let Some(run) = blocked_by(home).await? else { return Ok(None) };
+    unmask(home).await?;
+    Ok(Some(format!("{run} had left it blocked: the block was taken away")))
+}
+
+/// Fails where a repair could not manage it, or a run has left something.
+pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
+    let stands = |folder: &Folder| Ok((folder.only()?, folder.in_use()?));
+    let (own, in_use) = looked(home, limit, stands).await?;
+    let back = typed(home, Verb::Start);
+    let message = match in_use {
+        InUse::Own => return own.with(&BTreeMap::new(), home).map(drop),
+        InUse::Copy => format!(
+            "a run gave it arguments of its own. Where `quorate runs` shows that it is at work, that is as it should be. \
+             Else, while the others are a quorum without it: `rm {} && {back}`, which restarts it",
+            home.display()
+        ),
+        InUse::Nothing => format!(
+            "a run took its manifest out of use. Where `quorate runs` shows that it is at work, that is as it should be. \
+             Else the next repair of this member puts it back; by hand: `{back}`. Do not do that if it has no data, or \
+             the cluster was rebuilt without it: it would be a cluster of its own"
+        ),
+    };
+    Err(Failure::new(ErrorKind::Invalid, message))
+}
+
+/// Why none runs, in words that may follow a sentence.
+pub(super) async fn why() -> String {
+    let has_kubelet = blocking(|_| Ok(!process::of_program("kubelet").is_empty())).await;
+    let why = if has_kubelet == Ok(false) {
+        "; no kubelet runs on its host, and it starts once one does: `systemctl start kubelet`"
+    } else if !runtime::answers().await {
+        "; no container runtime answers on its host: `systemctl status containerd`"
+    } else {
+        " (below /var/log/pods; where there is none, the kubelet's log does)"
+    };
+    why.to_owned()
+}
+
+/// What a person would type.
+pub(super) fn typed(home: &Path, verb: Verb) -> String {
+    let (mask, kept) = (Folder::of(home).mask_file(), kept(home));
+    let (home, kept, mask) = (home.display(), kept.display(), mask.display());
+    match verb {
+        Verb::Start => format!("mv {kept} {home}"),
+        Verb::Stop => format!("mv {home} {kept}; kill -TERM <its process>"),
+        Verb::Mask => format!("write {mask}"),
+        Verb::Unmask => format!("rm {mask}"),
+        Verb::SetArgs => format!("write {home} [at its start: {kept} with these arguments]"),
+        Verb::ResetArgs => format!("rm {home}; mv {kept} {home} [restarts it]"),
+    }
+}

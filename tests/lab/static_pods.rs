@@ -1,0 +1,151 @@
+//! Members that are static pods: kubeadm's manifests and certificates, real kubelets and containerd on three machines.
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually},
+    members,
+    story::{
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_run,
+        await_seen, cli, identities, runs, step, try_route,
+    },
+};
+
+const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
+
+/// What each machine has in the kubelet's folder, to the byte, and beside it.
+fn files(shell: &Shell) -> [String; 3] {
+    let all =
+        "cd /etc/kubernetes && find manifests .quorate -type f -exec sha256sum {} + 2>&1; ls -A";
+    [1, 2, 3].map(|n| shell.run(n, all))
+}
+
+fn begin(machines: &Machines<'_>) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).with_tls().by_systemd(Unit::Kubeadm, machines).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = automatic(&etcd)
+        .on_machines(&etcd, machines)
+        .set("/clusters/0/etcd/layout", json!("static_pods"))
+        .set("/clusters/0/etcd/service", json!({"static_pod": MANIFEST}))
+        .set("/watch/timeout", json!("4s"))
+        .grace("{for: 8s, samples: 2, max_gap: 8s}")
+        .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
+        .start();
+    await_seen(&quorate, revision);
+    (etcd, quorate)
+}
+
+/// The kubelet of machine `n` begins anew and reaches no API server, as after a boot while etcd is down. `meanwhile`
+/// is done there while it does not run.
+fn orphan(shell: &Shell, n: u8, meanwhile: &str) {
+    let kubeconfig = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "lab",
+        "clusters": [{"name": "lab", "cluster": {"server": "https://127.0.0.1:6443"}}],
+        "contexts": [{"name": "lab", "context": {"cluster": "lab"}}],
+    });
+    shell.write_file(n, "/root/kubeconfig", kubeconfig.to_string());
+    let unit = "sed -i '/^ExecStart/s|$| --kubeconfig=/root/kubeconfig|' /etc/systemd/system/kubelet.service";
+    restart_kubelet(shell, n, &format!("{unit} && systemctl daemon-reload && {meanwhile}"));
+}
+
+fn restart_kubelet(shell: &Shell, n: u8, meanwhile: &str) {
+    shell.run(n, &format!("systemctl stop kubelet && {meanwhile} && systemctl start kubelet"));
+}
+
+/// Its kubelet will start it again and again on the empty directory.
+const LOSE_DATA: &str = "pkill -KILL -x etcd && pidwait -x etcd; rm -r /var/lib/etcd/member";
+
+#[track_caller]
+fn await_next(quorate: &Quorate, earlier: usize) -> Value {
+    eventually(REPAIR, "another run begins", || runs(quorate).len() > earlier);
+    await_run(quorate, &["succeeded"])
+}
+
+/// One of the two kubelets ends its pod when it is told to, and the other one does not.
+/// Rows: B8, E6, E8, E19.
+#[test]
+fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
+    let test = "static_pods::a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        try_route(&quorate);
+        shell.run(1, &format!("cp {MANIFEST} {MANIFEST}.bak"));
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("etcd.yaml.bak defines the same pod"), "{told}");
+        // a kubelet forgets a pod with any of its files, and finds it again within 20 s
+        restart_kubelet(
+            shell,
+            1,
+            &format!("mv {MANIFEST}.bak /etc/kubernetes/manifests/.etcd.bak"),
+        );
+        eventually(GENEROUS, "all is well", || quorate.cli(&["doctor", CLUSTER]).code == 0);
+        let (before, manifests) = (identities(&etcd), files(shell));
+        restart_kubelet(shell, 2, LOSE_DATA);
+        orphan(shell, 3, LOSE_DATA);
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-rebuild-hosts");
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert_new_cluster(&etcd, &before);
+        assert_eq!(files(shell), manifests);
+        for n in 1..=3 {
+            let running = shell.run(n, "pgrep -ax etcd");
+            assert!(running.lines().count() == 1 && !running.contains("existing"), "{running}");
+        }
+    });
+}
+
+/// The survivor was restarted without a quorum, and no kubelet reaches an API server.
+/// Rows: E2, E3.
+#[test]
+fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
+    let test = "static_pods::a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        let manifests = files(shell);
+        for n in [2, 3] {
+            orphan(shell, n, LOSE_DATA);
+        }
+        let old = etcd.pid("m1");
+        orphan(shell, 1, "pkill -KILL -x etcd");
+        eventually(GENEROUS, "m1 runs again", || {
+            etcd.pid("m1").is_some_and(|new| Some(new) != old)
+        });
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "save[m1].quiet_copy"), "done");
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert_eq!(files(shell), manifests);
+    });
+}
+
+/// Rows: E6, E19.
+#[test]
+fn a_pod_that_hangs_is_restarted_one_without_data_replaced_and_one_taken_away_left() {
+    let test = "static_pods::a_pod_that_hangs_is_restarted_one_without_data_replaced_and_one_taken_away_left";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        let (manifests, first) = (files(shell), etcd.pid("m1"));
+        etcd.pause("m2");
+        members::alert(&quorate);
+        assert_eq!(await_next(&quorate, 0)["playbook"], "etcd-restart-member");
+        await_seen(&quorate, etcd.put_many("m1", "more", 1));
+
+        let old = identities(&etcd)["m3"];
+        restart_kubelet(shell, 3, LOSE_DATA);
+        assert_eq!(await_next(&quorate, 1)["playbook"], "etcd-replace-member");
+        assert_ne!(identities(&etcd)["m3"], old);
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert_eq!((files(shell), etcd.pid("m1")), (manifests, first));
+
+        shell.run(2, &format!("mv {MANIFEST} /root"));
+        eventually(REPAIR, "a third run begins", || runs(&quorate).len() > 2);
+        let run = await_run(&quorate, &["failed"]);
+        let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(told.contains("m2 is masked: somebody wants it off"), "{told}");
+        assert_eq!(etcd.pid("m2"), None);
+    });
+}
