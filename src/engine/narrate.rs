@@ -96,6 +96,9 @@ impl Narrator {
             IncidentEvent::IncidentContradicted { verdict } => {
                 tracing::info!(incident.id = %id, cluster = %cluster, verdict, "no longer confirmed");
             }
+            IncidentEvent::QuarantineDue => {
+                tracing::info!(cluster = %cluster, incident.id = %id, "in question again");
+            }
             IncidentEvent::QuarantineBegan => {
                 tracing::info!(cluster = %cluster, incident.id = %id, "in quarantine");
             }

@@ -35,7 +35,7 @@ pub(super) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) -> Option<S
         let is_held = response.is_some_and(|held| is_held(cell, incident, (other, held), now));
         is_held.then(|| {
             format!(
-                "{} of this cluster is over, and what is known of the nodes may be from before: each has to be \
+                "{} of this cluster was confirmed, and what is known of the nodes may be from before: each has to be \
                  heard again first (`quarantine`)",
                 other.name
             )
@@ -67,14 +67,19 @@ fn rule_of<'r>(cell: &Cell, response: &'r Response) -> Option<&'r Quarantine> {
 }
 
 impl Draft {
-    /// Begins the quarantine once what was confirmed is over, and ends it. `true`: it goes on.
+    /// Begins the quarantine once what was confirmed is not in question any more, and ends it. `true`: it goes on.
+    /// The incident may stay confirmed beyond it: one API server of several may be down for days.
     pub(super) fn is_in_quarantine(&mut self, id: IncidentId, response: &Response) -> bool {
         let Some(rule) = rule_of(&self.cell, response) else { return false };
         let Some(incident) = self.incident(id) else { return false };
-        let is_over = incident.confirmed_at.is_none()
-            && !incident.is_repairing()
-            && !domain_of(response.about).is_in_question(&self.cell);
+        let is_in_question = domain_of(response.about).is_in_question(&self.cell);
+        let is_over = !is_in_question && !incident.is_repairing();
         match incident.quarantine {
+            Quarantined::No | Quarantined::Since(_)
+                if is_in_question && incident.confirmed_at.is_some() =>
+            {
+                self.write_incident(id, IncidentEvent::QuarantineDue);
+            }
             Quarantined::No => return false,
             Quarantined::Due if is_over => self.write_incident(id, IncidentEvent::QuarantineBegan),
             Quarantined::Due => {}

@@ -77,9 +77,9 @@ impl Draft {
             self.forget_readings();
         }
         let (old, new) = (&before.cluster, &self.cell.setup.cluster);
-        if !before.is_retired
-            && !self.cell.setup.is_retired
-            && (old.etcd != new.etcd || old.hosts != new.hosts)
+        // on a host that is new no run has done anything
+        let has_moved = old.hosts.iter().any(|(name, host)| new.hosts.get(name) != Some(host));
+        if !before.is_retired && !self.cell.setup.is_retired && (old.etcd != new.etcd || has_moved)
         {
             self.park_run_of_another_entry();
         }

@@ -88,7 +88,9 @@ pub enum IncidentEvent {
         /// The verdict now.
         verdict: String,
     },
-    /// What it was about is back; what it held back stays so for a while.
+    /// What it is about is in question again while it stays confirmed: another quarantine is to follow.
+    QuarantineDue,
+    /// What it is about is not in question any more; what it held back stays so for a while.
     QuarantineBegan,
     /// That is over.
     QuarantineEnded {
@@ -139,6 +141,7 @@ kinds! { IncidentEvent {
     Self::IncidentOpened { .. } => "incident_opened",
     Self::IncidentConfirmed { .. } => "incident_confirmed",
     Self::IncidentContradicted { .. } => "incident_contradicted",
+    Self::QuarantineDue => "quarantine_due",
     Self::QuarantineBegan => "quarantine_began",
     Self::QuarantineEnded { .. } => "quarantine_ended",
     Self::Decided { .. } => "decided",
@@ -301,9 +304,13 @@ impl Incident {
                 self.confirmed_at = None;
                 format!("no longer confirmed: {verdict}")
             }
+            IncidentEvent::QuarantineDue => {
+                self.quarantine = Quarantined::Due;
+                "it does not answer; what it holds back waits".into()
+            }
             IncidentEvent::QuarantineBegan => {
                 self.quarantine = Quarantined::Since(at);
-                "it is back; what it held back waits for the nodes to be heard again".into()
+                "it answers; what it held back waits for the nodes to be heard again".into()
             }
             IncidentEvent::QuarantineEnded { why } => {
                 self.quarantine = Quarantined::No;

@@ -1,6 +1,6 @@
 //! What changes while a run about nodes asks, drains or waits.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     bed::{Bed, Setup, said, three},
@@ -8,7 +8,8 @@ use super::{
 };
 use crate::{
     domain::{
-        inventory::Mode,
+        incident::{Incident, Quarantined},
+        inventory::{Host, Mode, Transport},
         rules::action::ErrorKind,
         run::{event::Outcome, state::Run},
     },
@@ -141,6 +142,45 @@ async fn a_pause_of_the_cluster_stops_a_drain() {
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
     assert_eq!(bed.patient.restraints(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_goes_on_when_a_host_is_added_and_not_when_the_cluster_is_only_observed() {
+    let bed = draining().await;
+    let (mut cluster, target) = bed.clusters[0].clone();
+    Arc::make_mut(&mut cluster).hosts.insert("w9".into(), Host::by(Transport::Local));
+    bed.reload_clusters(vec![(cluster.clone(), target.clone())]).await;
+    bed.pass(20).await;
+    assert!(bed.runs().await[1].is_active());
+    Arc::make_mut(&mut cluster).mode = Mode::Observe;
+    bed.reload_clusters(vec![(cluster, target)]).await;
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+}
+
+/// Rows: C9.
+#[tokio::test(start_paused = true)]
+async fn an_api_server_that_stays_down_beside_another_keeps_no_node_from_its_repair() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.set_plane("h-m2", PlaneState::Broken);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.pass(600).await;
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    let is_repaired =
+        |run: &Run| run.plan.playbook.as_str() == "node-restart-kubelet" && run.finished.is_some();
+    bed.until(1200, "n4 is repaired", async |bed| bed.runs().await.iter().any(is_repaired)).await;
+
+    // the other one goes, too, and comes back: what it has of the nodes is from before
+    let quarantine = async |bed: &Bed| {
+        let of_api = |one: &&Incident| one.subject.response.as_str() == "api-server-down";
+        bed.known(move |state| state.open_incidents().find(of_api).unwrap().quarantine).await
+    };
+    assert_eq!(quarantine(&bed).await, Quarantined::No);
+    bed.patient.set_plane("h-m1", PlaneState::Broken);
+    bed.until(120, "one is due", async |bed| quarantine(bed).await == Quarantined::Due).await;
+    bed.patient.set_plane("h-m1", PlaneState::Up);
+    bed.until(900, "it begins", async |bed| matches!(quarantine(bed).await, Quarantined::Since(_)))
+        .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use crate::domain::{
         precedence::{Precedence, goes_first},
         quarantine::inhibited,
     },
+    inventory::Mode,
     rules::{
         action::{Changes, ErrorKind, Failure},
         playbook::model::Destroys,
@@ -97,12 +98,15 @@ impl Draft {
         self.why_unwanted(run).or_else(|| is_draining.then(is_in_the_way)?)
     }
 
-    /// Why such a run is not wanted any more, whoever said yes: the cluster was paused, or the node that it takes
-    /// away is back. Only a person drains one that is well.
+    /// Why such a run is not wanted any more, whoever said yes: the cluster was paused or is only observed, or the node
+    /// that it takes away is back. Only a person drains one that is well.
     pub(super) fn why_unwanted(&self, run: &Run) -> Option<String> {
         let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
         let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
         let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
+        let is_observed = self.cell.inventory().mode == Mode::Observe;
+        let pause =
+            pause.or_else(|| is_observed.then(|| "the cluster is only observed by now".to_owned()));
         let is_back = aim.about == About::Node
             && aim.always_asks(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
