@@ -85,6 +85,27 @@ fn repair_api_server_recovers_on_second_control_plane_node() {
     });
 }
 
+/// The first one, which the kubeconfig leads to, goes on serving watches from what it had.
+/// Rows: E9, E24.
+#[test]
+fn nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd() {
+    let test = "planes::nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        planes.stack_on(etcd);
+        let quorate = watching(machines, etcd, planes, "20s");
+        let comes = |name: &str| {
+            planes.on(2).make("/api/v1/nodes", &json!({"metadata": {"name": name}}));
+            eventually(GENEROUS, &format!("{name} is seen"), || {
+                cluster(&quorate)["nodes"][name].is_object()
+            });
+        };
+        comes("n1");
+        etcd.pause("m1");
+        eventually(GENEROUS, "the others take writes", || etcd.put("m2", "k", "v").is_ok());
+        comes("n2");
+    });
+}
+
 /// Rows: C11, C13, C(f), C(j), C(m).
 #[test]
 fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {

@@ -235,7 +235,10 @@ impl Draft {
         let unread = match read {
             _ if !servers.is_answering() => Some(servers.reason.clone()),
             _ if frozen.is_some() => frozen,
-            Some(read) => read.detail().map(str::to_owned),
+            // a server that cannot list what is of now goes on serving a watch, from what it had
+            Some(read) => read.detail().map(str::to_owned).or_else(|| {
+                leases?.detail().map(|why| format!("their leases cannot be listed: {why}"))
+            }),
             None => None,
         };
         let look = Look {

@@ -64,8 +64,12 @@ impl Access {
 
     /// The way by which nodes and leases are read: the kubeconfig's, until that fails.
     pub(super) fn current<'w>(&self, ways: &'w Ways) -> &'w Way {
-        let nth = self.turns.load(Ordering::Relaxed) % ways.all().count();
-        ways.all().nth(nth).unwrap_or(&ways.named)
+        ways.all().nth(self.place(ways)).unwrap_or(&ways.named)
+    }
+
+    /// Its place among all.
+    pub(super) fn place(&self, ways: &Ways) -> usize {
+        self.turns.load(Ordering::Relaxed) % ways.all().count()
     }
 
     /// That way has failed: another control plane may answer.

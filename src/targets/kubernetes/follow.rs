@@ -5,6 +5,7 @@
 //! The crate's own watcher begins at `resourceVersion=0` where lists are streamed, and does not say whether
 //! its connection stands. Here a list is of now, and what is at hand counts only while the server was heard to
 //! take up the watch; each watch ends after a minute, so that one that died unseen is not believed for longer.
+//! A server that has lost its etcd takes up one watch after the other and has nothing to tell: only a look finds that.
 
 use std::time::Duration;
 
@@ -13,7 +14,10 @@ use kube::{
     Client,
     core::{Request, WatchEvent, params::WatchParams},
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::{Notify, watch},
+    time::timeout,
+};
 
 use super::{
     access::Access,
@@ -48,7 +52,15 @@ struct Followed {
 
 /// Keeps the nodes at hand.
 #[derive(Debug, Default)]
-pub(super) struct Following(watch::Sender<Followed>);
+pub(super) struct Following {
+    followed: watch::Sender<Followed>,
+    doubt: Notify,
+}
+
+fn stale() -> Silence {
+    let detail = "the API server that they were read from is not ready: another one is asked";
+    Silence { cause: Cause::Stale, detail: detail.into() }
+}
 
 impl Followed {
     /// Whether there is something to say.
@@ -65,24 +77,34 @@ impl Followed {
 impl Following {
     /// The nodes as they are now, or why they are not known. The first list is waited for.
     pub(super) async fn said(&self, limit: Duration) -> Result<Nodes, Silence> {
-        let mut followed = self.0.subscribe();
+        let mut followed = self.followed.subscribe();
         let known = timeout(limit, followed.wait_for(Followed::is_known)).await;
         let late =
             Silence { cause: Cause::Timeout, detail: "the nodes are still being read".into() };
         known.ok().and_then(Result::ok).map_or(Err(late), |followed| followed.said())
     }
 
+    /// The server that is followed may have fallen behind: another one is to list them anew. Why they are not known.
+    pub(super) fn doubt(&self) -> Silence {
+        self.doubt.notify_waiters();
+        stale()
+    }
+
     /// Follows them for as long as it is polled.
     pub(super) async fn follow(&self, access: &Access) {
         let (mut version, mut pause) = (None, PAUSE[0]);
         loop {
-            match self.follow_on(access, &mut version).await {
+            let followed = tokio::select! {
+                followed = self.follow_on(access, &mut version) => followed,
+                () = self.doubt.notified() => Err(stale()),
+            };
+            match followed {
                 Ok(()) => pause = PAUSE[0],
                 Err(silence) => {
                     // also a version may be gone, or never have been: a restored etcd can be behind it
                     version = None;
                     access.turn();
-                    self.0.send_modify(|followed| followed.trouble = Some(silence));
+                    self.followed.send_modify(|followed| followed.trouble = Some(silence));
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE[1]);
                 }
@@ -108,7 +130,7 @@ impl Following {
         let events = timeout(limit, client.request_events::<Object>(request)).await;
         let events = events.map_err(|_| late(limit))?.map_err(|error| silence(&error))?;
         let mut events = std::pin::pin!(events);
-        self.0.send_modify(|followed| {
+        self.followed.send_modify(|followed| {
             (followed.is_complete, followed.trouble) = (true, None);
         });
         let (mut seen, limit) = (from, Duration::from_secs((WATCH_SECONDS + MARGIN).into()));
@@ -126,7 +148,7 @@ impl Following {
             nodes.insert_mut(name, node);
         };
         let version = api::list(client, NODES, PAGE, limit, take).await?;
-        self.0.send_modify(|followed| followed.nodes = nodes);
+        self.followed.send_modify(|followed| followed.nodes = nodes);
         Ok(version)
     }
 
@@ -136,7 +158,7 @@ impl Following {
             WatchEvent::Added(object) | WatchEvent::Modified(object) => object,
             WatchEvent::Deleted(object) => {
                 let name = object.metadata.name.as_str();
-                self.0.send_modify(|followed| {
+                self.followed.send_modify(|followed| {
                     followed.nodes.remove_mut(name);
                 });
                 return Ok(object.metadata.resource_version);
@@ -149,7 +171,7 @@ impl Following {
         };
         let version = object.metadata.resource_version.clone();
         let (name, node) = object.into_node();
-        self.0.send_modify(|followed| {
+        self.followed.send_modify(|followed| {
             followed.nodes.insert_mut(name, node);
         });
         Ok(version)

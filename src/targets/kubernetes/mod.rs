@@ -35,7 +35,7 @@ use self::{
 };
 use super::{http::Silence, notice::Notice};
 use crate::domain::{
-    api_server::evidence::Evidence as Servers,
+    api_server::evidence::{Evidence as Servers, Server},
     etcd::{
         capability::{Capability, Finding},
         reading::Reading,
@@ -110,12 +110,14 @@ impl Kubernetes {
             }
         };
         let servers = join_all(ways.all().map(|way| servers::ask(way, limit, now)));
-        let nodes = async {
-            let began = Instant::now();
-            reading(self.nodes.said(limit).await, began, now)
-        };
+        let began = Instant::now();
+        let nodes = async { reading(self.nodes.said(limit).await, began, now) };
         let leases = async { if leases { Some(self.leases(&ways, now).await) } else { None } };
-        let (servers, nodes, leases) = join3(servers, nodes, leases).await;
+        let (servers, mut nodes, leases) = join3(servers, nodes, leases).await;
+        let is_ready = |one: &Server| one.ready.value().is_some_and(|said| said.failing.is_empty());
+        if !is_ready(&servers[self.access.place(&ways)]) && servers.iter().any(is_ready) {
+            nodes = reading(Err(self.nodes.doubt()), began, now);
+        }
         if servers.iter().any(|server| server.ready.refusal().is_some()) {
             self.access.forget();
         }

@@ -142,6 +142,22 @@ async fn a_server_whose_etcd_hangs_is_told_from_one_that_hangs_itself() {
     assert_eq!(nodes.nodes.cause(), Some(Cause::Timeout), "nobody follows them");
 }
 
+/// Rows: E9. Its watch stands, and tells nothing new.
+#[tokio::test]
+async fn nodes_are_listed_anew_when_the_server_that_is_followed_is_doubted() {
+    let server = Arc::new(Server::default());
+    let (_folder, kubernetes) = served(server.clone()).await;
+    let looks = async {
+        until(&kubernetes, |nodes| nodes.size() == 2).await;
+        assert_eq!(kubernetes.nodes.doubt().cause, Cause::Stale);
+        until(&kubernetes, |_| server.lists.load(SeqCst) == 4).await;
+    };
+    tokio::select! {
+        () = kubernetes.follow() => panic!("it ends by itself"),
+        () = looks => {}
+    }
+}
+
 #[tokio::test]
 async fn a_server_that_is_not_there_refuses_and_a_kubeconfig_that_is_not_there_is_told() {
     let (folder, kubernetes) = served(Arc::default()).await;

@@ -131,7 +131,26 @@ impl Planes {
 
     /// What the first one has.
     pub(crate) fn first(&self) -> Kubernetes {
-        Kubernetes::at(&self.urls[0], &self.dir.join("kubeconfig"))
+        self.on(1)
+    }
+
+    /// What the one on machine `n` has.
+    pub(crate) fn on(&self, n: u8) -> Kubernetes {
+        Kubernetes::at(&self.urls[usize::from(n) - 1], &self.dir.join("kubeconfig"))
+    }
+
+    /// Has each ask only the member of its own machine, as kubeadm does. For those of `By::Unit`.
+    #[track_caller]
+    pub(crate) fn stack_on(&self, etcd: &Etcd) {
+        for (n, member) in (1..=self.count).zip(etcd.members()) {
+            let own = format!("s|--etcd-servers=[^ ]*|--etcd-servers={}|", member.client);
+            let anew = "systemctl daemon-reload && systemctl restart kube-apiserver";
+            self.shell.run(
+                n,
+                &format!("sed -i '{own}' /etc/systemd/system/kube-apiserver.service && {anew}"),
+            );
+            eventually(GENEROUS, &format!("the API server on h{n} is ready"), || self.is_ready(n));
+        }
     }
 
     /// The same, with controllers that run until it is dropped.
