@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::services::{Services, address};
+use super::services::{Services, address, node_on};
 use crate::domain::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     base::{id::NodeName, time::Time},
@@ -109,6 +109,7 @@ impl Kubernetes {
             ready: condition(holds),
             zone: kubelet.zone.as_deref().map(Arc::from),
             cordoned: kubelet.cordoned_by.is_some(),
+            control_plane: self.services.planes.keys().any(|host| node_on(host.as_str()) == *name),
             taints: taints.collect(),
             addresses: vec![address(name.as_str()).into()],
             ..ready()

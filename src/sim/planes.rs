@@ -14,6 +14,7 @@ use crate::domain::{
     host::{
         API_SERVER, KUBELET,
         evidence::{HostSeen, Hosts, Main, ServiceSeen},
+        trouble::Trouble,
     },
     inventory::{Cluster, Host, Transport},
 };
@@ -47,6 +48,11 @@ impl FakeTarget {
     pub fn set_plane(&self, host: &str, state: PlaneState) {
         let plane = Plane { state, is_out: false };
         self.world().kubernetes.services.planes.insert(host.into(), plane);
+    }
+
+    /// A host finds this in the way of its services.
+    pub fn set_trouble(&self, host: &str, trouble: Trouble) {
+        self.world().kubernetes.services.troubles.insert(host.into(), trouble);
     }
 
     /// Whether an API server runs on a host.

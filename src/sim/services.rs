@@ -12,6 +12,7 @@ use crate::domain::{
         time::Time,
     },
     etcd::reading::{Cause, Reading},
+    host::trouble::Trouble,
 };
 
 /// What happened to the API server of a control plane.
@@ -45,6 +46,8 @@ pub(super) struct Services {
     pub(super) planes: BTreeMap<HostName, Plane>,
     /// How often each service was started anew, by host and name.
     pub(super) starts: BTreeMap<(String, String), u32>,
+    /// What a host names as the cause, whichever of its services is asked about.
+    pub(super) troubles: BTreeMap<HostName, Trouble>,
 }
 
 impl Services {

@@ -106,6 +106,7 @@ pub(super) fn diagnose(world: &World, call: &Call) -> Result<Done, Failure> {
         let is_dead = node.is_some_and(|node| node.state == NodeState::Dead);
         if is_dead { Trouble::Stopped } else { Trouble::None }
     };
+    let found = world.kubernetes.services.troubles.get(host.as_str()).copied().unwrap_or(found);
     let fields = [
         ("trouble", Value::str(found.label())),
         ("why", Value::str(format!("{service}: {}", found.label()))),
