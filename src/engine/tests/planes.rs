@@ -1,26 +1,59 @@
 //! API servers that are down, with several control planes: none speaks for the others.
 
+use std::time::Duration;
+
 use super::bed::{Bed, Setup, three};
 use crate::{
     domain::{
+        host::trouble::Trouble,
         inventory::Mode,
         run::{event::Outcome, state::Run},
     },
-    sim::PlaneState::{self, Broken, Stopped},
+    sim::{
+        Ask, FakeTarget, Fault, NodeState,
+        PlaneState::{self, Broken, Stopped, Up},
+        State, Wrong,
+    },
 };
+
+fn patient() -> FakeTarget {
+    three().nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
+}
 
 /// Both API servers are down in these ways; what came of the first run about it.
 async fn repaired(first: PlaneState, second: PlaneState) -> (Bed, Run) {
-    let patient = three().nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"]);
+    let bed = down(patient(), first, second).await;
+    let run = until_over(&bed).await;
+    (bed, run)
+}
+
+/// The first two API servers are down in these ways, and an alert says so.
+async fn down(patient: FakeTarget, first: PlaneState, second: PlaneState) -> Bed {
     let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
     bed.patient.set_plane("h-m1", first);
     bed.patient.set_plane("h-m2", second);
     bed.alert("KubeAPIDown", &[], true).await;
+    bed
+}
+
+async fn until_over(bed: &Bed) -> Run {
     let is_over =
         async |bed: &Bed| bed.runs().await.first().is_some_and(|run| run.finished.is_some());
     bed.until(3600, "the run ends", is_over).await;
-    let run = bed.runs().await.swap_remove(0);
-    (bed, run)
+    bed.runs().await.swap_remove(0)
+}
+
+/// The first run ends without having changed anything, and says this.
+async fn assert_refused(bed: &Bed, said: &[&str]) {
+    let (outcome, why) = ended(&until_over(bed).await);
+    assert_eq!(outcome, Outcome::Undone, "{why}");
+    assert!(said.iter().all(|said| why.contains(said)), "{why}");
+    assert_eq!(bed.patient.effects(), []);
+}
+
+fn stop_majority(patient: &FakeTarget) {
+    patient.set("m2", State::Stopped);
+    patient.set("m3", State::Stopped);
 }
 
 fn ended(run: &Run) -> (Outcome, String) {
@@ -58,4 +91,73 @@ async fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
     }
     assert_eq!(bed.patient.effects_of("host.static_pod.move_out"), 2, "each was tried once");
     assert_eq!(bed.patient.effects_of("host.static_pod.move_in"), 2, "each manifest is back");
+}
+
+/// Rows: C13, E15, E16.
+#[tokio::test(start_paused = true)]
+async fn no_api_server_is_restarted_for_a_certificate_that_ended_or_a_full_disk() {
+    let bed = down(patient(), Stopped, Stopped).await;
+    bed.patient.set_trouble("h-m1", Trouble::Certificate);
+    bed.patient.set_trouble("h-m2", Trouble::DiskFull);
+    let said = ["does not help", "h-m1: api_server: certificate", "h-m2: api_server: disk_full"];
+    assert_refused(&bed, &said).await;
+}
+
+/// The guards let it begin, for there was a quorum then.
+/// Rows: C9, C13.
+#[tokio::test(start_paused = true)]
+async fn no_api_server_is_restarted_once_its_etcd_has_lost_its_quorum() {
+    let slow = Fault::new(Ask::Act, "host.service.diagnose", Wrong::Late(Duration::from_secs(10)));
+    let bed = down(patient().fault(slow), Stopped, Stopped).await;
+    bed.until(600, "a host is asked", async |bed| !bed.patient.calls().is_empty()).await;
+    stop_majority(&bed.patient);
+    assert_refused(&bed, &["without it no API server works"]).await;
+}
+
+/// A restart would have helped the second.
+/// Rows: C9, C13.
+#[tokio::test(start_paused = true)]
+async fn where_it_gets_worse_no_other_control_plane_is_touched() {
+    let another_goes_down: fn(&FakeTarget) = |patient| patient.set_plane("h-m3", Stopped);
+    let ways = [(another_goes_down, "It got worse"), (stop_majority, "a graver incident")];
+    for (worsen, said) in ways {
+        let bed = down(patient().planes(["h-m3"]), Broken, Stopped).await;
+        let is_tried = async |bed: &Bed| bed.patient.effects_of("host.static_pod.move_in") > 0;
+        bed.until(600, "the first is started anew", is_tried).await;
+        worsen(&bed.patient);
+        let (outcome, why) = ended(&until_over(&bed).await);
+        assert!(outcome != Outcome::Succeeded && why.contains(said), "{why}");
+        let effects = bed.patient.effects();
+        assert_eq!(bed.patient.effects_of("host.static_pod.move_out"), 1, "{effects:?}");
+        assert!(!bed.patient.serves("h-m2") && bed.patient.restraints().is_empty());
+    }
+}
+
+/// The kubelet of `n1`, a control plane, is dead; its API server is so, and the other one is well.
+async fn dead_kubelet(server: PlaneState) -> Bed {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.set_plane("h-m1", server);
+    bed.patient.set_node("n1", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
+    bed
+}
+
+/// Rows: C14, C(i).
+#[tokio::test(start_paused = true)]
+async fn the_kubelet_of_a_control_plane_is_restarted_only_while_its_own_api_server_is_ready() {
+    let bed = dead_kubelet(Stopped).await;
+    assert_refused(&bed, &["n1 is a control plane, and its own API server is not ready"]).await;
+    let bed = dead_kubelet(Up).await;
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+    assert_eq!(bed.patient.effects_of("host.service.restart"), 1);
+}
+
+/// Rows: C14, E15, E16.
+#[tokio::test(start_paused = true)]
+async fn no_kubelet_is_restarted_for_what_a_restart_does_not_cure() {
+    for trouble in [Trouble::Certificate, Trouble::DiskFull, Trouble::Off] {
+        let bed = dead_kubelet(Up).await;
+        bed.patient.set_trouble("h-m1", trouble);
+        assert_refused(&bed, &["A restart does not help n1", trouble.label()]).await;
+    }
 }
