@@ -70,13 +70,15 @@ async fn repair_with_custom_timeout() {
     let bed = Bed::seen(patient(), Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
     lost(&bed).await;
     until_restarted(&bed).await;
-    bed.pass(90).await;
-    bed.patient.set_node("n4", NodeState::Ready);
-    let (_, why) = outcome(&bed, 0).await;
+    let (ended, why) = outcome(&bed, 0).await;
     assert!(why.contains("worked for longer than 1m"), "{why}");
+    // its wait had three minutes, and is read every five seconds
+    let took = bed.now().since(bed.runs().await[0].started_at).as_secs();
+    assert!((60..=66).contains(&took), "{took} s");
+    assert_eq!((ended, bed.patient.effects_of("host.run")), (Outcome::Undone, 1));
 }
 
-/// A further step, which begins too late.
+/// A further step, which never begins.
 const AFTER: &str = r#"    - name: again
       host.run: {host: "${hosts.of_node(params.node)}", argv: [/srv/again], changes: service}
   verify:"#;
