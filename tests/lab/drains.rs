@@ -44,7 +44,8 @@ impl Hands {
     fn call(&self, action: &str, args: &[(&str, &str)]) -> Call {
         let args = args.iter().map(|(name, value)| {
             let words = || Value::list(value.split(',').map(Value::str).collect());
-            let value = if *name == "allow" { words() } else { Value::str(*value) };
+            let is_list = matches!(*name, "allow" | "despite");
+            let value = if is_list { words() } else { Value::str(*value) };
             ((*name).to_owned(), value)
         });
         let args: BTreeMap<String, Value> = args.collect();
@@ -318,6 +319,27 @@ fn people_are_told_beside_the_node(kubernetes: &Kubernetes) {
     assert_eq!((&told["series"]["count"], &told["regarding"]["name"]), (&json!(5), &json!("n1")));
 }
 
+/// Row: B18. It stands where the control plane is.
+fn people_are_told_beside_the_cluster(kubernetes: &Kubernetes) {
+    let notice = Notice {
+        about: About::Cluster,
+        reason: "PossibleDataLoss",
+        note: "up to 3 revisions".into(),
+        is_warning: true,
+        at: Time(1_767_323_045_000),
+    };
+    wait_for(Hands::on(kubernetes).cluster.tell(&notice));
+    let events = kubernetes.get("/apis/events.k8s.io/v1/namespaces/kube-system/events");
+    let mut all = events["items"].as_array().into_iter().flatten();
+    let told = all.find(|event| event["reason"] == notice.reason);
+    let told = told.unwrap_or_else(|| panic!("{events:#}"));
+    let of = &told["regarding"];
+    assert_eq!(
+        json!([told["type"], told["note"], of["kind"], of["name"]]),
+        json!(["Warning", notice.note, "Namespace", "kube-system"])
+    );
+}
+
 #[test]
 fn nodes_are_worked_on_without_harm_to_what_is_others() {
     let etcd = Layout::of(1).start();
@@ -330,4 +352,5 @@ fn nodes_are_worked_on_without_harm_to_what_is_others() {
     what_is_there_is_restarted_once(&kubernetes);
     other_healers_are_kept_away(&kubernetes);
     people_are_told_beside_the_node(&kubernetes);
+    people_are_told_beside_the_cluster(&kubernetes);
 }

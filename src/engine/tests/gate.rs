@@ -34,7 +34,7 @@ use crate::{
         AlertRow, Append, Batch, Entry, Fence, MemoryStore, ObservedRow, Pending, Store,
         StoreError, StreamHead, StreamName,
     },
-    targets::{AlertState, Deadline, Depth, Target, Toolset},
+    targets::{AlertState, Deadline, Depth, Target, Toolset, notice::Notice},
 };
 
 /// When the world stops.
@@ -314,6 +314,10 @@ impl Target for GatedPatient {
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {
         self.0.probe(call, before)
+    }
+
+    fn tell<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
+        self.0.tell(notice)
     }
 
     fn renew(&self, run: RunId) -> BoxFuture<'_, ()> {
