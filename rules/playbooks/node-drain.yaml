@@ -15,7 +15,7 @@ spec:
   params:
     node: {type: node, required: true}
     allow: {type: list, default: []}    # as `kubernetes.drain` has it: emptydir, unmanaged
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
   timeout: 1h
   steps:
     - name: ask

@@ -19,7 +19,7 @@ spec:
     off: {type: string}             # "power off by ipmitool, 14:02": who saw that the machine is off, and how
     hook: {type: string}            # https://…, asked by POST
     token_file: {type: string, default: /dev/null}    # the value of the header `authorization`
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
   timeout: 2h
   steps:
     - name: needed

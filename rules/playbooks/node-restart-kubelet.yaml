@@ -13,7 +13,7 @@ spec:
   destroys: nothing
   params:
     node: {type: node, required: true}
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api
+    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
   timeout: 20m
   steps:
     - name: look

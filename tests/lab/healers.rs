@@ -1,10 +1,11 @@
 //! Cluster API, Argo CD and Flux, by their own definitions, in a management cluster beside the one that is repaired.
+//! Karpenter and medik8s, which a person may have to answer for.
 
 use serde_json::{Value, json};
 
 use crate::{
     drains::Hands,
-    harness::{Kubernetes, Layout},
+    harness::{GENEROUS, Kubernetes, Layout, eventually},
 };
 
 const MACHINES: &str = "/apis/cluster.x-k8s.io/v1beta2/namespaces/default/machines";
@@ -80,6 +81,7 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     claim(kubernetes, "n2", "n1");
     assert_refused(&ours, "kubernetes.delete", &delete, "whose providerID or nodeRef is another");
     claim(kubernetes, "n2", "n2");
+    a_machine_that_somebody_paused_is_left_alone(&ours, above, &second);
     let asked = json!({
         "type": "OwnerRemediated", "status": "False", "reason": "Waiting", "message": "",
         "lastTransitionTime": "2026-01-02T03:04:05Z",
@@ -92,6 +94,76 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     assert_refused(&ours, pause, &n2, "cannot be paused");
     assert!(ours.changes("kubernetes.delete", &delete));
     assert!(above.get(&second).is_null() && !above.get(&first).is_null());
+}
+
+/// That of `n2`: by its own annotation, or by the condition that a pause of its cluster gives it.
+fn a_machine_that_somebody_paused_is_left_alone(ours: &Hands, above: &Kubernetes, machine: &str) {
+    let (pause, n2) = ("kubernetes.pause_healers", [("node", "n2")]);
+    let note =
+        |value: Value| json!({"metadata": {"annotations": {"cluster.x-k8s.io/paused": value}}});
+    above.patch(machine, &note(json!("")));
+    assert_refused(ours, pause, &n2, "somebody has paused it");
+    assert_eq!(notes(above, machine), json!({"cluster.x-k8s.io/paused": ""}));
+    above.patch(machine, &note(Value::Null));
+    let paused = json!({
+        "type": "Paused", "status": "True", "reason": "Paused", "message": "",
+        "lastTransitionTime": "2026-01-02T03:04:05Z",
+    });
+    above.patch(&format!("{machine}/status"), &json!({"status": {"conditions": [paused]}}));
+    assert_refused(ours, pause, &n2, "somebody has paused it");
+}
+
+/// Who was paused for a node, where a person answers for these.
+#[track_caller]
+fn paused_despite(hands: &Hands, node: &str, despite: &str) -> Value {
+    let done = hands.try_("kubernetes.pause_healers", &[("node", node), ("despite", despite)]);
+    done.unwrap().output.to_json()["paused"].clone()
+}
+
+fn karpenter_is_answered_for_and_kept_from_disrupting(kubernetes: &Kubernetes) {
+    let (pause, resume) = ("kubernetes.pause_healers", "kubernetes.resume_healers");
+    let labels = json!({"karpenter.sh/nodepool": "default"});
+    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "n3", "labels": labels}}));
+    let (ours, n3, path) = (Hands::on(kubernetes), [("node", "n3")], "/api/v1/nodes/n3");
+    assert_refused(&ours, pause, &n3, "`despite: [karpenter]`");
+    assert_refused(&ours, pause, &[n3[0], ("despite", "cluster-api")], "`despite: [karpenter]`");
+    assert!(notes(kubernetes, path).is_null());
+    let both = json!(["karpenter", "cluster-autoscaler"]);
+    assert_eq!(paused_despite(&ours, "n3", "karpenter"), both);
+    assert_eq!(notes(kubernetes, path)["karpenter.sh/do-not-disrupt"], "true");
+    assert!(ours.changes(resume, &n3) && notes(kubernetes, path).is_null());
+    let theirs = json!({"karpenter.sh/do-not-disrupt": "true"});
+    kubernetes.patch(path, &json!({"metadata": {"annotations": theirs}}));
+    assert_eq!(paused_despite(&ours, "n3", "karpenter"), both);
+    assert!(ours.changes(resume, &n3));
+    assert_eq!(notes(kubernetes, path), theirs, "a person's stays");
+}
+
+/// Its health check may keep its leases in any namespace, and would not see ours.
+fn medik8s_is_answered_for_where_no_lease_can_be_taken(kubernetes: &Kubernetes) {
+    let (group, schema) =
+        ("remediation.medik8s.io", json!({"openAPIV3Schema": {"type": "object"}}));
+    kubernetes.define(&json!({
+        "metadata": {"name": format!("nodehealthchecks.{group}")},
+        "spec": {
+            "group": group, "scope": "Cluster",
+            "names": {"kind": "NodeHealthCheck", "plural": "nodehealthchecks"},
+            "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema}],
+        },
+    }));
+    eventually(GENEROUS, "its group is told", || {
+        !kubernetes.get(&format!("/apis/{group}")).is_null()
+    });
+    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "n4"}}));
+    let (ours, pause, n4) = (Hands::on(kubernetes), "kubernetes.pause_healers", [("node", "n4")]);
+    assert_refused(&ours, pause, &n4, "`despite: [medik8s]`");
+    assert!(notes(kubernetes, "/api/v1/nodes/n4").is_null());
+    assert_eq!(paused_despite(&ours, "n4", "medik8s"), json!(["cluster-autoscaler"]));
+    kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
+    let done = ours.try_(pause, &n4).unwrap().output.to_json();
+    assert_eq!(done["paused"], json!(["medik8s", "cluster-autoscaler"]));
+    let (others, despite) = (Hands::on(kubernetes), [n4[0], ("despite", "medik8s")]);
+    assert_refused(&others, pause, &despite, "by its lease node-n4");
 }
 
 fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes) {
@@ -155,4 +227,6 @@ fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
     above.define_healers();
     machines_are_paused_and_deleted_where_they_are(&kubernetes, &above);
     what_deploys_a_workload_is_paused(&kubernetes, &above);
+    karpenter_is_answered_for_and_kept_from_disrupting(&kubernetes);
+    medik8s_is_answered_for_where_no_lease_can_be_taken(&kubernetes);
 }

@@ -147,6 +147,11 @@ impl Kubernetes {
         &mut self.daemons[0]
     }
 
+    /// The process of its controller-manager.
+    pub(crate) fn controllers(&mut self) -> &mut Daemon {
+        &mut self.daemons[1]
+    }
+
     /// Waits until the API server is ready.
     #[track_caller]
     pub(crate) fn await_api(&self) {
@@ -214,14 +219,19 @@ impl Kubernetes {
         let files = fs::read_dir(Tools::crds()).unwrap().map(|file| file.unwrap().path());
         let crds = files.map(|file| serde_yaml::from_slice(&fs::read(file).unwrap()).unwrap());
         for crd in crds.chain([helm_releases()]) {
-            self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &crd);
-            let spec = &crd["spec"];
-            let stored =
-                spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
-            let parts = [&spec["group"], &stored.unwrap()["name"], &spec["names"]["plural"]];
-            let all = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
-            eventually(GENEROUS, &format!("{all} is served"), || !self.get(&all).is_null());
+            self.define(&crd);
         }
+    }
+
+    /// Has it know one more kind of objects.
+    #[track_caller]
+    pub(crate) fn define(&self, crd: &Value) {
+        self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd);
+        let spec = &crd["spec"];
+        let stored = spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
+        let parts = [&spec["group"], &stored.unwrap()["name"], &spec["names"]["plural"]];
+        let all = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
+        eventually(GENEROUS, &format!("{all} is served"), || !self.get(&all).is_null());
     }
 
     /// A node's kubelet says that its network is not ready, or that it is again.

@@ -44,7 +44,7 @@ const POOL: &str = "karpenter.sh/nodepool";
 /// What keeps the health checks of Cluster API from a machine.
 const MACHINE: (&str, &str) = ("cluster.x-k8s.io/skip-remediation", "");
 /// Healers that a person may answer for.
-const DESPITE: &[&str] = &["karpenter", "cluster-api"];
+const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s"];
 
 /// `kubernetes.pause_healers`.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(super) struct Pause(ActionSpec);
 
 impl Pause {
     pub(super) fn new() -> Self {
-        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster.";
+        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; `medik8s`, where it keeps its leases elsewhere than in `medik8s-leases`.";
         let despite = optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), despite);
         Self(ActionSpec {
             args: vec![node(), uid(), despite],
@@ -157,6 +157,10 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<&'stati
     let mut paused = Vec::new();
     if lease::take(subject, hold).await? {
         paused.push("medik8s");
+    } else if !despite.contains(&"medik8s") && lease::is_needed(subject).await? {
+        return Err(refused(
+            "a node health check of medik8s may repair the node, too, and there is no namespace medik8s-leases for the lease that pauses it: have it keep its leases there (LEASE_NAMESPACE), or pause it (spec.pauseRequests) and say so by `despite: [medik8s]`",
+        ));
     }
     if kured::take(&subject.server, hold).await? {
         paused.push("kured");
