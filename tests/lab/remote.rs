@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::json;
 
 use crate::{
-    harness::{GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually},
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_run, await_seen,
         await_verdict, identities, try_route,
@@ -23,8 +23,29 @@ fn narrow(shell: &Shell, n: u8, paths: &str) {
     shell.run(n, &format!("grep -q ^restrict {key} || sed -i 's|^|{command}|' {key}"));
 }
 
+/// Nobody wrote the host key of `h1` down, and the configuration of ssh would take any that is new.
+fn a_machine_whose_key_is_not_known_is_refused(etcd: &Etcd, machines: &Machines<'_>) {
+    let config = machines.shell().config();
+    let known = config.with_file_name("known_hosts");
+    let [strict, all] = [config, &known].map(|file| fs::read_to_string(file).unwrap());
+    let (_, others) = all.split_once('\n').unwrap();
+    let lax = strict.replace("StrictHostKeyChecking yes", "StrictHostKeyChecking accept-new");
+    assert_ne!(lax, strict);
+    fs::write(config, lax).unwrap();
+    fs::write(&known, others).unwrap();
+    let quorate = automatic(etcd).on_machines(etcd, machines).start();
+    eventually(GENEROUS, "h1 is refused", || {
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        told.lines().any(|line| line.contains("h1") && line.contains("its host key is not the one"))
+    });
+    drop(quorate);
+    assert_eq!(fs::read_to_string(&known).unwrap(), others, "no key is learned");
+    fs::write(config, strict).unwrap();
+    fs::write(&known, &all).unwrap();
+}
+
 /// Its keeper says what quorate may touch, on the machine itself: no entry of an inventory widens that.
-/// Rows: E2.
+/// Rows: C19, C(n), E2.
 #[test]
 fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
     let test = "remote::a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else";
@@ -37,6 +58,7 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         (1..=3).for_each(|n| narrow(shell, n, if n == 2 { "/var/backups/etcd" } else { &all }));
         let said = shell.ask_as("quorate", 1, "touch /tmp/anything");
         assert!(said.is_err() || shell.ask(1, "ls /tmp/anything").is_err(), "{said:?}");
+        a_machine_whose_key_is_not_known_is_refused(&etcd, &machines);
         let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
         let doctor = || quorate.cli(&["doctor", CLUSTER]);
         try_route(&quorate);
