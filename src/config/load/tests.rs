@@ -305,6 +305,36 @@ fn what_leads_to_kubernetes_is_tried_out() {
     }
 }
 
+/// Rows: E26.
+#[test]
+fn the_cluster_that_manages_another_has_a_way_of_its_own() {
+    let folder = tempfile::tempdir().unwrap();
+    let hub = "clusters: [{name: a, cluster: {server: 'https://10.0.0.9:6443'}}]\n\
+               contexts: [{name: a, context: {cluster: a, user: a}}]\n";
+    fs::write(folder.path().join("hub"), hub).unwrap();
+    let load = |more: &str| {
+        let kubernetes = format!("    kubernetes: {{in_cluster: true{more}}}");
+        let text = GOOD.replace("    mode: auto", &kubernetes);
+        let Loaded { config, found, .. } = load("quorate.yaml", &text, folder.path());
+        let cluster = config.map(|config| config.clusters[0].clone());
+        let ways = cluster.map(|cluster| [cluster.kubernetes.clone(), cluster.management.clone()]);
+        (ways, found.iter().map(|found| found.id).collect::<Vec<_>>())
+    };
+    let good = |management| (Some([Some(Kubernetes::InCluster), management]), vec![]);
+    let hub = Kubernetes::Kubeconfig { file: folder.path().join("hub"), context: Some("a".into()) };
+    assert_eq!(load(""), good(None));
+    assert_eq!(load(", management: {kubeconfig: hub, context: a}"), good(Some(hub)));
+    for (management, id) in [
+        ("{kubeconfig: hub, context: b}", "Q416"),
+        ("{kubeconfig: none, context: a}", "Q404"),
+        ("{}", "Q102"),
+        ("{in_cluster: true, services: {}}", "Q101"),
+        ("hub", "Q103"),
+    ] {
+        assert_eq!(load(&format!(", management: {management}")), (None, vec![id]), "{management}");
+    }
+}
+
 #[test]
 fn a_control_plane_has_an_address() {
     with("{transport: local}", "{transport: local, control_plane: true}", &[("Q102", 21, 45)]);
