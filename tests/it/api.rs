@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::{domain::rules::action::ErrorKind, sim::State};
+use quorate::{domain::rules::action::ErrorKind, http::local, sim::State};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -168,6 +168,58 @@ async fn an_order_that_does_not_fit_is_a_conflict_with_its_run() {
     let order = json!({"playbook": "etcd-rebuild-hosts", "cluster": "c1", "params": {}});
     let plan = app.post("/api/v1/plans", &order).await.json;
     assert_eq!(plan["decision"]["reason"], "conflict", "{plan}");
+    app.stop().await;
+}
+
+/// Rows: C18, C(e).
+#[tokio::test]
+async fn who_orders_a_second_repair_is_told_of_the_one_in_progress() {
+    let (app, run) = asking().await;
+    let playbook = "etcd-rebuild-hosts";
+    let order = json!({"playbook": playbook, "cluster": "c1", "params": {}, "reason": "a test"});
+    let answer = app.post("/api/v1/runs", &order).await;
+    assert_eq!((answer.code, answer.error()), (409, "conflict"), "{}", answer.text);
+    assert_eq!(answer.json["error"]["run"], run.as_str());
+    let token = app.path(local::FILE).display().to_string();
+    let order = ["run", playbook, "--cluster", "c1", "--reason", "a test", "--token-file", &token];
+    let line = app.cli(&order).await;
+    assert_eq!((line.code, line.stdout.as_str()), (1, ""), "{}", line.stderr);
+    for said in [answer.message(), &line.stderr] {
+        assert!(said.contains("repair already in progress") && said.contains(&run), "{said}");
+    }
+    assert_eq!(app.get("/api/v1/runs").await.json["items"].as_array().unwrap().len(), 1);
+    app.stop().await;
+}
+
+/// The words of the first row under `health` in `quorate clusters c1`.
+async fn health_row(app: &TestApp) -> Vec<String> {
+    let page = app.cli(&["clusters", "c1"]).await.stdout;
+    let row = page.lines().skip_while(|line| !line.contains("NOT WELL SINCE")).nth(1);
+    row.unwrap_or_else(|| panic!("{page}")).split_whitespace().map(str::to_owned).collect()
+}
+
+/// Rows: C20.
+#[tokio::test]
+async fn the_health_record_tells_since_when_and_why_and_what_was_tried() {
+    let (app, run) = asking().await;
+    let ill = app.get("/api/v1/clusters/c1").await.json["health"][0].clone();
+    assert_eq!((&ill["part"], &ill["attempts"]), (&json!("etcd"), &json!(0)), "{ill:#}");
+    assert!(ill["unhealthy_since"].is_string() && ill["last_attempt"].is_null(), "{ill:#}");
+    assert!(ill["reason"].as_str().unwrap().starts_with("lost: "), "{ill:#}");
+    let row = health_row(&app).await;
+    assert!(
+        row[0] == "etcd" && row[1] != "well" && row.join(" ").contains("0 - - lost:"),
+        "{row:?}"
+    );
+    let yes = app.post(&format!("/api/v1/runs/{run}/approve"), &json!({"reason": "go on"})).await;
+    assert_eq!(yes.code, 200, "{}", yes.text);
+    let is_mended = |cluster: &Value| {
+        let etcd = &cluster["health"][0];
+        etcd["last_success"].is_string() && etcd["unhealthy_since"].is_null()
+    };
+    let well = app.eventually("/api/v1/clusters/c1", is_mended).await["health"][0].clone();
+    assert_eq!((&well["attempts"], &well["last_attempt"]), (&json!(1), &well["last_success"]));
+    assert_eq!(health_row(&app).await[..3], ["etcd", "well", "1"]);
     app.stop().await;
 }
 
