@@ -1,6 +1,6 @@
 //! An agent, spoken to as a server does; also as one does that was taken over.
 
-use std::path::Path;
+use std::{fs, path::Path};
 
 use serde_json::{Value as Json, json};
 use tokio::io::{DuplexStream, duplex, split};
@@ -30,7 +30,8 @@ async fn create_agent(dir: &Path) -> DuplexStream {
 
 fn mk_order(call: Call) -> Told {
     let with = json!(Act::of(call, Value::Null, Vec::new()));
-    Told::Ask(Ask { id: 1, cluster: "c1".into(), question: "act".into(), with, limit: ENDS })
+    let limit = Duration::from_hours(1);
+    Told::Ask(Ask { id: 1, cluster: "c1".into(), question: "act".into(), with, limit })
 }
 
 /// `None` where the agent ends without one.
@@ -104,4 +105,58 @@ async fn a_member_is_given_no_setting_but_those_for_joining() {
         let args = [("member", Value::str("m1")), ("args", Value::map([(name, Value::str("/x"))]))];
         assert_eq!(done(dir.path(), mk_call("host.service.set_args", &args)).await, expect);
     }
+}
+
+/// The length of all files below a path.
+fn bytes_in(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| bytes_in(&entry.path())).sum(),
+        Err(_) => fs::metadata(path).map_or(0, |file| file.len()),
+    }
+}
+
+/// Data of `m1`, which is down: `bytes` of log, and then a hole that nobody copies to its end.
+fn create_endless_data(dir: &Path, bytes: usize) {
+    let member = dir.join("m1/data/member");
+    for part in ["wal", "snap"] {
+        fs::create_dir_all(member.join(part)).unwrap();
+    }
+    fs::write(dir.join("status"), "").unwrap();
+    fs::write(member.join("snap/db"), "db").unwrap();
+    fs::write(member.join("wal/0.wal"), vec![7; bytes]).unwrap();
+    let log = fs::File::options().write(true).open(member.join("wal/0.wal")).unwrap();
+    log.set_len(1 << 40).unwrap();
+}
+
+/// Rows: E22.
+#[tokio::test]
+async fn a_long_copy_tells_how_far_it_is_and_ends_when_it_is_cancelled() {
+    let dir = tempfile::tempdir().unwrap();
+    let backups = dir.path().join("backups");
+    create_endless_data(dir.path(), 2 << 20);
+    let mut line = create_agent(dir.path()).await;
+    let args = [("member", Value::str("m1")), ("to", Value::str("backup"))];
+    frame::write(&mut line, &mk_order(mk_call("etcd.data_copy", &args))).await.unwrap();
+    let began = Instant::now();
+    while bytes_in(&backups) < 2 << 20 {
+        assert!(began.elapsed() < Duration::from_mins(1), "nothing is copied");
+        frame::write(&mut line, &Told::Beat).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    // progress is told every few seconds
+    tokio::time::pause();
+    tokio::time::advance(BEAT).await;
+    tokio::time::resume();
+    let (id, bytes) = loop {
+        match frame::read(&mut line).await.unwrap() {
+            Some(Reply::Progress(id, bytes)) => break (id, bytes),
+            Some(Reply::Hello(_) | Reply::Beat) => {}
+            other => panic!("{other:?}"),
+        }
+    };
+    assert!(id == 1 && bytes > 0, "{id}: {bytes}");
+    frame::write(&mut line, &Told::Cancel(id)).await.unwrap();
+    let failure = await_answer(&mut line).await.expect("it answers").unwrap_err();
+    assert!(failure.message.contains("cut off") && !failure.still_running, "{failure}");
+    assert!(bytes_in(&backups) < 1 << 20, "half a copy is left");
 }

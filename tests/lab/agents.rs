@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The processes that quorate started as agents.
-fn agents(quorate: &mut Quorate) -> Vec<Pid> {
+pub(crate) fn agents(quorate: &mut Quorate) -> Vec<Pid> {
     let parent = quorate.daemon().pid().unwrap().to_string();
     let entries = fs::read_dir("/proc").unwrap().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());

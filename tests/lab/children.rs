@@ -1,11 +1,13 @@
-//! SIGKILL of quorate while a tool of its own works on the patient's data: nothing of it stays.
+//! SIGKILL of quorate, or of its agent, while a tool of its own works on the patient's data: nothing of it stays.
 
 use std::{fs, path::Path};
 
+use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, TestDir, Tools, eventually},
+    agents::agents,
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, TestDir, Tools, eventually},
     story::{
         REPAIR, alert, assert_rebuilt, automatic, await_member_at, await_run, await_seen, runs,
         script,
@@ -80,25 +82,31 @@ fn a_restore_ends_with_quorate_and_is_made_anew_by_the_resumed_run() {
     assert_eq!(runs(&quorate).len(), 1);
 }
 
-/// Rows: E2, E22, B12.
-#[test]
-fn a_scratch_copy_ends_with_quorate_and_is_started_again_by_the_resumed_run() {
-    let etcd = Layout::of(3).start();
-    let dir = TestDir::new("stuck");
-    let mut quorate = automatic(&etcd)
+/// The only survivor is silent, so it is read by copy: there etcdutl will be stuck.
+fn read_by_copy(setup: Setup, etcd: &Etcd, dir: &TestDir) -> Quorate {
+    let quorate = setup
         .grace("{for: 4s, samples: 3, max_gap: 4s}")
         .set("/watch/timeout", json!("1s"))
-        .set("/clusters/0/etcd/backups", backups_of(&etcd))
-        .set("/clusters/0/etcd/tools/etcdutl", stuck_etcdutl(&dir, "snapshot-status"))
+        .set("/clusters/0/etcd/backups", backups_of(etcd))
+        .set("/clusters/0/etcd/tools/etcdutl", stuck_etcdutl(dir, "snapshot-status"))
         .start();
     let kept = etcd.put_many("m1", "k", 100);
     await_seen(&quorate, kept);
-    await_member_at(&etcd, "m3", kept);
+    await_member_at(etcd, "m3", kept);
     etcd.stop("m3");
     etcd.destroy("m1");
     etcd.destroy("m2");
     etcd.start("m3");
     alert(&quorate);
+    quorate
+}
+
+/// Rows: E2, E22, B12.
+#[test]
+fn a_scratch_copy_ends_with_quorate_and_is_started_again_by_the_resumed_run() {
+    let etcd = Layout::of(3).start();
+    let dir = TestDir::new("stuck");
+    let mut quorate = read_by_copy(automatic(&etcd), &etcd, &dir);
     let pid = await_stuck(&dir);
     assert!(!copies(&etcd).is_empty());
     assert_ends_with(&mut quorate, &pid);
@@ -107,5 +115,26 @@ fn a_scratch_copy_ends_with_quorate_and_is_started_again_by_the_resumed_run() {
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
     assert_eq!(runs(&quorate).len(), 1);
+    assert_eq!(copies(&etcd), Vec::<String>::new());
+}
+
+/// quorate lives on, and has it done over a new connection.
+/// Rows: E2, E22.
+#[test]
+fn a_scratch_copy_and_its_tool_end_with_the_agent_that_started_them() {
+    let etcd = Layout::of(3).start();
+    let dir = TestDir::new("stuck");
+    let mut quorate = read_by_copy(automatic(&etcd).by_agents(), &etcd, &dir);
+    let (tool, old) = (await_stuck(&dir), copies(&etcd));
+    assert!(!old.is_empty());
+    for agent in agents(&mut quorate) {
+        kill_process(agent, Signal::KILL).unwrap();
+    }
+    eventually(GENEROUS, "etcdutl has ended with its agent", || !is_there(&tool));
+    eventually(GENEROUS, "the copy has ended with its agent", || {
+        !old.iter().any(|pid| is_there(pid))
+    });
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
     assert_eq!(copies(&etcd), Vec::<String>::new());
 }
