@@ -28,7 +28,7 @@ const API: &str = "KubeAPIDown";
 #[derive(Default)]
 struct Situation {
     name: &'static str,
-    /// Members, the kubelets of nodes, or `api`.
+    /// Members, the kubelets of nodes, `api` or `controllers`.
     dead: &'static [&'static str],
     /// Nodes whose network is broken.
     unready: &'static [&'static str],
@@ -36,10 +36,14 @@ struct Situation {
     deleted: Option<&'static str>,
     /// Alerts by name; that of a node stands for `KubeNodeNotReady` about it.
     alerts: &'static [&'static str],
+    /// Where the usual one is too short.
+    grace: Option<&'static str>,
     /// Of etcd and of the API servers.
     verdicts: [&'static str; 2],
     /// Responses, each with its reason or with the playbook that it would run.
     decided: &'static [(&'static str, &'static str)],
+    /// Nodes, each with words of the reason for its verdict.
+    reasons: &'static [(&'static str, &'static str)],
 }
 
 fn observer(setup: Setup, kubernetes: &Kubernetes) -> Quorate {
@@ -67,7 +71,11 @@ impl Situation {
             self.dead.iter().partition(|one| one.starts_with('n'));
         if works {
             for one in &others {
-                if *one == "api" { kubernetes.api_server().start() } else { etcd.start(one) }
+                match *one {
+                    "api" => kubernetes.api_server().start(),
+                    "controllers" => kubernetes.controllers().start(),
+                    member => etcd.start(member),
+                }
             }
             etcd.wait_leader();
             kubernetes.await_api();
@@ -84,7 +92,11 @@ impl Situation {
             kubernetes.set_network(node, works);
         }
         for one in others.into_iter().filter(|_| !works) {
-            if one == "api" { kubernetes.api_server().kill9() } else { etcd.kill9(one) }
+            match one {
+                "api" => kubernetes.api_server().kill9(),
+                "controllers" => kubernetes.controllers().kill9(),
+                member => etcd.kill9(member),
+            }
         }
     }
 
@@ -104,9 +116,12 @@ impl Situation {
                             && decision["text"].to_string().contains(what))
                 })
         };
+        let is_told =
+            |(node, why): &(&str, &str)| view["nodes"][node]["why"].to_string().contains(why);
         view["verdict"] == self.verdicts[0]
             && view["api"]["verdict"] == self.verdicts[1]
             && self.decided.iter().all(is_decided)
+            && self.reasons.iter().all(is_told)
     }
 
     /// Its alerts fire, and quorate makes of them what it should.
@@ -137,7 +152,9 @@ fn check(situations: &[Situation]) {
         kubernetes.patch(&format!("/api/v1/nodes/{node}"), &zone);
     }
     for situation in situations {
-        let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
+        let setup =
+            situation.grace.into_iter().fold(prompt(Setup::of(&etcd, CLUSTER)), Setup::grace);
+        let quorate = observer(setup, &kubernetes);
         situation.set(&etcd, &mut kubernetes, false);
         situation.is_answered_by(&quorate);
         drop(quorate);
@@ -245,6 +262,17 @@ fn without_them_one_node_is_told_from_many_and_from_the_api() {
             alerts: &["n4"],
             verdicts: ["healthy", "up"],
             decided: &[("node-not-ready", "unknown")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "a kubelet dies, and no controller-manager is there to say so",
+            dead: &["controllers", "n4"],
+            alerts: &["n4"],
+            // only its lease tells, which is looked at while an incident is open
+            grace: Some("{for: 5m, samples: 2, max_gap: 9s}"),
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "grace")],
+            reasons: &[("n4", "look at the controller-manager"), ("n3", "its kubelet says so")],
             ..Situation::default()
         },
     ]);
