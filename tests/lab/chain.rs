@@ -2,15 +2,15 @@
 //!
 //! `deploy/demo/run --kubernetes` shows this, so it tells what happens.
 
-use std::{collections::BTreeSet, time::Instant};
+use std::{collections::BTreeSet, fs, time::Instant};
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        Alertmanager, By, Etcd, Hosts, Kubernetes, Layout, Machines, Planes, Prometheus, Quorate,
-        Setup, Unit, eventually, tell,
+        Alertmanager, By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Prometheus,
+        Quorate, Setup, Unit, eventually, repository, tell,
     },
     story::{CLUSTER, REPAIR, automatic, await_seen, cluster, incidents, runs},
 };
@@ -111,6 +111,22 @@ fn assert_order(quorate: &Quorate) {
     tell(&format!("from the decision until the new kubelet had lived for 2 s: {took:#}"));
 }
 
+/// These may be empty where there is no Kubernetes, as in the demo that asks all others.
+#[track_caller]
+fn assert_panels_have_data(prometheus: &Prometheus) {
+    for (dashboard, title, value) in [
+        ("cluster", "Are the API servers up?", 0.0),
+        ("cluster", "How are the nodes?", 4.0),
+        ("fleet", "How are the nodes?", 4.0),
+    ] {
+        let file = fs::read(repository(&format!("dashboards/{dashboard}.json"))).unwrap();
+        let all: Value = serde_json::from_slice(&file).unwrap();
+        let panel = all["panels"].as_array().unwrap().iter().find(|panel| panel["title"] == title);
+        let query = text(&panel.unwrap()["targets"][0]["expr"]).replace("$cluster", CLUSTER);
+        eventually(GENEROUS, title, || prometheus.query(&query) == Some(value));
+    }
+}
+
 /// Rows: C4, C9, C14, C19, C(f), E9, E24.
 #[test]
 fn etcd_is_rebuilt_then_the_one_broken_node_is_repaired_and_nothing_else() {
@@ -126,6 +142,7 @@ fn etcd_is_rebuilt_then_the_one_broken_node_is_repaired_and_nothing_else() {
         let prometheus = Prometheus::wanted()
             .scrape_etcd(&etcd, CLUSTER)
             .scrape("kube-state-metrics", &[kubernetes.start_state_metrics()], Some(CLUSTER))
+            .scrape("quorate", &[setup.webhook().replace("/api/v1/webhook", "")], None)
             .job(planes.job(CLUSTER))
             .shipped_rules("4s")
             .alert_to(&alertmanager)
@@ -170,6 +187,7 @@ fn etcd_is_rebuilt_then_the_one_broken_node_is_repaired_and_nothing_else() {
         assert_order(&quorate);
         assert!(!incidents(&quorate, RESPONSES[1]).is_empty(), "no alert about the API came");
         story.until("all nodes are ready", all_ready);
+        assert_panels_have_data(&prometheus);
         assert_eq!((kubelets(), uid(), etcd.count_keys("m3", "k")), (before, n4, Some(50)));
         assert!(!kubernetes.get("/api/v1/nodes").to_string().contains("quorate.dev"));
         story.say(
