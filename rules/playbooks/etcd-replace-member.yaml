@@ -48,6 +48,10 @@ spec:
             expect:
               that: '!has(steps.unit.output.unwritable)'
               message: "${m} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
+          - name: startable
+            expect:
+              that: '!has(steps.unit.output.unstartable)'
+              message: "${m} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
           - name: nobodys
             expect:
               that: >-

@@ -27,11 +27,11 @@ spec:
     - name: can_start
       expect:
         that: >-
-          steps.state.output.running && !has(steps.state.output.forces)
+          steps.state.output.running && !has(steps.state.output.forces) && !has(steps.state.output.unstartable)
           && (!has(steps.state.output.masked) || !steps.state.output.masked || has(steps.state.output.left_by))
         message: >-
-          ${params.member} is not stopped, for it could not be started again: it does not run by now, or it is masked, or
-          it runs with --force-new-cluster, with which its next start throws the other members out. Put that right first.
+          ${params.member} is not stopped, for it could not be started again: it does not run by now, or it is masked, or its
+          kubelet is down, or it runs with --force-new-cluster, with which its next start throws the other members out. Put that right first.
 
     - name: ask
       approve: {show: [evidence, commands]}

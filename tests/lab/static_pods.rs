@@ -7,7 +7,7 @@ use crate::{
     members,
     story::{
         CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_run,
-        await_seen, cli, identities, runs, step, try_route,
+        await_seen, cli, identities, own_revision, runs, step, try_route,
     },
 };
 
@@ -43,8 +43,8 @@ fn orphan(shell: &Shell, n: u8, meanwhile: &str) {
         "clusters": [{"name": "lab", "cluster": {"server": "https://127.0.0.1:6443"}}],
         "contexts": [{"name": "lab", "context": {"cluster": "lab"}}],
     });
-    shell.write_file(n, "/root/kubeconfig", kubeconfig.to_string());
-    let unit = "sed -i '/^ExecStart/s|$| --kubeconfig=/root/kubeconfig|' /etc/systemd/system/kubelet.service";
+    shell.write_file(n, "/opt/kubeconfig", kubeconfig.to_string());
+    let unit = "sed -i '/^ExecStart/s|$| --kubeconfig=/opt/kubeconfig|' /etc/systemd/system/kubelet.service";
     restart_kubelet(shell, n, &format!("{unit} && systemctl daemon-reload && {meanwhile}"));
 }
 
@@ -73,6 +73,10 @@ fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
         shell.run(1, &format!("cp {MANIFEST} {MANIFEST}.bak"));
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
         assert!(told.contains("etcd.yaml.bak defines the same pod"), "{told}");
+        shell.run(2, "systemctl stop kubelet");
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("no kubelet runs on its host"), "{told}");
+        shell.run(2, "systemctl start kubelet");
         // a kubelet forgets a pod with any of its files, and finds it again within 20 s
         restart_kubelet(
             shell,
@@ -96,8 +100,9 @@ fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
     });
 }
 
-/// The survivor was restarted without a quorum, and no kubelet reaches an API server.
-/// Rows: E2, E3.
+/// The survivor was restarted without a quorum, and no kubelet reaches an API server. The two others are started
+/// again and again without data: while it is stopped for its copy, they would form an empty cluster.
+/// Rows: E2, E3, E7, E19.
 #[test]
 fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
     let test = "static_pods::a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod";
@@ -106,15 +111,20 @@ fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
         let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
         let manifests = files(shell);
         for n in [2, 3] {
-            orphan(shell, n, LOSE_DATA);
+            shell.run(n, &format!("systemctl stop kubelet && {LOSE_DATA}"));
         }
         let old = etcd.pid("m1");
         orphan(shell, 1, "pkill -KILL -x etcd");
         eventually(GENEROUS, "m1 runs again", || {
             etcd.pid("m1").is_some_and(|new| Some(new) != old)
         });
+        eventually(GENEROUS, "m1 has read its data", || own_revision(&etcd, "m1").is_some());
+        for n in [2, 3] {
+            orphan(shell, n, "true");
+        }
         alert(&quorate);
         let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "blank[m2].blank_stop"), "done");
         assert_eq!(step(&run, "save[m1].quiet_copy"), "done");
         assert_rebuilt(&etcd, &quorate, 100);
         assert_eq!(files(shell), manifests);
@@ -123,26 +133,39 @@ fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
 
 /// Rows: E6, E19.
 #[test]
-fn a_pod_that_hangs_is_restarted_one_without_data_replaced_and_one_taken_away_left() {
-    let test = "static_pods::a_pod_that_hangs_is_restarted_one_without_data_replaced_and_one_taken_away_left";
+fn a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for() {
+    let test = "static_pods::a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for";
     Hosts::with(3, test, |hosts| {
         let machines = Machines::boot_for_containers(hosts);
         let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
         let (manifests, first) = (files(shell), etcd.pid("m1"));
-        etcd.pause("m2");
+        // after that its kubelet waits for 40 s
+        for _ in 0..4 {
+            eventually(GENEROUS, "m2 serves", || etcd.status("m2").is_some());
+            shell.run(2, "pkill -KILL -x etcd && pidwait -x etcd; true");
+        }
         members::alert(&quorate);
-        assert_eq!(await_next(&quorate, 0)["playbook"], "etcd-restart-member");
+        assert_eq!(await_next(&quorate, 0)["playbook"], "etcd-start-members");
+        etcd.pause("m2");
+        assert_eq!(await_next(&quorate, 1)["playbook"], "etcd-restart-member");
         await_seen(&quorate, etcd.put_many("m1", "more", 1));
 
         let old = identities(&etcd)["m3"];
         restart_kubelet(shell, 3, LOSE_DATA);
-        assert_eq!(await_next(&quorate, 1)["playbook"], "etcd-replace-member");
+        // somebody's automation puts the manifest back while the member joins by its copy
+        shell.run(3, &format!("cp -p {MANIFEST} /etc/kubernetes/own"));
+        let joins = "until pgrep -f 'state=[e]xisting'; do sleep 0.1; done";
+        shell
+            .run(3, &format!("timeout 300 sh -c \"{joins}\" && mv /etc/kubernetes/own {MANIFEST}"));
+        assert_eq!(await_next(&quorate, 2)["playbook"], "etcd-replace-member");
         assert_ne!(identities(&etcd)["m3"], old);
         assert_rebuilt(&etcd, &quorate, 100);
+        assert!(!shell.run(3, "pgrep -ax etcd").contains("existing"), "it runs by the copy");
+        shell.run(3, "cd /etc/kubernetes && rm .quorate/etcd.superseded-* && rmdir .quorate");
         assert_eq!((files(shell), etcd.pid("m1")), (manifests, first));
 
-        shell.run(2, &format!("mv {MANIFEST} /root"));
-        eventually(REPAIR, "a third run begins", || runs(&quorate).len() > 2);
+        shell.run(2, &format!("mv {MANIFEST} /opt"));
+        eventually(REPAIR, "one more run begins", || runs(&quorate).len() > 3);
         let run = await_run(&quorate, &["failed"]);
         let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
         assert!(told.contains("m2 is masked: somebody wants it off"), "{told}");

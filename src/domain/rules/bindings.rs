@@ -50,8 +50,9 @@ impl Variables for Bindings {
     }
 }
 
-/// Parameters, and whether anything else was asked for.
+/// The entry and the parameters, and whether anything else was asked for.
 struct Given<'p> {
+    cluster: &'p Value,
     params: &'p Value,
     more: Cell<bool>,
 }
@@ -65,7 +66,11 @@ impl Given<'_> {
 
 impl Variables for Given<'_> {
     fn root(&self, name: &str) -> Option<Value> {
-        if name == "params" { Some(self.params.clone()) } else { self.unknown() }
+        match name {
+            "params" => Some(self.params.clone()),
+            "cluster" => Some(self.cluster.clone()),
+            _ => self.unknown(),
+        }
     }
 
     fn host_of(&self, _: HostOf, _: &str) -> Option<Value> {
@@ -78,9 +83,9 @@ impl Variables for Given<'_> {
     }
 }
 
-/// Whether parameters alone make a condition false, whatever else will be.
-pub fn rule_out(params: &Value, when: &Expr) -> bool {
-    let given = Given { params, more: Cell::new(false) };
+/// Whether the cluster's entry and parameters alone make a condition false, whatever else will be.
+pub fn rule_out(cluster: &Value, params: &Value, when: &Expr) -> bool {
+    let given = Given { cluster, params, more: Cell::new(false) };
     when.truth(&given) == Ok(false) && !given.more.get()
 }
 
@@ -198,7 +203,10 @@ pub fn with_services(hosts: Option<&Value>, seen: &Hosts) -> Value {
 /// `api`: the API servers.
 pub fn api_value(judgement: &Servers) -> Value {
     let servers = judgement.servers.iter().filter_map(|server| {
-        let ready = server.standing.is_ready().map(|ready| ("ready", Value::Bool(ready)));
+        // behind a balancer only its host can say so: it is not to be restarted, nor waited for in vain
+        let is_ready_there = (server.standing == servers::Standing::Unreached).then_some(true);
+        let ready = server.standing.is_ready().or(is_ready_there);
+        let ready = ready.map(|ready| ("ready", Value::Bool(ready)));
         let host = ("host", Value::str(server.host.as_ref()?.as_str()));
         Some(Value::map([host].into_iter().chain(ready)))
     });
@@ -263,7 +271,7 @@ mod tests {
         let schema = Schema::default().with("params", params).with("steps", steps);
         let is_out = |when: &str| {
             let params = Value::map([("force", Value::Bool(false))]);
-            rule_out(&params, &Expr::compile(when, &schema).unwrap())
+            rule_out(&Value::Null, &params, &Expr::compile(when, &schema).unwrap())
         };
         assert!(is_out("params.force"));
         assert!(!is_out("!params.force"));

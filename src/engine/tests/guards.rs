@@ -259,8 +259,8 @@ async fn an_old_member_that_is_back_is_told_until_it_is_gone_and_no_longer() {
 #[tokio::test(start_paused = true)]
 async fn a_playbook_of_which_no_plan_can_be_made_is_told_and_counted() {
     let mut files = shipped();
-    let with = "when: 'cluster.etcd.layout == \"hosts\"', with: {bump: \"${signals.api.firing}\"}}";
-    files[0].1 = files[0].1.replace("when: 'cluster.etcd.layout == \"hosts\"'}", with);
+    let with = "after: 0s, with: {bump: \"${signals.api.firing}\"},";
+    files[0].1 = files[0].1.replace("after: 0s,", with);
     assert!(files[0].1.contains("with:"));
     let setup = Setup { rules: Some(files), ..Setup::new(Mode::Auto) };
     let bed = Bed::seen(three(), setup).await;

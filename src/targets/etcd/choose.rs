@@ -328,7 +328,7 @@ fn no_survivor(found: &Found<'_>) -> Failure {
     let why: Vec<String> =
         found.passed_over().map(|(member, why)| format!("{member}: {why}")).collect();
     let why = if why.is_empty() { "no member's data could be read".into() } else { why.join("; ") };
-    refused(&format!("no survivor ({why}). Restore the newest backup by hand"))
+    refused(&format!("no survivor ({why}). Mend that; only if none has data, restore a backup"))
 }
 
 fn invalid(message: &str) -> Failure {

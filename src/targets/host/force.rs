@@ -42,8 +42,16 @@ pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
 
 /// What it was given for a setting, as an argument or as a variable.
 pub(super) fn setting(process: &Process, name: &str) -> Option<String> {
-    let given = || variable(&environment(&proc(process)), &variable_of(name)).map(str::to_owned);
-    flag(&process.argv, name).map(str::to_owned).or_else(given)
+    given(&process.argv, &environment(&proc(process)), name).map(str::to_owned)
+}
+
+/// The same among these.
+pub(super) fn given<'a>(
+    argv: &'a [String],
+    environment: &'a [String],
+    name: &str,
+) -> Option<&'a str> {
+    flag(argv, name).or_else(|| variable(environment, &variable_of(name)))
 }
 
 /// The variable by which etcd takes an argument, too.
@@ -93,8 +101,7 @@ fn told_to_join(
         let config: serde_yaml::Value = serde_yaml::from_str(&read(Path::new(file))?).ok()?;
         config.get(STATE).and_then(serde_yaml::Value::as_str).map(str::to_owned)
     } else {
-        let said = flag(argv, STATE);
-        said.or_else(|| variable(environment, "ETCD_INITIAL_CLUSTER_STATE")).map(str::to_owned)
+        given(argv, environment, STATE).map(str::to_owned)
     };
     let is_etcd = || Path::new(argv.first()?).file_name().filter(|name| *name == "etcd");
     match said {

@@ -24,6 +24,7 @@ pub(crate) mod process;
 pub(crate) mod questions;
 pub mod remote;
 pub(crate) mod run;
+mod runtime;
 pub(crate) mod service;
 mod store;
 mod tail;

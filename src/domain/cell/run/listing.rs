@@ -187,8 +187,9 @@ impl<'a> Listing<'a> {
     }
 
     fn list(&mut self, steps: &[Step], scope: &Path, shown: &Shown) {
-        let params = self.bindings.values.get("params").cloned().unwrap_or(Value::Null);
-        let is_out = |when: &Expr| bindings::rule_out(&params, when);
+        let [cluster, params] = ["cluster", "params"]
+            .map(|name| self.bindings.values.get(name).cloned().unwrap_or(Value::Null));
+        let is_out = |when: &Expr| bindings::rule_out(&cluster, &params, when);
         for step in steps.iter().filter(|step| !step.when.as_ref().is_some_and(is_out)) {
             let path = scope.step(step.name.as_str());
             if self.run.is_some_and(|run| run.steps.contains_key(&path)) {

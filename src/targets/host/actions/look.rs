@@ -25,7 +25,7 @@ use crate::{
             files::{self, blocking},
             force, mounts,
             process::{self, Hang},
-            service::{Found, STATUS, disabled, found, left_by, seen_up},
+            service::{Found, STATUS, disabled, found, left_by, seen_up, unstartable},
         },
         http::{self, LATE, Trust},
         knock,
@@ -58,12 +58,13 @@ impl Look {
                 ("disabled", Type::Bool),
                 ("data", Type::Word(DATA)),
                 ("unwritable", Type::Str),
+                ("unstartable", Type::Str),
             ]),
             ..ActionSpec::new(
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, is masked or disabled, which earlier run left it so, where it is told to force a new cluster, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started, which earlier run left it so, where it is told to force a new cluster, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -135,6 +136,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(masked.map(|masked| ("masked", Value::Bool(masked))))
         .chain(left_by.map(|run| ("left_by", Value::str(run))))
         .chain(disabled.map(|disabled| ("disabled", Value::Bool(disabled))))
+        .chain(unstartable(member).await.map(|why| ("unstartable", Value::str(why))))
         .chain(unwritable.flatten().map(|why| ("unwritable", Value::str(why))))
         .chain(data.map(|data| ("data", Value::str(data.label()))));
     Ok(Done { output: Value::map(fields), changed: false })

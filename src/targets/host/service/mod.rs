@@ -258,6 +258,14 @@ pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
     }
 }
 
+/// Why its manager could not start it now, where that is known.
+pub(super) async fn unstartable(member: &Member) -> Option<String> {
+    match &member.service {
+        Service::Command(_) | Service::Systemd(_) => None,
+        Service::StaticPod(_) => static_pod::unstartable().await,
+    }
+}
+
 /// Fails where a repair could not manage it, with what to do. It returns what else is to be known, in words
 /// that may follow a sentence.
 pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Failure> {

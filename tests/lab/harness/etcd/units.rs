@@ -37,10 +37,10 @@ impl Unit {
         };
         let prepare = match self {
             Self::Kubeadm => {
-                put("root/node", include_str!("../units/node"));
-                put("root/kubeadm", include_str!("units/kubeadm"));
+                put("opt/node", include_str!("../units/node"));
+                put("opt/kubeadm", include_str!("units/kubeadm"));
                 let Member { name, address, .. } = member;
-                return format!("bash /root/kubeadm {name} {address} {}", flags.join(" "));
+                return format!("bash /opt/kubeadm {name} {address} {}", flags.join(" "));
             }
             Self::Debian => {
                 put("lib/systemd/system/etcd.service", include_str!("units/debian.service"));

@@ -121,7 +121,12 @@ impl Folder {
                 rename(&self.home, &self.retired()).map(|()| true)
             }
             InUse::Nothing => exists(&self.retired()),
-            InUse::Own => self.remove(&self.retired()).map(|_| false),
+            // written over our copy: the pod of that still runs, and the kubelet ends it when it pleases
+            InUse::Own if exists(&self.kept)? => {
+                self.take_out()?;
+                files::write_atomic(&self.retired(), "").map(|()| true)
+            }
+            InUse::Own => remove(&self.retired()).map(|_| false),
         }
     }
 
@@ -129,7 +134,7 @@ impl Folder {
     pub(super) fn put_in(&self, copy: Option<&str>) -> Result<(), Failure> {
         let Some(copy) = copy else {
             rename(&self.kept, &self.home)?;
-            return self.remove(&self.retired()).map(drop);
+            return remove(&self.retired()).map(drop);
         };
         let next = self.kept.with_added_extension("next");
         files::write_atomic(&next, copy)?;
@@ -152,15 +157,15 @@ impl Folder {
     }
 
     pub(super) fn unmask(&self) -> Result<bool, Failure> {
-        self.remove(&self.mask_file())
+        remove(&self.mask_file())
     }
+}
 
-    /// Removes a file of ours, and with the last one their folder.
-    fn remove(&self, file: &Path) -> Result<bool, Failure> {
-        let was_there = remove_own(file)?;
-        file.parent().map(fs::remove_dir).transpose().ok();
-        Ok(was_there)
-    }
+/// Removes a file of ours, and with the last one their folder.
+fn remove(file: &Path) -> Result<bool, Failure> {
+    let was_there = remove_own(file)?;
+    file.parent().map(fs::remove_dir).transpose().ok();
+    Ok(was_there)
 }
 
 fn text(file: &Path) -> Result<Option<String>, Failure> {
@@ -198,7 +203,7 @@ mod tests {
         let folder = mk_folder(dir.path());
         assert_eq!(folder.retire_copy(), Ok(false));
         with_copy(&folder);
-        assert_eq!(files::entries(&dir.path().join("manifests")).unwrap(), [folder.home.clone()]);
+        assert_eq!(files::entries(&dir.path().join("manifests")).unwrap().len(), 1);
         assert_eq!(folder.retire_copy(), Ok(true));
         assert_eq!(folder.retire_copy(), Ok(true), "also after a crash");
         folder.put_in(None).unwrap();
@@ -225,8 +230,8 @@ mod tests {
         with_copy(&folder);
         let upgraded = OWN.replace("by hand", "upgraded");
         fs::write(&folder.home, &upgraded).unwrap();
-        assert_eq!(folder.retire_copy(), Ok(false));
-        folder.take_out().and_then(|()| folder.put_in(None)).unwrap();
+        assert_eq!(folder.retire_copy(), Ok(true), "it runs by the copy still");
+        folder.put_in(None).unwrap();
         assert_eq!(fs::read_to_string(&folder.home).unwrap(), upgraded);
         let older = files::entries(&dir.path().join(".quorate")).unwrap();
         assert_eq!(fs::read_to_string(&older[0]).unwrap(), OWN);

@@ -38,6 +38,17 @@ impl Manifest {
         Some(format!("{place} from the next start on; see {}", home.display()))
     }
 
+    /// Whether a start without data would make it a cluster of one, whatever the other members say.
+    pub(super) fn founds_alone(&self) -> bool {
+        items(&self.0["spec"]["containers"]).filter(|one| is_etcd(one)).any(|etcd| {
+            let (argv, variables) = (argv(etcd), variables(etcd));
+            let given = |name| force::given(&argv, &variables, name);
+            force::config_file(&argv, &variables).is_none()
+                && given("initial-cluster-state") != Some("existing")
+                && !given("initial-cluster").is_some_and(|all| all.contains(','))
+        })
+    }
+
     /// A copy with these arguments behind its own: of two etcd takes the last.
     pub(super) fn with(
         &self,
@@ -128,6 +139,19 @@ mod tests {
         });
         assert_eq!(pod["spec"]["containers"], json!([{"command": ["backup"]}, etcd]));
         assert!(pod["metadata"]["name"].as_str().unwrap().starts_with("etcd-joins-"));
+    }
+
+    /// Rows: E4, E7.
+    #[test]
+    fn kubeadm_s_first_member_is_known_by_naming_nobody_else() {
+        for (flags, expected) in [
+            ("--initial-cluster=a=https://a:2380", true),
+            ("--initial-cluster=a=https://a:2380, --initial-cluster-state=existing", false),
+            ("'--initial-cluster=a=https://a:2380,b=https://b:2380'", false),
+        ] {
+            let text = format!("spec: {{containers: [{{command: [etcd, {flags}]}}]}}");
+            assert_eq!(Manifest::parse(&text, Path::new("")).unwrap().founds_alone(), expected);
+        }
     }
 
     /// Rows: E7, E8.

@@ -12,7 +12,6 @@
 
 mod folder;
 mod manifest;
-mod runtime;
 
 use std::{
     collections::BTreeMap,
@@ -40,12 +39,13 @@ use crate::{
         files::{self, blocking},
         force,
         manifests::{NOTICES, kept},
-        process,
+        process, runtime,
     },
 };
 
-/// By then a kubelet that was about to start a pod when its manifest went has made the pod's sandbox.
-const BEGINS: Duration = Duration::from_secs(2);
+/// By then a kubelet that was about to start a pod when its manifest went has made the pod's sandbox, and has
+/// forgotten one that it had rejected: it tidies every 2 s.
+const BEGINS: Duration = Duration::from_secs(4);
 /// How long a process has to end before its own manifest is put back: a kubelet's usual grace, and some more.
 const ENDS: Duration = Duration::from_secs(40);
 
@@ -155,10 +155,11 @@ async fn put_in(
     copy: Option<String>,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    while let Some(Process { pid, .. }) = process(member, STATUS).await? {
+    // beside what is left of the last pod a kubelet rejects the next one for its ports, and never tries again
+    while !matches!(says(member, home, STATUS).await?, Says::Nothing) {
         if began.elapsed() >= ENDS {
             let message = format!(
-                "{} (process {pid}) was told to end and still runs: its manifest is out of use, at {}",
+                "{} was told to end and still runs: its manifest is out of use, at {}",
                 member.name,
                 kept(home).display()
             );
@@ -238,12 +239,21 @@ pub(super) async fn sweep(home: &Path) -> Result<Option<String>, Failure> {
 pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
     let stands = |folder: &Folder| Ok((folder.only()?, folder.in_use()?));
     let (own, in_use) = looked(home, limit, stands).await?;
-    let back = typed(home, Verb::Start);
+    if let Some(why) = unstartable().await {
+        return Err(Failure::new(ErrorKind::Invalid, format!("it could not be started: {why}")));
+    }
+    let back = format!("mv -n {} {}", kept(home).display(), home.display());
     let message = match in_use {
+        InUse::Own if own.founds_alone() => format!(
+            "should it lose its data, its kubelet starts it as an empty cluster of its own that takes writes, under the \
+             same id: --initial-cluster names nobody else, as kubeadm has it on the first node. Add \
+             --initial-cluster-state=existing to the command in {}, which restarts it",
+            home.display()
+        ),
         InUse::Own => return own.with(&BTreeMap::new(), home).map(drop),
         InUse::Copy => format!(
             "a run gave it arguments of its own. Where `quorate runs` shows that it is at work, that is as it should be. \
-             Else, while the others are a quorum without it: `rm {} && {back}`, which restarts it",
+             Else, while the others are a quorum without it: `rm {} && sleep 25 && {back}`, which restarts it",
             home.display()
         ),
         InUse::Nothing => format!(
@@ -255,15 +265,22 @@ pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
     Err(Failure::new(ErrorKind::Invalid, message))
 }
 
+/// Why nobody would start it, where that is known.
+pub(super) async fn unstartable() -> Option<String> {
+    let has_kubelet = blocking(|_| Ok(!process::of_program("kubelet").is_empty())).await;
+    (has_kubelet == Ok(false))
+        .then(|| "no kubelet runs on its host: `systemctl start kubelet`".into())
+}
+
 /// Why none runs, in words that may follow a sentence.
 pub(super) async fn why() -> String {
-    let has_kubelet = blocking(|_| Ok(!process::of_program("kubelet").is_empty())).await;
-    let why = if has_kubelet == Ok(false) {
-        "; no kubelet runs on its host, and it starts once one does: `systemctl start kubelet`"
-    } else if !runtime::answers().await {
-        "; no container runtime answers on its host: `systemctl status containerd`"
-    } else {
+    if let Some(why) = unstartable().await {
+        return format!("; {why}");
+    }
+    let why = if runtime::answers().await {
         " (below /var/log/pods; where there is none, the kubelet's log does)"
+    } else {
+        "; no container runtime answers on its host: `systemctl status containerd`"
     };
     why.to_owned()
 }
@@ -273,11 +290,13 @@ pub(super) fn typed(home: &Path, verb: Verb) -> String {
     let (mask, kept) = (Folder::of(home).mask_file(), kept(home));
     let (home, kept, mask) = (home.display(), kept.display(), mask.display());
     match verb {
-        Verb::Start => format!("mv {kept} {home}"),
-        Verb::Stop => format!("mv {home} {kept}; kill -TERM <its process>"),
+        Verb::Start => format!(
+            "put {kept} at {home} [with its data: by `mv -n`; without: only a copy, with the arguments for joining added]"
+        ),
+        Verb::Stop => format!("mv -n {home} {kept}; kill -TERM <its process>"),
         Verb::Mask => format!("write {mask}"),
         Verb::Unmask => format!("rm {mask}"),
-        Verb::SetArgs => format!("write {home} [at its start: {kept} with these arguments]"),
-        Verb::ResetArgs => format!("rm {home}; mv {kept} {home} [restarts it]"),
+        Verb::SetArgs => format!("note them for the copy of {kept} that starts it"),
+        Verb::ResetArgs => format!("test -e {kept} && rm {home} && sleep 25 && mv {kept} {home}"),
     }
 }
