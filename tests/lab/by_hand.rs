@@ -91,3 +91,30 @@ fn a_person_has_a_member_started_that_ended() {
     assert!(run["by"].as_str().unwrap().ends_with("by hand: m3 is down"), "{run:#}");
     await_verdict(&quorate, "healthy");
 }
+
+/// As kubeadm's first member does when it has lost its data. Believed, it would have the one member with the true
+/// data join it.
+/// Rows: E4, E7.
+#[test]
+fn a_member_that_began_anew_alone_is_not_believed_however_much_it_is_written_to() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start_with("m1", &[&format!("--initial-cluster=m1={}", etcd.member("m1").peer)]);
+    let await_told = |revision: i64| {
+        eventually(
+            GENEROUS,
+            &format!("another history is told of, at revision {revision}"),
+            || {
+                let told = format!("takes writes at revision {revision},");
+                cluster(&quorate)["reason"].to_string().contains(&told)
+            },
+        );
+    };
+    await_told(1);
+    await_told(etcd.put_many("m1", "other", 40));
+    assert_eq!(cluster(&quorate)["last_seen"]["revision"], revision);
+}

@@ -50,6 +50,10 @@ impl Observed {
     /// Folds a look in which no linearizable read succeeded into the row.
     #[must_use]
     pub fn unled(mut self, look: Unled<'_>) -> Self {
+        // a read that began before the last one ended may be behind it, and ours all the same
+        if let Some(other) = look.evidence.voters.as_ref().filter(|set| set.began > self.at) {
+            self.other = Some(other.history().into());
+        }
         let told = self.voters.voters().filter_map(|(name, listed)| {
             let readings = look.evidence.members.get(name)?;
             self.told_revision(listed.id, readings)

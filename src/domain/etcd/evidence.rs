@@ -14,6 +14,7 @@ use super::{
     certificate::Certificate,
     claim::Claim,
     end::Ended,
+    history::History,
     reading::Reading,
     standing::{Vantages, Volume},
 };
@@ -257,6 +258,14 @@ impl VoterSet {
     pub fn voters(&self) -> impl Iterator<Item = (&MemberName, &ListedMember)> {
         self.members.iter().filter(|(_, member)| !member.learner)
     }
+
+    /// Who it is.
+    pub fn history(&self) -> History {
+        History {
+            cluster_id: self.cluster_id,
+            voters: self.voters().map(|(_, one)| one.id).collect(),
+        }
+    }
 }
 
 /// One look at one cluster. A silent member delays nobody: all are asked in parallel.
@@ -355,6 +364,9 @@ pub struct Observed {
     /// The id that the cluster had before this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced: Option<EtcdId>,
+    /// Another history that was seen to take writes in this epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other: Option<Arc<History>>,
     /// How the vantages were asked.
     #[serde(default)]
     pub ways: Arc<Ways>,
@@ -402,11 +414,13 @@ impl Observed {
             forces,
             former: _,
             replaced: _,
+            other,
             ways: _,
         } = self;
         // one that is not final moves on with each look
         let end = |ended: &Option<Ended>| ended.as_ref().map(|end| end.is_final.then_some(end.at));
         *epoch != earlier.epoch
+            || *other != earlier.other
             || voters.members != earlier.voters.members
             || end(ended) != end(&earlier.ended)
             || *marks != earlier.marks

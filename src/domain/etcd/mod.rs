@@ -11,6 +11,7 @@ pub mod earned;
 pub mod end;
 pub mod ended;
 pub mod evidence;
+pub mod history;
 pub mod loss;
 pub mod observation;
 mod permanence;

@@ -68,6 +68,7 @@ impl Observed {
             forces: known.forces,
             former,
             replaced,
+            other: None,
             ways: Arc::default(),
         };
         if let Some(before) = previous.filter(|_| !recovered) {
@@ -138,6 +139,7 @@ impl Observed {
             forces,
             former,
             replaced: _,
+            other: _,
             ways,
         } = self;
         renamed(Arc::make_mut(&mut voters.members), &new);
@@ -181,7 +183,7 @@ impl Observed {
             self.busiest = self.busiest.max(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest = self.highest.max(before.highest);
-        self.reads = before.reads;
+        (self.reads, self.other) = (before.reads, before.other);
     }
 
     /// Of reads that found the same revision the latest one says most.

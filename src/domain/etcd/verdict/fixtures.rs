@@ -288,6 +288,7 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         forces: SmallMap::default(),
         former: SmallMap::default(),
         replaced: None,
+        other: None,
         ways: Arc::default(),
         voters,
     }

@@ -91,6 +91,7 @@ pub fn judge(
         reason.push_str("; ");
         reason.push_str(two_lead);
     }
+    reason.push_str(&in_their_places(&seen, current));
     let voters = table.voters.clone().unwrap_or_default();
     let has_quorum = leader.is_some() && current.is_some();
     let leader = leader.and_then(|leader| leader.id);
@@ -116,11 +117,27 @@ fn not_believed(other: &VoterSet, row: &Observed) -> String {
     format!(
         "; a cluster answers that takes writes at revision {}, and {} was seen: another history, not \
          believed, and not to be stopped before somebody knows whose it is. If it was restored on purpose, \
-         say so: `quorate attest` each of the members last seen ({}), or wait until it is past that revision",
+         say so: `quorate attest` each of the members last seen ({})",
         other.revision,
         row.voters.revision,
         names(&voters)
     )
+}
+
+/// What a person has to know where another member serves in the place of a voter, and leads itself.
+fn in_their_places(seen: &BTreeMap<MemberName, Seen>, current: Option<&VoterSet>) -> String {
+    let is_listed = |name: &MemberName| {
+        current.is_some_and(|set| set.voters().any(|(_, listed)| listed.name == name.as_str()))
+    };
+    let serving = seen.iter().filter(|(name, seen)| seen.state.serving && is_listed(name));
+    let taken = serving.filter_map(|(name, seen)| {
+        let taken = seen.state.taken.as_ref()?;
+        Some(format!(
+            "; where {name} stood, {taken}, and may take writes: was it started without its data? Then stop it and \
+             move what it wrote away, and it is replaced"
+        ))
+    });
+    taken.collect()
 }
 
 /// A cluster that its clients cannot work with is not healthy, whoever leads it.
@@ -142,9 +159,15 @@ fn alarmed<'a>(
 }
 
 /// Whether a voter set continues what was observed. A revision never goes back within one history:
-/// a set that was read below the last one comes from members that lost their memory.
+/// a set that was read below the last one comes from members that lost their memory, and stays theirs
+/// however far it gets.
 pub(crate) fn is_same_history(set: &VoterSet, observed: Option<&Observed>) -> bool {
-    observed.is_none_or(|observed| set.revision >= observed.voters.revision)
+    observed.is_none_or(|Observed { voters: ours, other, .. }| {
+        set.revision >= ours.revision
+            && !other
+                .as_ref()
+                .is_some_and(|other| other.goes_on_in(&set.history(), &ours.history()))
+    })
 }
 
 fn with_leader(seen: Seen, leader: Option<EtcdId>, has_quorum: bool) -> MemberState {
