@@ -13,8 +13,9 @@ use std::{
 use serde_yaml::Value;
 use tempfile::TempDir;
 
-const COPIED: [&str; 8] = [
+const COPIED: [&str; 9] = [
     "alerts/etcd.yaml",
+    "responses/api-server-degraded.yaml",
     "responses/api-server-down.yaml",
     "responses/etcd-leaderless.yaml",
     "responses/etcd-member-down.yaml",

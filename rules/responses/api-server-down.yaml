@@ -10,13 +10,15 @@ spec:
   subject: [cluster]
   signals:
     api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable"}'
+    outage: '{alertname="KubeAPIDown"}'
   when: 'signals.api.firing > 0'
   memory: 30m
   stale_after: 8h5m
 
   # A static pod takes up to two minutes to start.
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  confirm: 'api.verdict in ["down", "degraded"]'
+  # One that is down beside others is a matter of `api-server-degraded`, which has attempts of its own.
+  confirm: 'api.verdict == "down" || (api.verdict == "degraded" && signals.outage.firing > 0)'
 
   # What is known of nodes stands still without an API server, and is old for a while after.
   inhibits: [node-not-ready, network-down]

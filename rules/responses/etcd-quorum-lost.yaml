@@ -23,7 +23,7 @@ spec:
   confirm: 'etcd.verdict == "lost"'
 
   # While this is open and not healthy, nobody restarts kubelets or API servers, and no lesser repair of etcd is in its way.
-  inhibits: [api-server-down, node-not-ready, network-down, etcd-member-down, etcd-no-space]
+  inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space]
   # What Kubernetes has of its nodes is from before: hold on until each lease was seen to move, or to stand still for
   # longer than it lasts. Without Kubernetes there is none.
   quarantine:

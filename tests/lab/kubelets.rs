@@ -6,7 +6,7 @@ use crate::{
     harness::{By, GENEROUS, Hosts, Layout, Machines, Planes, Unit, eventually},
     nodes::{alert, prompt},
     roles::await_node,
-    story::{automatic, await_run, runs},
+    story::{REPAIR, automatic, await_run, runs},
 };
 
 /// Rows: C13, C14, C(i).
@@ -51,5 +51,33 @@ fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
         }
         assert!(planes.is_ready(1));
         assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+    });
+}
+
+/// The cause is gone, and its kubelet would wait for 160 s more.
+/// Rows: C13, C(i).
+#[test]
+fn an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait() {
+    let test = "kubelets::an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("playbooks", |text| text.replace("timeout: 4m", "timeout: 80s"))
+            .start();
+        await_node(&quorate, "n1", "ready");
+        shell.run(1, "mv /etc/kubernetes/pki/sa.pub /opt && pkill -KILL -x kube-apiserver");
+        eventually(REPAIR, "it has crashed five times", || {
+            shell
+                .ask(1, "test -s /var/log/pods/*/kube-apiserver/5.log && ! pgrep -x kube-apiserver")
+                .is_ok()
+        });
+        shell.run(1, "mv /opt/sa.pub /etc/kubernetes/pki");
+        alert(&quorate, "KubeAPIDown");
+        await_run(&quorate, &["succeeded"]);
     });
 }

@@ -8,7 +8,7 @@ use crate::{
         By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Unit,
         Webhook, eventually,
     },
-    story::{CLUSTER, GRACE, automatic, await_run, await_verdict, cluster, output, step},
+    story::{CLUSTER, GRACE, automatic, await_run, await_verdict, cli, cluster, output, step},
 };
 
 /// Three machines with an etcd, and API servers on the first two.
@@ -55,7 +55,12 @@ fn await_api(quorate: &Quorate, verdict: &str) {
 #[track_caller]
 fn break_down(quorate: &Quorate, planes: &Planes) {
     planes.stop_all();
-    let alert = Webhook::firing("KubeAPIDown", "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER);
+    alert(quorate, "KubeAPIDown");
+}
+
+#[track_caller]
+fn alert(quorate: &Quorate, name: &str) {
+    let alert = Webhook::firing(name, "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER);
     assert_eq!(quorate.receive(&alert).code, 200);
 }
 
@@ -103,6 +108,41 @@ fn nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd() {
         etcd.pause("m1");
         eventually(GENEROUS, "the others take writes", || etcd.put("m2", "k", "v").is_ok());
         comes("n2");
+    });
+}
+
+/// quorate does not get to the second one's port, as behind a balancer; a script starts it, and its unit requires the
+/// member of its machine.
+/// Rows: C13, C(i), E7, E24.
+#[test]
+fn a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along() {
+    let test = "planes::a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let quorate = watching(machines, etcd, planes, "1m");
+        let (shell, unit) = (machines.shell(), "/etc/systemd/system/kube-apiserver.service");
+        let script =
+            format!("sed -n 's/^ExecStart=//p' {unit} >/opt/serve && echo true >>/opt/serve");
+        let wrap =
+            format!("sed -i 's|^ExecStart=.*|ExecStart=/bin/sh /opt/serve|; /KillMode/d' {unit}");
+        let require = format!("printf '[Unit]\\nRequires=etcd.service\\n' >>{unit}");
+        shell.run(2, &format!("systemctl stop kube-apiserver && {script} && {wrap} && {require}"));
+        shell.run(2, "systemctl daemon-reload");
+        machines.hosts().refuse_port(2, "6443");
+        alert(&quorate, "KubeAPIInstanceUnreachable");
+        await_run(&quorate, &["succeeded"]);
+
+        etcd.stop("m2");
+        eventually(GENEROUS, "its API server has ended with it", || {
+            planes.pids(2).is_empty()
+                && cluster(&quorate)["api"].to_string().contains("no API server does")
+        });
+        await_verdict(&quorate, "degraded");
+        let order =
+            ["--cluster", CLUSTER, "--override", "cooldown", "--reason", "it is down again"];
+        cli(&quorate, &[&["run", "api-server-restart"], &order[..]].concat());
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("would start or restart etcd.service"), "{run:#}");
+        assert_eq!(etcd.pid("m2"), None);
     });
 }
 

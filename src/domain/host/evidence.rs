@@ -24,7 +24,7 @@ pub struct HostSeen {
     pub disks: Vec<Disk>,
     /// The certificates by which its services know others and are known.
     pub certificates: Vec<Dated>,
-    /// Whether any member of etcd takes a connection from here; asked where an API server is to run.
+    /// Whether any member that its API server asks takes a connection from here; asked where one is to run.
     pub reaches_etcd: Option<bool>,
 }
 
@@ -35,6 +35,8 @@ pub struct ServiceSeen {
     pub process: Option<Main>,
     /// Whether its manager is about to start or end it.
     pub changes: bool,
+    /// Whether that process is stopped by a signal, or waits for a disk.
+    pub hangs: bool,
     /// Whether it is a static pod: then the kubelet starts it.
     pub is_pod: bool,
     /// What a person did to keep it down.

@@ -36,7 +36,7 @@ pub enum Trouble {
     Etcd,
     /// An API server that gets no answer from what holds the keys of its secrets.
     Kms,
-    /// The container runtime is down.
+    /// The container runtime is down, or hangs.
     Runtime,
     /// The kubelet that should start it is down.
     Kubelet,
@@ -133,7 +133,7 @@ fn cut_off(host: &HostSeen, standing: Option<Standing>) -> Option<(Trouble, Stri
     let text = match standing {
         Some(Standing::NoEtcd) => "it runs, and its etcd does not answer it",
         None if host.reaches_etcd == Some(false) => {
-            "no member of etcd takes a connection from there"
+            "no member of etcd that it asks takes a connection from there"
         }
         Some(_) | None => return None,
     };
@@ -149,6 +149,9 @@ fn below(service: &str, host: &HostSeen, seen: &ServiceSeen) -> Option<(Trouble,
     let needs_runtime = seen.is_pod || service == KUBELET;
     if needs_runtime && is_down(RUNTIME) {
         return Some((Trouble::Runtime, "the container runtime does not run".into()));
+    }
+    if needs_runtime && host.services.get(RUNTIME).is_some_and(|runtime| runtime.hangs) {
+        return Some((Trouble::Runtime, "the container runtime hangs".into()));
     }
     let is_dead = seen.is_pod && is_down(KUBELET);
     is_dead.then(|| (Trouble::Kubelet, "the kubelet that starts it does not run".into()))

@@ -70,6 +70,19 @@ async fn repair_api_server_recovers_on_second_control_plane_node() {
     assert_eq!(bed.patient.effects_of("host.service.restart"), 0, "no kubelet is bounced");
 }
 
+/// Rows: C13.
+#[tokio::test(start_paused = true)]
+async fn what_is_tried_for_one_server_beside_another_uses_up_no_attempt_of_an_outage() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.set_plane("h-m2", Stopped);
+    bed.patient.set_trouble("h-m2", Trouble::Off);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.pass(1200).await;
+    assert_eq!(bed.runs().await.len(), 3);
+    bed.patient.set_plane("h-m1", Stopped);
+    bed.until(400, "the last one is started", async |bed| bed.patient.serves("h-m1")).await;
+}
+
 /// The second is not touched once the first is back.
 /// Rows: C13, C(h).
 #[tokio::test(start_paused = true)]

@@ -96,6 +96,13 @@ impl Hosts {
         iptables(&self.host(to), &rule);
     }
 
+    /// Refuses the test this port of host `n`.
+    pub(crate) fn refuse_port(&self, n: u8, port: &str) {
+        let to = self.address(n).to_string();
+        let rule = ["-A", "OUTPUT", "-d", &to, "-p", "tcp", "--dport", port, "-j", "REJECT"];
+        iptables(&self.control(), &rule);
+    }
+
     /// Drops everything between host `n` and the test.
     pub(crate) fn cut_from_control(&self, n: u8) {
         let from = self.address(n).to_string();

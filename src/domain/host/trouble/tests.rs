@@ -55,6 +55,14 @@ fn expires(host: &mut HostSeen, service: &str) {
     host.certificates.push(Dated { service: service.into(), certificate });
 }
 
+#[test]
+fn a_pod_is_not_blamed_for_a_runtime_that_hangs() {
+    check(API_SERVER, Trouble::Runtime, |host| {
+        dies(host, API_SERVER);
+        one(host, RUNTIME).hangs = true;
+    });
+}
+
 /// Rows: C13, C(i), C(j).
 #[test]
 fn the_cause_is_found_before_what_it_causes() {

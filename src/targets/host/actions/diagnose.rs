@@ -72,7 +72,7 @@ async fn diagnose(on: On<'_>) -> Result<Done, Failure> {
     let mut seen = LookAtHost(host.clone()).answer(on.cluster, STATUS).await?;
     if !seen.services.contains_key(name) {
         // it could not be looked at: it is asked once more, for the reason
-        seen.services.insert(name.to_owned(), one(service, STATUS).await?.0);
+        seen.services.insert(name.to_owned(), one(name, service, STATUS).await?.0);
     }
     let (found, why) = trouble::of(name, &seen).unwrap_or((Trouble::None, String::new()));
     let service = seen.services.get(name);

@@ -167,6 +167,17 @@ async fn must_be_no_members(on: On<'_>, shown: &Shown) -> Result<(), Failure> {
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
+        let Service::Systemd(own) = &member.service else { continue };
+        if unit::shown(&own.name, STATUS).await.is_ok_and(|own| shown.takes_along(&own)) {
+            let message = format!(
+                "a restart of {} would start or restart {}, member {} of etcd, past all that guards members. Where that \
+                 one is down, it goes first; else take the dependency out of the units",
+                shown.id(),
+                own.name,
+                member.name
+            );
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+        }
     }
     Ok(())
 }

@@ -7,13 +7,14 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
     api_server, pod,
-    unit::{self, flag},
+    unit::{self, flag, value},
 };
 use crate::{
     domain::{
@@ -21,7 +22,10 @@ use crate::{
             id::{HostName, MemberName},
             time::Time,
         },
-        etcd::reading::{Cause, Reading},
+        etcd::{
+            evidence::Process,
+            reading::{Cause, Reading},
+        },
         host::{
             API_SERVER, KUBELET,
             evidence::{Dated, Disk, HostSeen, Hosts, ServiceSeen},
@@ -71,17 +75,16 @@ impl Question for LookAtHost {
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<HostSeen, Failure> {
         let services = cluster.hosts.get(&self.0).map(|host| &host.services);
         let services = services.into_iter().flatten();
-        let looks = services.map(async |(name, service)| (name, one(service, limit).await));
-        let reaches = async {
-            let has_plane = cluster.hosts.get(&self.0)?.services.contains_key(API_SERVER);
-            if has_plane { Some(reaches_etcd(cluster).await) } else { None }
-        };
-        let (services, disks, reaches_etcd) = join3(join_all(looks), disks(limit), reaches).await;
-        let mut seen = HostSeen { now: now(), disks, reaches_etcd, ..HostSeen::default() };
+        let looks = services.map(async |(name, service)| (name, one(name, service, limit).await));
+        let (services, disks) = join(join_all(looks), disks(limit)).await;
+        let mut seen = HostSeen { now: now(), disks, ..HostSeen::default() };
         let mut files: Vec<(String, PathBuf)> =
             USUAL.iter().map(|(name, path)| ((*name).to_owned(), PathBuf::from(path))).collect();
         for (name, found) in services {
             let Ok((service, arguments)) = found else { continue };
+            if name == API_SERVER && service.answer.is_none() {
+                seen.reaches_etcd = Some(reaches_etcd(cluster, &arguments).await);
+            }
             let named = NAMED.iter().filter_map(|name| flag(&arguments, name));
             files.extend(named.map(|path| (name.clone(), path)));
             seen.services.insert(name.clone(), service);
@@ -103,30 +106,56 @@ fn now() -> Time {
 
 /// How a service stands, and its arguments.
 pub(crate) async fn one(
+    called: &str,
     service: &HostService,
     limit: Duration,
 ) -> Result<(ServiceSeen, String), Failure> {
     let (mut seen, process, arguments) = match service {
         HostService::Unit(name) => {
-            let (seen, arguments) = unit::look(name, limit).await?;
+            let (mut seen, arguments) = unit::look(name, limit).await?;
             let pid = seen.process.map(|process| process.pid);
             let process =
                 files::blocking(move |_| Ok(pid.and_then(process::read))).await.ok().flatten();
+            if let Some(pid) = pid {
+                seen.hangs = process::hangs(pid).await.is_some();
+            }
             (seen, process, arguments)
         }
         HostService::Pod(manifest) => pod::look(manifest, limit).await?,
     };
-    let is_server = |argv: &[String]| argv.iter().any(|word| word.starts_with("--etcd-servers"));
-    if let Some(process) = process.filter(|process| is_server(&process.argv)) {
-        seen.answer = api_server::ask(&process).await;
+    // one that was not asked would be taken for one that hangs
+    if let Some(process) = process.filter(|process| called == API_SERVER || is_server(process)) {
+        seen.answer = api_server::ask(&server_of(service, process, limit).await).await;
     }
     Ok((seen, arguments))
 }
 
+fn is_server(process: &Process) -> bool {
+    process.argv.iter().any(|word| word.starts_with("--etcd-servers"))
+}
+
+/// The process whose arguments tell its port: the main one of a unit may be a script that started it.
+async fn server_of(service: &HostService, main: Process, limit: Duration) -> Process {
+    let (HostService::Unit(name), false) = (service, is_server(&main)) else { return main };
+    let found = async {
+        let pids = unit::shown(name, limit).await?.processes(limit).await?;
+        files::blocking(move |_| Ok(pids.into_iter().filter_map(process::read).find(is_server)))
+            .await
+    };
+    found.await.ok().flatten().unwrap_or(main)
+}
+
 async fn disks(limit: Duration) -> Vec<Disk> {
     let free = WRITTEN.iter().map(async |path| {
-        let free = files::looked(Path::new(path), limit, move |_| files::free(Path::new(path)));
-        Some(Disk { path: (*path).to_owned(), free_bytes: free.await.ok()? })
+        let at = Path::new(path);
+        // the root of an image-based system takes no write, has no room, and is well
+        let is_image = move || {
+            at == "/"
+                && statvfs(at).is_ok_and(|root| root.f_flag.contains(StatVfsMountFlags::RDONLY))
+        };
+        let free =
+            files::looked(at, limit, move |_| (!is_image()).then(|| files::free(at)).transpose());
+        Some(Disk { path: (*path).to_owned(), free_bytes: free.await.ok()?? })
     });
     join_all(free).await.into_iter().flatten().collect()
 }
@@ -137,10 +166,21 @@ async fn dated((service, path): (String, PathBuf), limit: Duration) -> Option<Da
     Some(Dated { service, certificate: read.await.ok()?? })
 }
 
-/// Whether any member takes a connection: which of them serves is for others to say.
-async fn reaches_etcd(cluster: &Cluster) -> bool {
-    let tries = cluster.etcd.members.iter().map(async |member| {
-        let connect = TcpStream::connect(http::authority(&member.client));
+/// The members that an API server with these arguments asks; kubeadm's asks only that of its own host. Where they
+/// do not say, any.
+fn asked<'a>(cluster: &'a Cluster, arguments: &'a str) -> Vec<&'a str> {
+    let named = value(arguments, "--etcd-servers").into_iter().flat_map(|urls| urls.split(','));
+    let named: Vec<&str> = named.collect();
+    if !named.is_empty() && named.iter().all(|url| url.starts_with("http") && !url.contains('$')) {
+        return named;
+    }
+    cluster.etcd.members.iter().map(|member| member.client.as_str()).collect()
+}
+
+/// Whether any of them takes a connection: which of them serves is for others to say.
+async fn reaches_etcd(cluster: &Cluster, arguments: &str) -> bool {
+    let tries = asked(cluster, arguments).into_iter().map(async |url| {
+        let connect = TcpStream::connect(http::authority(url));
         matches!(timeout(CONNECT, connect).await, Ok(Ok(_)))
     });
     join_all(tries).await.into_iter().any(|is_open| is_open)
@@ -171,5 +211,22 @@ fn cause(kind: ErrorKind) -> Cause {
         ErrorKind::Denied => Cause::Auth,
         ErrorKind::Unavailable => Cause::Refused,
         _ => Cause::Unsupported,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::inventory::sample;
+
+    /// Rows: C13.
+    #[test]
+    fn an_api_server_depends_on_the_members_that_it_names_and_on_no_others() {
+        let cluster = sample::cluster(["m1", "m2", "m3"]);
+        let own = "    - --etcd-servers=https://127.0.0.1:2379\n    - --secure-port=6443";
+        assert_eq!(asked(&cluster, own), ["https://127.0.0.1:2379"]);
+        for untold in ["kube-apiserver $ARGS", "kube-apiserver --etcd-servers=${ETCD}"] {
+            assert_eq!(asked(&cluster, untold).len(), 3);
+        }
     }
 }

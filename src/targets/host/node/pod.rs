@@ -25,6 +25,7 @@ use crate::{
         files::{self, blocking, exists, failure, make_dir, rename},
         manifests::{NOTICES, kept, must_have_no_twin},
         process::{self, signal_that},
+        runtime,
         service::POLL,
     },
 };
@@ -94,6 +95,7 @@ pub(super) async fn look(
     let seen = ServiceSeen {
         process: main,
         changes: false,
+        hangs: false,
         is_pod: true,
         off: is_off.then_some(Off::NoManifest),
         restarts,
@@ -191,6 +193,10 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
 /// Moves its manifest back into use; whether it was out. Where a new one is in use, the old one stays beside
 /// the folder for people, under a name from which nothing is moved back.
 pub(crate) async fn move_in(manifest: &Path, run: RunId) -> Result<bool, Failure> {
+    if stands(manifest).await? == (false, true) {
+        // the same file is the same pod to the kubelet, which would go on waiting after its crashes
+        runtime::forget_crashes(program(manifest)).await;
+    }
     let (home, kept) = (manifest.to_owned(), kept(manifest));
     blocking(move |_| {
         if !exists(&kept)? {

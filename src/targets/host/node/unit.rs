@@ -86,6 +86,7 @@ pub(super) async fn look(name: &str, limit: Duration) -> Result<(ServiceSeen, St
     let seen = ServiceSeen {
         process,
         changes: !rests,
+        hangs: false,
         is_pod: false,
         off: off(&shown),
         restarts: shown.get("NRestarts").parse().unwrap_or_default(),
@@ -167,10 +168,15 @@ async fn lives(name: &str, new: Identity) -> Result<Identity, Failure> {
 }
 
 /// The value of a flag in a command line or a manifest; `None` where it is not given.
-pub(super) fn flag(text: &str, name: &str) -> Option<PathBuf> {
+pub(super) fn value<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("{name}="))?;
     let end = |c: char| c.is_whitespace() || "\"';".contains(c);
-    Some(rest.split(end).next()?.into()).filter(|path: &PathBuf| path.is_absolute())
+    rest.split(end).next()
+}
+
+/// The same of one that names a file.
+pub(super) fn flag(text: &str, name: &str) -> Option<PathBuf> {
+    value(text, name).map(PathBuf::from).filter(|path| path.is_absolute())
 }
 
 #[cfg(test)]

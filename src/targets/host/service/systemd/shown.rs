@@ -30,11 +30,20 @@ const HIERARCHIES: [&str; 3] =
 const ASKED: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,ControlGroup,Job,\
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
-    User,DynamicUser";
+    User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf";
 
 /// What lists units or their files. systemd puts those with a backslash in quotes, as the names of instances
 /// often have one.
-const LISTS: [&str; 3] = ["DropInPaths", "BoundBy", "TriggeredBy"];
+const LISTS: [&str; 8] = [
+    "DropInPaths",
+    "BoundBy",
+    "TriggeredBy",
+    "Requires",
+    "Wants",
+    "BindsTo",
+    "RequiredBy",
+    "ConsistsOf",
+];
 
 /// Has systemd do something.
 pub(in crate::targets::host) async fn systemctl(
@@ -81,6 +90,16 @@ impl Shown {
             }
         }
         Self(answers)
+    }
+
+    /// Whether a restart of it starts that unit, which is down, or restarts it, which runs.
+    pub(in crate::targets::host) fn takes_along(&self, other: &Self) -> bool {
+        let lists = if matches!(other.get("ActiveState"), "inactive" | "failed") {
+            ["Requires", "Wants", "BindsTo"]
+        } else {
+            ["RequiredBy", "BoundBy", "ConsistsOf"]
+        };
+        lists.iter().any(|list| self.get(list).split(' ').any(|name| name == other.id()))
     }
 
     /// One answer; empty where there is none.
