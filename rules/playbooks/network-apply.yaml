@@ -58,7 +58,7 @@ spec:
       on_error: continue
       wait:
         until: >-
-          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.apply.output.at)))
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         for: 10s
@@ -67,7 +67,7 @@ spec:
     - name: ready               # a node that fell silent is not one that got well
       expect:
         that: >-
-          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.apply.output.at)))
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
             && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))

@@ -38,7 +38,7 @@ spec:
         # a node fell silent; or all are back; or some are, and the rest are few enough to be repaired one by one
         until: >-
           nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-          || nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          || nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         do:
@@ -57,7 +57,7 @@ spec:
                   wait:
                     until: >-
                       nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-                      || nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+                      || nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
                       || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
                         && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
                     for: 10s
@@ -70,7 +70,7 @@ spec:
     - name: ready
       expect:
         that: >-
-          nodes.all(n, has(nodes[n].ready) && nodes[n].ready)
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-

@@ -49,6 +49,11 @@ spec:
         allow: "${params.allow}"
       timeout: 30m
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
+    - name: is_off              # a person may have switched off another one
+      when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
+      expect:
+        that: '!has(hosts[hosts.of_node(params.node)].service["kubelet"].running)'
+        message: "The machine of ${params.node} answers quorate, so it is not off: no volume was taken from it."
     - name: out_of_service
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       kubernetes.taint:

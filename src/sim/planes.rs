@@ -10,7 +10,7 @@ use super::{
 };
 use crate::domain::{
     base::{id::HostName, time::Time},
-    etcd::reading::Reading,
+    etcd::reading::{Cause, Reading},
     host::{
         API_SERVER, KUBELET,
         evidence::{HostSeen, Hosts, Main, ServiceSeen},
@@ -55,6 +55,11 @@ impl FakeTarget {
         self.world().kubernetes.services.troubles.insert(host.into(), trouble);
     }
 
+    /// A host answers no look any more.
+    pub fn power_off(&self, host: &str) {
+        self.world().kubernetes.services.off.push(host.into());
+    }
+
     /// Whether an API server runs on a host.
     pub fn serves(&self, host: &str) -> bool {
         let world = self.world();
@@ -81,7 +86,12 @@ impl FakeTarget {
 
     pub(super) fn seen_hosts(&self, hosts: &[HostName], now: Time) -> Hosts {
         let world = self.world();
-        let seen = |host: &HostName| Reading::known(look(&world, host, now), now, 1);
+        let seen = |host: &HostName| {
+            if world.kubernetes.services.off.contains(host) {
+                return Reading::unknown(Cause::Timeout, "no answer", now, 1);
+            }
+            Reading::known(look(&world, host, now), now, 1)
+        };
         hosts.iter().map(|host| (host.clone(), seen(host))).collect()
     }
 }

@@ -48,6 +48,8 @@ pub(super) struct Services {
     pub(super) starts: BTreeMap<(String, String), u32>,
     /// What a host names as the cause, whichever of its services is asked about.
     pub(super) troubles: BTreeMap<HostName, Trouble>,
+    /// Hosts that answer no look.
+    pub(super) off: Vec<HostName>,
 }
 
 impl Services {

@@ -73,7 +73,7 @@ impl Draft {
         }
         if let Some((_, rung)) = rung.as_ref().filter(|_| decision.action == Action::Run)
             && let Some(text) =
-                goes_first(&self.cell, Precedence::of_rung(&response, rung), self.now)
+                goes_first(&self.cell, Precedence::of_rung(&self.cell, &response, rung), self.now)
         {
             decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
         }

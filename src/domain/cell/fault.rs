@@ -86,8 +86,10 @@ impl Cell {
     /// Whether a response's subject is well; `None` is unknown. What its response confirms is not: all
     /// voters may follow a leader, and a member of the inventory be no voter.
     pub fn is_well(&self, response: &Response, subject: &Subject, now: Time) -> Option<bool> {
-        let is_well = domain_of(response.about).is_well(self, subject)?;
-        Some(is_well && !self.is_confirmed(response, subject, None, now))
+        if self.is_confirmed(response, subject, None, now) {
+            return Some(false);
+        }
+        domain_of(response.about).is_well(self, subject)
     }
 
     /// Whether this look, or else the last one, is what a response answers.

@@ -19,9 +19,10 @@ pub(super) fn guards(cell: &Cell, name: &str, most: MaxUnhealthy, by_person: boo
     if !by_person {
         let seen = cell.nodes_seen();
         guards.push(Guard::Unhealthy(unhealthy(seen, node, most)));
-        let servers = seen.map(|seen| &seen.servers).zip(node);
-        guards.push(Guard::ControlPlane(servers.map_or(Ok(()), |(all, node)| alone(all, node))));
-        guards.push(Guard::Voter(node.map_or(Ok(()), |node| voters(cell, node))));
+        let (servers, going) = (seen.map(|seen| &seen.servers).zip(node), going(seen));
+        let alone = servers.map_or(Ok(()), |(all, node)| alone(all, node, &going));
+        guards.push(Guard::ControlPlane(alone));
+        guards.push(Guard::Voter(node.map_or(Ok(()), |node| voters(cell, node, &going))));
     }
     guards
 }
@@ -87,8 +88,19 @@ fn within(
     ))
 }
 
+/// Hosts of nodes that are away and in somebody's hands. What still runs there is not counted on: the machine may
+/// have been ordered replaced a moment ago, also by quorate.
+fn going(seen: Option<&NodesSeen>) -> Vec<&HostName> {
+    let nodes =
+        seen.and_then(|seen| seen.nodes.as_ref()).into_iter().flat_map(|all| all.nodes.values());
+    nodes
+        .filter(|node| node.verdict == Verdict::Excluded)
+        .filter_map(|node| node.host.as_ref())
+        .collect()
+}
+
 /// Whether an API server goes on without this node's.
-fn alone(servers: &Servers, node: &NodeState) -> Result<(), String> {
+fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(), String> {
     if !node.node.control_plane {
         return Ok(());
     }
@@ -96,11 +108,15 @@ fn alone(servers: &Servers, node: &NodeState) -> Result<(), String> {
     let known =
         || servers.servers.iter().filter_map(|server| Some((server.host.as_ref()?, server)));
     let others = known().filter(|(host, _)| !is_own(host));
-    if others.clone().any(|(_, server)| server.standing.is_ready() == Some(true)) {
+    let mut staying = others.clone().filter(|(host, _)| !going.contains(host));
+    if staying.any(|(_, server)| server.standing.is_ready() == Some(true)) {
         return Ok(());
     }
+    let why = |host| {
+        if going.contains(&host) { ", and its node is away and being worked on" } else { "" }
+    };
     let others: Vec<String> =
-        others.map(|(host, server)| format!("{host}: {}", server.why)).collect();
+        others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
     Err(if others.is_empty() {
         "it is of the control plane, and no other one is known that would go on: name those hosts in the \
          inventory with `control_plane: true`"
@@ -114,7 +130,7 @@ fn alone(servers: &Servers, node: &NodeState) -> Result<(), String> {
 }
 
 /// Whether etcd has a quorum without the voters on the node's host.
-fn voters(cell: &Cell, node: &NodeState) -> Result<(), String> {
+fn voters(cell: &Cell, node: &NodeState, going: &[&HostName]) -> Result<(), String> {
     let members = &cell.inventory().etcd.members;
     let Some(host) = &node.host else {
         if !node.node.control_plane || members.is_empty() {
@@ -136,14 +152,17 @@ fn voters(cell: &Cell, node: &NodeState) -> Result<(), String> {
         .filter(|name| lives(name) != Some(false))
         .map(MemberName::as_str)
         .collect();
-    let live = others.iter().filter(|name| lives(name) == Some(true)).count();
+    let stays = |name: &MemberName| {
+        !members.iter().any(|one| one.name == *name && going.contains(&&one.host))
+    };
+    let live = others.iter().filter(|name| lives(name) == Some(true) && stays(name)).count();
     let all = judgement.voters.len();
     if needed.is_empty() || live > all / 2 {
         return Ok(());
     }
     Err(format!(
-        "its host {host} holds {}, and etcd has no quorum without: {live} of its {all} voters live elsewhere. \
-         Bring another one back first",
+        "its host {host} holds {}, and etcd has no quorum without: {live} of its {all} voters live elsewhere, on \
+         hosts that nobody is taking away. Bring another one back first",
         needed.join(", ")
     ))
 }

@@ -5,6 +5,7 @@
 
 use super::{Cell, guards};
 use crate::domain::{
+    api_server::verdict::Verdict,
     base::time::Time,
     incident::{
         Incident,
@@ -17,6 +18,8 @@ use crate::domain::{
 /// The first goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Precedence {
+    /// The API servers while none answers. A lost quorum holds them back by `inhibits`.
+    Outage,
     /// etcd and the API servers.
     ControlPlane,
     /// Nodes, as the cluster's mode allows.
@@ -26,16 +29,19 @@ pub(super) enum Precedence {
 }
 
 impl Precedence {
-    pub(super) fn of(about: About, always_asks: bool) -> Self {
+    pub(super) fn of(cell: &Cell, about: About, always_asks: bool) -> Self {
+        let is_down =
+            || cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
         match about {
+            About::Api if is_down() => Self::Outage,
             About::Etcd | About::Api => Self::ControlPlane,
             About::Node | About::Network if always_asks => Self::Question,
             About::Node | About::Network => Self::Nodes,
         }
     }
 
-    pub(super) fn of_rung(response: &Response, rung: &Rung) -> Self {
-        Self::of(response.about, rung.mode == Some(Mode::Propose))
+    pub(super) fn of_rung(cell: &Cell, response: &Response, rung: &Rung) -> Self {
+        Self::of(cell, response.about, rung.mode == Some(Mode::Propose))
     }
 }
 
@@ -47,10 +53,10 @@ pub(super) fn goes_first(cell: &Cell, than: Precedence, now: Time) -> Option<Str
     };
     cell.state.open_incidents().filter(waits).find_map(|incident| {
         let response = cell.response(incident.subject.response.as_str());
-        let response = response.filter(|one| Precedence::of(one.about, false) < than)?;
+        let response = response.filter(|one| Precedence::of(cell, one.about, false) < than)?;
         let (rung, decision) = guards::decision_beside(None, cell, incident.id, response, now);
         let is_first =
-            decision.action == Action::Run && Precedence::of_rung(response, &rung?.1) < than;
+            decision.action == Action::Run && Precedence::of_rung(cell, response, &rung?.1) < than;
         is_first.then(|| format!("{} of this cluster goes first ({})", response.name, incident.id))
     })
 }

@@ -162,7 +162,7 @@ async fn a_drain_goes_on_when_a_host_is_added_and_not_when_the_cluster_is_only_o
 async fn an_api_server_that_stays_down_beside_another_keeps_no_node_from_its_repair() {
     let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
     bed.patient.set_plane("h-m2", PlaneState::Broken);
-    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.alert("KubeAPIDown", &[], true).await;
     bed.pass(600).await;
     bed.patient.set_node("n4", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
@@ -181,6 +181,21 @@ async fn an_api_server_that_stays_down_beside_another_keeps_no_node_from_its_rep
     bed.patient.set_plane("h-m1", PlaneState::Up);
     bed.until(900, "it begins", async |bed| matches!(quarantine(bed).await, Quarantined::Since(_)))
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_about_one_member_keeps_no_outage_of_the_api_servers_waiting() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Propose)).await;
+    bed.patient.set("m3", State::Stopped);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(600, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    bed.patient.set_plane("h-m1", PlaneState::Stopped);
+    bed.patient.set_plane("h-m2", PlaneState::Stopped);
+    bed.alert("KubeAPIDown", &[], true).await;
+    let is_about_them =
+        |run: &Run| run.is_asking() && run.plan.playbook.as_str() == "api-server-restart";
+    bed.until(400, "it asks anew", async |bed| bed.runs().await.iter().any(is_about_them)).await;
+    assert!(end(&bed, 0).await.1.contains("api-server-down of this cluster goes first"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,13 +247,28 @@ async fn a_yes_drains_no_node_that_is_seen_to_be_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_machine_that_was_said_to_be_off_and_boots_is_in_service_again() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+async fn a_machine_that_answers_is_not_off_whatever_was_said() {
+    let bed = said_to_be_off(patient()).await;
+    assert!(end(&bed, 0).await.1.contains("so it is not off"));
+    assert_eq!(bed.patient.effects_of("kubernetes.taint"), 0);
+}
+
+/// The kubelet of `n4` is dead, and a person has it replaced.
+async fn said_to_be_off(patient: FakeTarget) -> Bed {
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
     bed.patient.set_node("n4", NodeState::Dead);
     bed.pass(120).await;
     let params = [("node", "n4"), ("off", "seen"), ("hook", "https://machines.example/")];
     run_with(&bed, "node-replace", &params, &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_machine_that_was_said_to_be_off_and_boots_is_in_service_again() {
+    let patient = patient();
+    patient.power_off("h-n4");
+    let bed = said_to_be_off(patient).await;
     bed.until(30, "it is tainted", async |bed| bed.patient.restraints().len() == 3).await;
     bed.patient.set_node("n4", NodeState::Ready);
     bed.until(45, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;

@@ -104,7 +104,7 @@ async fn a_manifest_that_brings_no_node_back_has_failed_and_is_not_called_undone
 #[tokio::test(start_paused = true)]
 async fn a_network_whose_nodes_fall_silent_has_not_recovered() {
     let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Observe)).await;
-    for (state, is_open) in
+    for (state, stays) in
         [(NodeState::NotReady, true), (NodeState::Dead, true), (NodeState::Ready, false)]
     {
         for node in BROKEN {
@@ -112,9 +112,28 @@ async fn a_network_whose_nodes_fall_silent_has_not_recovered() {
             bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
         }
         bed.pass(300).await;
-        let open = bed.known(|state| {
-            state.open_incidents().any(|one| one.subject.response.as_str() == "network-down")
-        });
-        assert_eq!(open.await, is_open, "{state:?}");
+        assert_eq!(is_open(&bed).await, stays, "{state:?}");
     }
+}
+
+/// Its alerts never ceased to fire.
+#[tokio::test(start_paused = true)]
+async fn an_incident_of_the_network_opens_again_also_where_most_nodes_relapse() {
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Observe)).await;
+    for node in BROKEN {
+        bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
+    }
+    bed.pass(300).await;
+    assert!(!is_open(&bed).await);
+    for node in BROKEN {
+        bed.patient.set_node(node, NodeState::NotReady);
+    }
+    bed.until(120, "it opens", async |bed| is_open(bed).await).await;
+}
+
+async fn is_open(bed: &Bed) -> bool {
+    let open = bed.known(|state| {
+        state.open_incidents().any(|one| one.subject.response.as_str() == "network-down")
+    });
+    open.await
 }

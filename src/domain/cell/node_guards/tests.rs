@@ -197,6 +197,22 @@ fn no_node_is_touched_whose_host_holds_a_voter_that_etcd_needs() {
     ward.check("n1", &[("Voter", "give that host its `address`")]);
 }
 
+/// Their members and API servers still run: a machine that was ordered replaced takes its time to go.
+/// Rows: E24.
+#[test]
+fn nothing_is_counted_on_that_stands_on_a_node_which_is_being_taken_away() {
+    let mut ward = Ward::new();
+    ward.ill(&["n1", "n2"]);
+    ward.check("n2", &[]);
+    ward.nodes.get_mut("n1").unwrap().cordoned = true;
+    ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+    ward.api_down = vec!["m3"];
+    ward.check(
+        "n2",
+        &[("ControlPlane", "its node is away and being worked on"), ("Voter", "holds m2")],
+    );
+}
+
 /// Also where no alert says so yet.
 /// Rows: C9, E9.
 #[test]

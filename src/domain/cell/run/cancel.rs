@@ -64,7 +64,7 @@ impl Draft {
         let why = match (is_open, gives_way, is_back) {
             (true, true, _) => Some(GRAVER.to_owned()),
             (true, false, true) => Some(domain.came_back().to_owned()),
-            _ if may_turn => self.why_kubernetes_run_ends(run),
+            _ if may_turn => self.why_kubernetes_run_ends(run).or_else(|| self.outage_waits(run)),
             _ => None,
         };
         let needless = &mut self.cell.sight.needless;
@@ -72,6 +72,13 @@ impl Draft {
         if let Some(why) = why.filter(|_| *needless >= 2) {
             self.cancel(id, &why);
         }
+    }
+
+    /// A question about one member may stand for an hour, and comes again: no API server is down for that long.
+    fn outage_waits(&self, run: &Run) -> Option<String> {
+        let only_asks =
+            run.is_asking() && run.incident.is_some() && !run.has_changed(Changes::is_of_cluster);
+        only_asks.then(|| goes_first(&self.cell, Precedence::ControlPlane, self.now))?
     }
 
     /// Why a run about nodes or API servers ends, whoever began it and however far it is.
@@ -86,7 +93,7 @@ impl Draft {
         }
         let asks = aim.always_asks(&run.plan);
         if run.is_asking() && run.incident.is_some() && !has_changed(run) {
-            return goes_first(&self.cell, Precedence::of(aim.about, asks), self.now);
+            return goes_first(&self.cell, Precedence::of(&self.cell, aim.about, asks), self.now);
         }
         if self.has_called_hook(run) {
             return None;

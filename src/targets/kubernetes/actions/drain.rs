@@ -221,7 +221,9 @@ impl Drained {
                 return Ok(Vec::new());
             }
             let all_told = self.left.keys().all(|uid| self.told.contains(uid));
-            if all_told && node.ready() == "Unknown" {
+            // a kubelet whose runtime is broken lives, and ends no pod either
+            let never_go = node.ready() == "Unknown" || (node.ready() == "False" && are_overdue);
+            if all_told && never_go {
                 return Ok(self.left.values().map(Pod::shown).collect());
             }
             // without the controllers a dead kubelet's node reads as ready
