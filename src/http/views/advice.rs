@@ -196,6 +196,10 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
             "find out what keeps the members apart: quorate run etcd-leaderless --cluster {name} --reason …"
         ),
         "not_confirmed" => format!("verdict {}: {}", cluster.verdict, cluster.reason),
+        // the cluster's own reason is that of its etcd
+        "unknown" if cluster.verdict != "unknown" => {
+            format!("{}; every reading: quorate clusters {name}", decision.text)
+        }
         "unknown" => format!("{}; every reading: quorate clusters {name}", cluster.reason),
         "no_survivor" => {
             "look for data that a repair put aside (`.quorate/*/old` in the data directories, \
@@ -206,7 +210,9 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
         "capability" | "version" => "put right what is missing; it is looked at again".into(),
         "own_store" => "move quorate's store off this cluster's hosts".into(),
         "conflict" => match cluster.run {
-            Some(run) => format!("wait for the run under way: quorate runs {run}"),
+            Some(run) => format!(
+                "wait for the run under way, or answer it where it asks: quorate runs {run}"
+            ),
             None => "see what became of that run with the quorate that it belongs to".into(),
         },
         "attempts" => {
