@@ -19,7 +19,10 @@ use quorate::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::harness::{GENEROUS, Kubernetes, Layout, eventually, use_ring, wait_for};
+use crate::{
+    harness::{GENEROUS, Kubernetes, Layout, eventually, use_ring, wait_for},
+    story::REPAIR,
+};
 
 /// A run's hands on a cluster, without quorate.
 pub(crate) struct Hands {
@@ -353,4 +356,23 @@ fn nodes_are_worked_on_without_harm_to_what_is_others() {
     other_healers_are_kept_away(&kubernetes);
     people_are_told_beside_the_node(&kubernetes);
     people_are_told_beside_the_cluster(&kubernetes);
+}
+
+/// Its kubelet lives and says that the runtime does not. Pods are waited for until they are two minutes overdue.
+/// Rows: E24.
+#[test]
+fn pods_that_a_broken_runtime_keeps_are_told_as_stuck() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::bare(&etcd);
+    let broken = json!({"conditions": [{"type": "Ready", "status": "False"}]});
+    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "n1"}, "status": broken}));
+    let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "1", "controller": true});
+    let spec = json!({"nodeName": "n1", "terminationGracePeriodSeconds": 1, "containers": [{"name": "c", "image": "i"}]});
+    kubernetes.make(
+        PODS,
+        &json!({"metadata": {"name": "web", "ownerReferences": [owner]}, "spec": spec}),
+    );
+    let ours = Hands::on(&kubernetes);
+    let done = ours.try_for(REPAIR, &ours.call("kubernetes.drain", &[("node", "n1")])).unwrap();
+    assert_eq!(done.output.to_json()["stuck"], json!(["default/web"]));
 }

@@ -29,7 +29,9 @@ fn begin(machines: &Machines<'_>) -> (Etcd, Quorate) {
         .set("/clusters/0/etcd/service", json!({"static_pod": MANIFEST}))
         .set("/watch/timeout", json!("4s"))
         .grace("{for: 8s, samples: 2, max_gap: 8s}")
-        .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
+        .edit_rules("responses", |text| {
+            text.replace("cooldown: 5m", "cooldown: 1s").replace("max: 3,", "max: 9,")
+        })
         .start();
     await_seen(&quorate, revision);
     (etcd, quorate)
