@@ -204,6 +204,7 @@ impl Drained {
 
     /// Until all are gone, or only such are left as never will be.
     async fn wait(&mut self, on: On<'_>, spent: Duration) -> Result<Vec<String>, Failure> {
+        let began = Instant::now();
         loop {
             let node = Subject::of(on).await?;
             if self.was_cordoned && !is_cordoned(&node.object) {
@@ -213,8 +214,11 @@ impl Drained {
             }
             self.evict().await?;
             let there = pods(&self.server, &self.node).await?;
-            let mut ours = there.iter().filter(|pod| self.left.contains_key(&pod.metadata.uid));
-            let are_overdue = ours.all(|pod| pod.is_overdue(Timestamp::now()));
+            let mut ours =
+                there.iter().filter_map(|pod| Some((pod, self.left.get(&pod.metadata.uid)?)));
+            let are_overdue = ours.all(|(pod, at_first)| {
+                pod.is_overdue(Timestamp::now(), (!at_first.is_ending()).then(|| began.elapsed()))
+            });
             let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
             self.left.retain(|uid, _| there.contains(uid.as_str()));
             if self.left.is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! The rules are those of `kubectl drain`, in its order.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde::Deserialize;
 
@@ -85,10 +85,12 @@ impl Pod {
         self.metadata.deletion_timestamp.is_some()
     }
 
-    /// Whether its time to end was over minutes ago: a kubelet that works has killed it by then.
-    pub(super) fn is_overdue(&self, now: jiff::Timestamp) -> bool {
+    /// Whether its time to end was over minutes ago: a kubelet that works has killed it by then. `told`: how long
+    /// ago we told it to end, if we were the first; our clock may be ahead of the API server's.
+    pub(super) fn is_overdue(&self, now: jiff::Timestamp, told: Option<Duration>) -> bool {
         let due = self.metadata.deletion_timestamp.as_ref().and_then(|at| at.parse().ok());
         due.is_some_and(|due| now.duration_since(due).as_mins() >= 2)
+            && told.is_none_or(|ago| ago >= Duration::from_mins(2))
     }
 
     /// The daemon set that it belongs to, with its namespace.
@@ -156,8 +158,9 @@ mod tests {
     fn a_pod_is_overdue_minutes_after_its_time_to_end() {
         let ending = pod(&json!({"metadata": {"deletionTimestamp": "2026-01-02T03:00:00Z"}}));
         let at = |minute: u8| format!("2026-01-02T03:0{minute}:00Z").parse().unwrap();
-        assert!(!ending.is_overdue(at(1)) && ending.is_overdue(at(2)));
-        assert!(!pod(&json!({})).is_overdue(at(9)));
+        assert!(!ending.is_overdue(at(1), None) && ending.is_overdue(at(2), None));
+        assert!(!pod(&json!({})).is_overdue(at(9), None));
+        assert!(!ending.is_overdue(at(9), Some(Duration::from_secs(14))), "our clock is ahead");
     }
 
     #[track_caller]
