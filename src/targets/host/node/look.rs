@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures::future::{join, join_all};
-use rustix::fs::{StatVfsMountFlags, statvfs};
+use rustix::fs::{StatVfs, StatVfsMountFlags, statvfs};
 use serde::{Deserialize, Serialize};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -147,17 +147,23 @@ async fn server_of(service: &HostService, main: Process, limit: Duration) -> Pro
 
 async fn disks(limit: Duration) -> Vec<Disk> {
     let free = WRITTEN.iter().map(async |path| {
-        let at = Path::new(path);
-        // the root of an image-based system takes no write, has no room, and is well
-        let is_image = move || {
-            at == "/"
-                && statvfs(at).is_ok_and(|root| root.f_flag.contains(StatVfsMountFlags::RDONLY))
-        };
-        let free =
-            files::looked(at, limit, move |_| (!is_image()).then(|| files::free(at)).transpose());
-        Some(Disk { path: (*path).to_owned(), free_bytes: free.await.ok()?? })
+        let stands = files::looked(Path::new(path), limit, move |_| Ok(statvfs(*path).ok()));
+        disk(path, &stands.await.ok()??)
     });
     join_all(free).await.into_iter().flatten().collect()
+}
+
+/// The room at a place. The root of an image-based system takes no write, has none, and is well.
+fn disk(path: &str, stands: &StatVfs) -> Option<Disk> {
+    if path == "/" && stands.f_flag.contains(StatVfsMountFlags::RDONLY) {
+        return None;
+    }
+    // one that makes inodes as it needs them counts none
+    Some(if stands.f_files > 0 && stands.f_favail == 0 {
+        Disk { path: format!("{path}, which has no inode left"), free_bytes: 0 }
+    } else {
+        Disk { path: path.to_owned(), free_bytes: stands.f_bavail.saturating_mul(stands.f_frsize) }
+    })
 }
 
 async fn dated((service, path): (String, PathBuf), limit: Duration) -> Option<Dated> {
@@ -218,6 +224,17 @@ fn cause(kind: ErrorKind) -> Cause {
 mod tests {
     use super::*;
     use crate::domain::inventory::sample;
+
+    #[test]
+    fn a_disk_without_inodes_is_full_and_a_root_that_is_an_image_is_not() {
+        let mut stands = statvfs("/").unwrap();
+        (stands.f_bavail, stands.f_files, stands.f_favail) = (1 << 20, 9, 0);
+        assert_eq!(disk("/var/log", &stands).unwrap().free_bytes, 0);
+        stands.f_files = 0;
+        assert!(disk("/var/log", &stands).unwrap().free_bytes > 0);
+        stands.f_flag = StatVfsMountFlags::RDONLY;
+        assert_eq!(disk("/", &stands), None);
+    }
 
     /// Rows: C13.
     #[test]
