@@ -40,6 +40,13 @@ spec:
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
         message: The nodes came back meanwhile, or others work on them by now. Nothing was applied.
+    - name: kept_away           # those of now: who is cordoned later has not got well by that
+      foreach:
+        in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
+        as: node
+        do:
+          - name: not_waited_for
+            record: {note: "${node} is kept away by somebody else, and is not waited for."}
     - name: gitops              # refused while Argo CD or Flux rolls it out, or where nobody can tell
       when: 'size(steps.tried.output.namespaces) == 1'
       kubernetes.pause_gitops:
@@ -58,7 +65,7 @@ spec:
       on_error: continue
       wait:
         until: >-
-          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.apply.output.at)))
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         for: 10s
@@ -67,7 +74,7 @@ spec:
     - name: ready               # a node that fell silent is not one that got well
       expect:
         that: >-
-          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.apply.output.at)))
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
             && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))

@@ -29,6 +29,13 @@ spec:
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
         message: The nodes came back meanwhile, or others work on them by now. Nothing was restarted.
+    - name: kept_away           # those of now: who is cordoned later has not got well by that
+      foreach:
+        in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
+        as: node
+        do:
+          - name: not_waited_for
+            record: {note: "${node} is kept away by somebody else, and is not waited for."}
     - name: begun               # what becomes of nodes from now on is put down to this run
       kubernetes.network: {also: "${params.also}"}
     - name: parts
@@ -38,7 +45,7 @@ spec:
         # a node fell silent; or all are back; or some are, and the rest are few enough to be repaired one by one
         until: >-
           nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-          || nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
+          || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         do:
@@ -57,7 +64,7 @@ spec:
                   wait:
                     until: >-
                       nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-                      || nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
+                      || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
                       || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
                         && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
                     for: 10s
@@ -70,7 +77,7 @@ spec:
     - name: ready
       expect:
         that: >-
-          nodes.all(n, has(nodes[n].verdict) && (nodes[n].verdict == "ready" || (nodes[n].verdict == "excluded" && nodes[n].since < steps.begun.output.at)))
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-

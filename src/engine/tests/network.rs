@@ -81,6 +81,22 @@ async fn nodes_that_were_ready_all_along_are_no_success_after_a_restart_of_ours(
     bed.until(900, "it did not help: kube-proxy is next", async |bed| restarts(bed) == 2).await;
 }
 
+/// Nobody saw the nodes get well: quorate was restarted just then.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_kept_away_before_keeps_no_restart_from_having_helped() {
+    let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Auto)).await;
+    bed.patient.cordon("n4");
+    bed.patient.set_node("n4", NodeState::Dead);
+    bed.patient.set_node("n3", NodeState::NotReady);
+    bed.pass(120).await;
+    run_with(&bed, "network-restart", &[], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.until(60, "the plugin is restarted", async |bed| restarts(bed) == 1).await;
+    let bed = bed.restart().await;
+    assert_eq!(bed.until_rest(1500).await.finished.map(|end| end.0), Some(Outcome::Succeeded));
+    assert_eq!(restarts(&bed), 1);
+}
+
 fn restarts(bed: &Bed) -> usize {
     bed.patient.effects_of("kubernetes.rollout_restart")
 }
