@@ -39,7 +39,7 @@ spec:
     - name: free
       expect:
         that: '!etcd.members[params.member].serving'
-        message: "Where ${params.member} is to stand an etcd serves that is none of this cluster's. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
+        message: "Where ${params.member} is to run, an etcd of another cluster serves. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
     - name: unit
       host.service.look: {member: "${params.member}"}
     - name: writable
@@ -119,7 +119,7 @@ spec:
     - name: kept
       when: 'has(steps.unit.output.data) && steps.unit.output.data == "present"'
       record:
-        note: "What stood in the data directory of ${params.member} is kept in ${steps.old_data.output.path}."
+        note: "What was in the data directory of ${params.member} is kept in ${steps.old_data.output.path}."
     - name: led_again       # who joins has to catch up with somebody
       wait: {until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)', timeout: 10m, poll: 1s}
     - name: join

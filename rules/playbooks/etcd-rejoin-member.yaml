@@ -31,7 +31,7 @@ spec:
       expect:
         that: '!has(etcd.members[params.member].taken)'
         message: >-
-          Where ${params.member} is to stand, ${etcd.members[params.member].taken}. Nothing was changed. Ask whose it is.
+          Where ${params.member} is to run, ${etcd.members[params.member].taken}. Nothing was changed. Ask whose it is.
           If it is to stay, take ${params.member} out of `etcd.members`; else stop it, then ${params.member} joins.
     - name: mounted         # else it would join on the disk below the mount point, and fill that
       expect:
@@ -63,7 +63,7 @@ spec:
     - name: still_free
       expect:
         that: '!has(etcd.members[params.member].taken)'
-        message: "Where ${params.member} is to stand, ${etcd.members[params.member].taken} by now. Nothing was changed."
+        message: "Where ${params.member} is to run, ${etcd.members[params.member].taken} by now. Nothing was changed."
 
     # A learner that never started is taken as it is. A voter that never did counts against the quorum, and the
     # place of a learner that ran is not for one that has forgotten all.

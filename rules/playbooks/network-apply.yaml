@@ -28,7 +28,7 @@ spec:
       expect:
         that: 'steps.tried.output.diff != ""'
         message: >-
-          Every field of the manifest stands as it has it, so nothing was applied. Fields that somebody added, such as a node
+          Every field of the manifest already has that value, so nothing was applied. Fields that somebody added, such as a node
           selector, are neither compared nor taken away: `kubectl get --show-managed-fields -o yaml` shows them.
     - name: one_at_a_time
       expect:

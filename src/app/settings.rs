@@ -66,8 +66,8 @@ pub(super) fn engine_settings(
     Settings {
         rules,
         catalogue,
-        look_every: config.watch.every,
-        looks_concurrent: config.watch.concurrent as usize,
+        look_every: config.poll.every,
+        looks_concurrent: config.poll.concurrent as usize,
         looks_waiting: looks_waiting(),
         runs_concurrent: config.runs_concurrent as usize,
         retention: config.retention_finished,

@@ -344,7 +344,7 @@ pub(crate) struct Attest {
     /// Also where its data can still be read, and would be lost, or where nobody sees whether it runs.
     #[arg(long, requires = "gone")]
     pub(crate) despite_data: bool,
-    /// Another machine stands in the place of its own, which is off for good: what that one shows is believed.
+    /// Another machine has replaced its own, which is off for good: what that one shows is believed.
     #[arg(long, requires = "gone")]
     pub(crate) new_machine: bool,
     /// Take your word back.

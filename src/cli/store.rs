@@ -170,7 +170,7 @@ impl<'s> Report<'s> {
         let Some(bytes) = &head.snapshot else { return };
         if let Err(error) = Snapshot::decode(bytes) {
             let text = format!("{}: its snapshot: {}", head.stream, chain(&error));
-            let way_out = "none is needed: the next start reads the entries that it stands for, \
+            let way_out = "none is needed: the next start reads the entries that it replaces, \
                 and makes another";
             self.wrong(out, &text, way_out);
         }

@@ -85,7 +85,7 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
         let Loaded { config, found, files } = load_asking(name, text, folder, asked);
         if let Some(config) = config {
             named.extend(config.rules);
-            timeouts.push((name, text, config.watch.timeout));
+            timeouts.push((name, text, config.poll.timeout));
         }
         part_of.extend(files.iter().map(|(name, _)| real(Path::new(name))));
         loaded.push((real(Path::new(name)), found, files));

@@ -218,7 +218,7 @@ pub(super) fn check_alone(name: &str, text: &str, names: &Names) -> Vec<Diagnost
     let shared = Shared {
         folder: &folder,
         control_targets: None,
-        probe_timeout: defaults.watch.timeout,
+        probe_timeout: defaults.poll.timeout,
         names,
         certificates: &Known::default(),
         store: &real(&defaults.store),

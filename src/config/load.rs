@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Token, Watch, Webhook,
+    BODIES_MAX, Config, Poll, Token, Webhook,
     field::{Folder, plain, real, size, target},
     files,
     here::Known,
@@ -117,7 +117,7 @@ fn read<'t>(
         nobody(config, api.or(listening), sink);
     }
     if let Some(node) = fields.get("watch") {
-        watch(node, &mut config.watch, sink);
+        poll(node, &mut config.poll, sink);
     }
     if let Some(node) = fields.get("runs")
         && let Some(mut inner) = Fields::of(node, sink)
@@ -137,7 +137,7 @@ fn read<'t>(
     let shared = Shared {
         folder,
         control_targets: Some(&control_targets),
-        probe_timeout: config.watch.timeout,
+        probe_timeout: config.poll.timeout,
         names,
         certificates: &Known::default(),
         store: &real(&config.store),
@@ -238,13 +238,13 @@ fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {
     tokens
 }
 
-fn watch(node: &Node, watch: &mut Watch, sink: &mut Sink<'_>) {
+fn poll(node: &Node, poll: &mut Poll, sink: &mut Sink<'_>) {
     let Some(mut fields) = Fields::of(node, sink) else { return };
     let every = fields.get("every").and_then(|node| duration(node, &EVERY, sink));
     let timeout = fields.get("timeout").and_then(|node| duration(node, &PROBE, sink));
     let concurrent = fields.get("concurrent").and_then(|node| count(node, &(1..=10_000), sink));
     fields.finish(sink);
-    watch.every = every.unwrap_or(watch.every);
-    watch.timeout = timeout.unwrap_or(watch.timeout);
-    watch.concurrent = concurrent.unwrap_or(watch.concurrent);
+    poll.every = every.unwrap_or(poll.every);
+    poll.timeout = timeout.unwrap_or(poll.timeout);
+    poll.concurrent = concurrent.unwrap_or(poll.concurrent);
 }

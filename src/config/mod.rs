@@ -59,7 +59,7 @@ pub struct Config {
     /// Who may use the API; none by default.
     pub tokens: Vec<Token>,
     /// The look at every cluster.
-    pub watch: Watch,
+    pub poll: Poll,
     /// Runs at once; default 16, 1 to 1000: each holds tools and copies on the hosts.
     pub runs_concurrent: u32,
     /// How long a stop waits for runs to reach a journal boundary; default 30 s, at most 10 m.
@@ -101,7 +101,7 @@ pub struct Token {
 
 /// The look at every cluster, healthy ones too.
 #[derive(Clone, Copy, Debug)]
-pub struct Watch {
+pub struct Poll {
     /// Between two looks; default 10 s, 1 s to 5 m: the loss estimate rests on the last one.
     pub every: Duration,
     /// Limit of one probe; default 8 s, 1 s to 60 s: etcd's own health check takes 7 s without
@@ -121,7 +121,7 @@ impl Config {
             retention_finished: Duration::from_hours(90 * 24),
             webhook: Webhook { bearer_file: None, max_body: 10 << 20, bodies_max: BODIES_MAX },
             tokens: Vec::new(),
-            watch: Watch {
+            poll: Poll {
                 every: Duration::from_secs(10),
                 timeout: Duration::from_secs(8),
                 concurrent: 64,

@@ -48,7 +48,7 @@ pub fn open(file: Option<&Path>, folder: &Path, catalogue: &Catalogue) -> Opened
     let (rules, found) = rules::load(&texts, catalogue);
     checked.found.extend(found);
     if let Some(name) = file.map(|path| path.display().to_string()) {
-        let slow = pace::check(&name, checked.text(&name), config.watch.timeout, &rules);
+        let slow = pace::check(&name, checked.text(&name), config.poll.timeout, &rules);
         checked.found.extend(slow);
     }
     checked.files.extend(texts);

@@ -16,11 +16,11 @@ use crate::domain::{
 
 /// What is wrong about a configuration with this `watch.timeout` beside these rules.
 pub(super) fn check(file: &str, text: &str, timeout: Duration, rules: &Rules) -> Vec<Diagnostic> {
-    let brisk = rules.responses.values().filter(|response| response.grace.max_gap <= timeout);
-    let mut brisk: Vec<_> = brisk.map(|one| (one.grace.max_gap, one.name.as_str())).collect();
-    brisk.sort_unstable();
-    let Some((gap, _)) = brisk.first().copied() else { return Vec::new() };
-    let names: Vec<&str> = brisk.into_iter().map(|(_, name)| name).collect();
+    let tight = rules.responses.values().filter(|response| response.grace.max_gap <= timeout);
+    let mut tight: Vec<_> = tight.map(|one| (one.grace.max_gap, one.name.as_str())).collect();
+    tight.sort_unstable();
+    let Some((gap, _)) = tight.first().copied() else { return Vec::new() };
+    let names: Vec<&str> = tight.into_iter().map(|(_, name)| name).collect();
     let (timeout, gap) = (format_duration(timeout), format_duration(gap));
     let message = format!(
         "a look at a member that is silent takes {timeout}, and looks may be no further apart than \

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-use super::{Checked, Config, Token, Watch, Webhook, open};
+use super::{Checked, Config, Poll, Token, Webhook, open};
 use crate::domain::{
     base::time::format_duration,
     inventory::Cluster,
@@ -210,7 +210,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         retention_finished,
         webhook: Webhook { bearer_file, max_body, bodies_max },
         tokens,
-        watch: Watch { every, timeout, concurrent },
+        poll: Poll { every, timeout, concurrent },
         runs_concurrent,
         shutdown_grace,
         cluster_files,

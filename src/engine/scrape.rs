@@ -76,7 +76,7 @@ impl State {
                 ));
             }
             scrape_losses(cell, &mut scrape);
-            for kind in [FollowUpKind::Proof, FollowUpKind::Zombies, FollowUpKind::Marks] {
+            for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
                 let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
                 scrape.watch_findings.push((name.clone(), label(kind), found as u64));
             }
@@ -145,7 +145,7 @@ fn scrape_ledgers(cell: &Cell, now: Time, scrape: &mut Scrape) {
 fn label(kind: FollowUpKind) -> &'static str {
     match kind {
         FollowUpKind::Proof => "proof",
-        FollowUpKind::Zombies => "zombies",
+        FollowUpKind::OldMembers => "zombies",
         FollowUpKind::Leftovers => "leftovers",
         FollowUpKind::Marks => "marks",
     }

@@ -287,8 +287,8 @@ impl Engine {
         let is_free = |slot: &&mut Slot| slot.committing.is_none() && slot.stopped.is_none();
         let Some(slot) = self.slots.get_mut(name).filter(is_free) else { return false };
         let is_due = slot.cell.wake.is_some_and(|wake| wake <= now);
-        let is_held = slot.not_before.is_some_and(|at| at > now);
-        if is_held || (slot.inbox.is_empty() && !is_due) {
+        let is_blocked = slot.not_before.is_some_and(|at| at > now);
+        if is_blocked || (slot.inbox.is_empty() && !is_due) {
             self.set_timer(name);
             return false;
         }

@@ -14,17 +14,17 @@ use crate::{
 };
 
 pub(super) async fn doctor(
-    State(door): State<Arc<ApiState>>,
+    State(state): State<Arc<ApiState>>,
     _: Caller,
     Path(cluster): Path<String>,
 ) -> Result<Json<DoctorView>, Refusal> {
     let cluster = ClusterName::from(cluster);
-    let examined = door.handle.command(Order::Examine(cluster.clone()));
+    let examined = state.handle.command(Order::Examine(cluster.clone()));
     match tokio::time::timeout(LOOK_WITHIN, examined).await {
         Ok(examined) => examined?,
         Err(_) => return Err(Refusal::Unavailable("the examination takes too long".into())),
     };
     let found = move |state: &Engine| DoctorView::of(state, &cluster);
-    let found = door.look(found).await?;
+    let found = state.look(found).await?;
     found.map(Json).ok_or_else(|| Refusal::NotFound("the cluster is gone".into()))
 }

@@ -13,16 +13,16 @@ use crate::domain::{
     etcd::reading::{Cause, Reading},
     host::{
         API_SERVER, KUBELET,
-        evidence::{HostSeen, Hosts, Main, ServiceSeen},
+        evidence::{HostObservation, Hosts, Main, ServiceObservation},
         trouble::Trouble,
     },
     inventory::{Cluster, Host, Transport},
 };
 
-fn look(world: &World, host: &HostName, now: Time) -> HostSeen {
-    let process = |runs: bool| ServiceSeen {
+fn look(world: &World, host: &HostName, now: Time) -> HostObservation {
+    let process = |runs: bool| ServiceObservation {
         process: runs.then_some(Main { pid: 7, began: Some(now.before(Duration::from_hours(1))) }),
-        ..ServiceSeen::default()
+        ..ServiceObservation::default()
     };
     let kubernetes = &world.kubernetes;
     let node = kubernetes.nodes.get(&node_on(host.as_str()));
@@ -31,7 +31,7 @@ fn look(world: &World, host: &HostName, now: Time) -> HostSeen {
     let server = plane.map(|plane| (API_SERVER, process(plane.runs())));
     let services = kubelet.into_iter().chain(server);
     let services = services.map(|(name, seen)| (name.to_owned(), seen)).collect();
-    HostSeen { now, services, ..HostSeen::default() }
+    HostObservation { now, services, ..HostObservation::default() }
 }
 
 impl FakeTarget {

@@ -114,7 +114,7 @@ impl TestApp {
         let folder = tempfile::tempdir().unwrap();
         let mut config = Config::without_file(folder.path());
         config.listen.set_port(0);
-        config.watch.every = Duration::from_millis(200);
+        config.poll.every = Duration::from_millis(200);
         config.shutdown_grace = Duration::from_secs(1);
         config.store = folder.path().to_owned();
         change(&mut config);

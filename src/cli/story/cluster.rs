@@ -3,7 +3,7 @@
 use super::{Page, at, health, nodes};
 use crate::{
     cli::lists::or_none,
-    http::views::{Attested, ClusterView, MemberView, Seen},
+    http::views::{Attested, ClusterView, LastSeen, MemberView},
 };
 
 pub(in crate::cli) fn text(view: &ClusterView) -> String {
@@ -60,8 +60,8 @@ fn fields(view: &ClusterView, page: &mut Page) {
 }
 
 /// How busy clients were: a help to choose `etcd.write_rate_max`.
-fn writes(seen: &Seen) -> String {
-    let Seen { busiest_least: least, busiest_most: most, write_rate_max, .. } = seen;
+fn writes(seen: &LastSeen) -> String {
+    let LastSeen { busiest_least: least, busiest_most: most, write_rate_max, .. } = seen;
     let set = match write_rate_max {
         Some(max) if max < least => format!("`etcd.write_rate_max` is {max}, which is too low"),
         Some(max) => format!("`etcd.write_rate_max` is {max}"),
@@ -82,7 +82,7 @@ pub(super) fn members(view: &ClusterView, page: &mut Page) {
         page.maybe("revision", member.revision.map(|revision| revision.to_string()));
         page.maybe("data", member.data.as_ref());
         page.maybe("permanence", member.permanence.as_ref());
-        if member.held {
+        if member.quiesced {
             page.field("held", "a run stopped or moved it: the readings are from before");
         }
         let rows = member.readings.iter().map(|reading| {

@@ -99,9 +99,9 @@ fn alerts(view: &WhyView, page: &mut Page) {
 
 fn window(window: &Window, page: &mut Page) {
     page.head("window");
-    let Window { hold, samples, max_gap, .. } = window;
+    let Window { r#for: length, samples, max_gap, .. } = window;
     page.line(format!(
-        "must hold for {hold} in {samples} looks or more, none {max_gap} after the last"
+        "must hold for {length} in {samples} looks or more, none {max_gap} after the last"
     ));
     let text = match (window.confirmed_at, window.due) {
         (Some(confirmed), _) => format!("confirmed at {}", at(confirmed)),

@@ -67,7 +67,7 @@ fn first(line: &str, expected: &[(&str, usize, usize)]) {
 fn a_good_configuration_is_filled_in() {
     let config = check(GOOD, &[]).unwrap();
     assert_eq!(config.listen.port(), 0);
-    assert_eq!(config.watch.every, Duration::from_secs(10));
+    assert_eq!(config.poll.every, Duration::from_secs(10));
     let cluster = &config.clusters[0];
     let half_a_minute = Some(LossBudget::Window(Duration::from_secs(30)));
     assert_eq!((cluster.mode, cluster.loss_budget), (Mode::Auto, half_a_minute));

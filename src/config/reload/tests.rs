@@ -123,7 +123,7 @@ fn settings_are_told_with_both_values_and_those_that_need_a_restart_as_such() {
             "watch.every: 10s becomes 1m".to_owned(),
         ]
     );
-    assert_eq!(opened.reload().unwrap().config.watch.every.as_secs(), 60);
+    assert_eq!(opened.reload().unwrap().config.poll.every.as_secs(), 60);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use std::{
 
 use super::{
     delivery::Delivery,
-    incoming::{Incoming, Seen},
+    incoming::{Arrival, Incoming},
     known::Alert,
     labels::{Labels, fingerprint},
     places::{Key, OwnerId},
@@ -39,7 +39,7 @@ pub struct Alerts {
 #[derive(Debug)]
 pub struct Fold {
     /// What the incoming alert was.
-    pub seen: Seen,
+    pub seen: Arrival,
     /// The alert as it is now.
     pub alert: Arc<Alert>,
     /// The alert as it was; `None` where it is new.
@@ -119,10 +119,14 @@ impl Alerts {
         let key = Key { print: fingerprint(&incoming.labels), id: self.last_id };
         let alert = Arc::new(Alert::begin(key.id, incoming, owner, delivery.at));
         self.put(key, Some(&alert));
-        Ok(Fold { seen: Seen::New(key.id), alert, before: None })
+        Ok(Fold { seen: Arrival::New(key.id), alert, before: None })
     }
 
-    fn change(&mut self, labels: &Labels, fold: impl FnOnce(&mut Alert) -> Seen) -> Option<Fold> {
+    fn change(
+        &mut self,
+        labels: &Labels,
+        fold: impl FnOnce(&mut Alert) -> Arrival,
+    ) -> Option<Fold> {
         let same = self.by_key.range_mut(Key::all_of(fingerprint(labels)));
         let (key, place) = same.into_iter().find(|(_, alert)| alert.labels == *labels)?;
         let before = Arc::clone(place);

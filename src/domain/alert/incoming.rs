@@ -40,7 +40,7 @@ impl Incoming {
 
 /// What an incoming alert was, with the row's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum Arrival {
     /// Its labels were never seen: to be written.
     New(i64),
     /// It began or ceased to fire, ended later, was delivered for the first time, or its silence
@@ -52,7 +52,7 @@ pub enum Seen {
     OldNews(i64),
 }
 
-impl Seen {
+impl Arrival {
     /// The row's number.
     pub fn id(self) -> i64 {
         match self {

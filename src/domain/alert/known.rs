@@ -27,7 +27,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
-    incoming::{Incoming, Seen},
+    incoming::{Arrival, Incoming},
     labels::{Labels, fingerprint},
     places::{Key, OwnerId},
 };
@@ -116,13 +116,13 @@ impl Alert {
         incoming: &Incoming,
         held_back: &mut BTreeSet<i64>,
         now: Time,
-    ) -> Seen {
+    ) -> Arrival {
         if self.is_old_news(incoming, held_back, now) {
             if incoming.firing {
                 self.doubted = true;
                 held_back.insert(self.id);
             }
-            return Seen::OldNews(self.id);
+            return Arrival::OldNews(self.id);
         }
         let first = incoming.firing && !self.delivered;
         self.delivered |= incoming.firing;
@@ -133,10 +133,10 @@ impl Alert {
 
     /// Folds what an Alertmanager lists as firing, asked for at `asked`. A resolve that came since is
     /// newer than the list; any other is overruled by it.
-    pub(super) fn list(&mut self, incoming: &Incoming, asked: Time, now: Time) -> Seen {
+    pub(super) fn list(&mut self, incoming: &Incoming, asked: Time, now: Time) -> Arrival {
         let began_before = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
         if !self.firing && began_before && self.changed_at >= asked {
-            return Seen::OldNews(self.id);
+            return Arrival::OldNews(self.id);
         }
         // what was held back was delivered all the same
         self.delivered |= self.doubted;
@@ -145,13 +145,13 @@ impl Alert {
 
     /// No longer listed. That is not an end by the sender's word (an Alertmanager forgets all at a
     /// restart), so it bars no later firing.
-    pub(super) fn vanish(&mut self, now: Time) -> Seen {
+    pub(super) fn vanish(&mut self, now: Time) -> Arrival {
         self.ends_at = None;
         self.turn(false, now);
-        Seen::Changed(self.id)
+        Arrival::Changed(self.id)
     }
 
-    fn fold(&mut self, incoming: &Incoming, mut changed: bool, now: Time) -> Seen {
+    fn fold(&mut self, incoming: &Incoming, mut changed: bool, now: Time) -> Arrival {
         self.seen_at = self.seen_at.max(now);
         if let Some(silenced) = incoming.silenced {
             changed |= silenced != self.silenced;
@@ -183,7 +183,7 @@ impl Alert {
                 self.doubted = false;
             }
         }
-        if changed { Seen::Changed(self.id) } else { Seen::Repeat(self.id) }
+        if changed { Arrival::Changed(self.id) } else { Arrival::Repeat(self.id) }
     }
 
     fn turn(&mut self, firing: bool, now: Time) {

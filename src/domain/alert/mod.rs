@@ -20,7 +20,7 @@ mod tests;
 pub use self::{
     alerts::{Alerts, Fold},
     delivery::Delivery,
-    incoming::{Incoming, Seen},
+    incoming::{Arrival, Incoming},
     known::Alert,
     places::{Key, OwnerId},
     room::{ALERT_BYTES, Bounds, Counts, Full},

@@ -27,11 +27,11 @@ fn resolves(starts: i64, ends: i64) -> Incoming {
 }
 
 /// A delivery of this alert alone.
-fn deliver(alerts: &mut Alerts, incoming: Incoming, now: Time) -> Seen {
+fn deliver(alerts: &mut Alerts, incoming: Incoming, now: Time) -> Arrival {
     observe(alerts, &mut Delivery::at(now), incoming)
 }
 
-fn observe(alerts: &mut Alerts, delivery: &mut Delivery, incoming: Incoming) -> Seen {
+fn observe(alerts: &mut Alerts, delivery: &mut Delivery, incoming: Incoming) -> Arrival {
     alerts.observe(delivery, incoming, |_| OURS).unwrap().seen
 }
 
@@ -39,7 +39,7 @@ fn observe(alerts: &mut Alerts, delivery: &mut Delivery, incoming: Incoming) -> 
 const OURS: OwnerId = OwnerId(0);
 
 /// What changed by a list of what fires there, asked for one millisecond before.
-fn settle<const N: usize>(alerts: &mut Alerts, listed: [Incoming; N], now: i64) -> Vec<Seen> {
+fn settle<const N: usize>(alerts: &mut Alerts, listed: [Incoming; N], now: i64) -> Vec<Arrival> {
     let (asked, now) = (Time(now - 1), Time(now));
     let mut delivery = Delivery::at(now);
     let mut folds = Vec::new();
@@ -56,13 +56,13 @@ fn settle<const N: usize>(alerts: &mut Alerts, listed: [Incoming; N], now: i64) 
 
 /// Folds deliveries, one per millisecond from 1000 on, and compares what each was.
 #[track_caller]
-fn check(deliveries: Vec<(Incoming, Seen)>, firing: bool) -> Alerts {
+fn check(deliveries: Vec<(Incoming, Arrival)>, firing: bool) -> Alerts {
     let mut alerts = Alerts::default();
     for (now, (incoming, expected)) in (1000..).zip(deliveries) {
         let (row, text) = (alerts.get(1).map(|alert| alert.to_row()), format!("{incoming:?}"));
         let seen = deliver(&mut alerts, incoming, Time(now));
         assert_eq!(seen, expected, "{text}");
-        if !seen.is_to_write() && seen == Seen::OldNews(1) {
+        if !seen.is_to_write() && seen == Arrival::OldNews(1) {
             assert_eq!(alerts.get(1).map(|alert| alert.to_row()), row, "{text}");
         }
     }
@@ -71,10 +71,10 @@ fn check(deliveries: Vec<(Incoming, Seen)>, firing: bool) -> Alerts {
     alerts
 }
 
-const NEW: Seen = Seen::New(1);
-const CHANGED: Seen = Seen::Changed(1);
-const REPEAT: Seen = Seen::Repeat(1);
-const OLD: Seen = Seen::OldNews(1);
+const NEW: Arrival = Arrival::New(1);
+const CHANGED: Arrival = Arrival::Changed(1);
+const REPEAT: Arrival = Arrival::Repeat(1);
+const OLD: Arrival = Arrival::OldNews(1);
 
 /// Real label sets and the fingerprints that Alertmanager sent with them.
 #[test]
@@ -217,7 +217,7 @@ fn a_list_settles_what_fires_and_what_is_silenced() {
     deliver(&mut alerts, Incoming { labels: labels("late"), ..fires(100) }, Time(2001));
     let list = || [listed("a", 100, true), listed("lacking", 50, false)];
     let changes = settle(&mut alerts, list(), 2002);
-    assert_eq!(changes, [Seen::Changed(1), Seen::New(5), Seen::Changed(2)]);
+    assert_eq!(changes, [Arrival::Changed(1), Arrival::New(5), Arrival::Changed(2)]);
     let firing: Vec<_> = [1, 2, 3, 4, 5].map(|id| alerts.get(id).unwrap().firing).into();
     assert_eq!(firing, [true, false, true, true, true]);
     assert!(alerts.get(1).unwrap().silenced);
@@ -289,7 +289,7 @@ fn rows_read_back_and_numbers_go_on() {
         assert_eq!(back.find(&alert.labels).unwrap().id, alert.id);
         assert_eq!(back.by_fingerprint(alert.fingerprint()).count(), 1);
     }
-    assert_eq!(deliver(&mut back, Incoming { labels: new, ..fires(1) }, Time(1)), Seen::New(3));
+    assert_eq!(deliver(&mut back, Incoming { labels: new, ..fires(1) }, Time(1)), Arrival::New(3));
     assert!(Alert::from_row(4, b"{}", Time(0)).is_err());
 }
 

@@ -85,7 +85,7 @@ macro_rules! uuids {
         impl<'de> Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                 let text = String::deserialize(from)?;
-                Self::parse(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is no {} id", $prefix)))
+                Self::parse(&text).ok_or_else(|| serde::de::Error::custom(format!("{text:?} is not a valid {} id", $prefix)))
             }
         }
     )*};

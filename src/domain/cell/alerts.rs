@@ -85,8 +85,8 @@ impl Draft {
     /// Opens what responses look out for by themselves, where the last look confirms it.
     fn open_seen(&mut self) {
         let rules = self.cell.setup.rules.clone();
-        let watching = rules.responses.values().filter(|response| response.is_watching);
-        for response in watching {
+        let polled = rules.responses.values().filter(|response| response.opens_by_poll);
+        for response in polled {
             for subject in domain_of(response.about).ill(&self.cell, response) {
                 let is_open = self.cell.state.incident_of(&subject).is_some();
                 if !is_open && self.cell.is_confirmed(response, &subject, None, self.now) {

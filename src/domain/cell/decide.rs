@@ -85,7 +85,7 @@ impl Draft {
         if let Action::Wait(until) = decision.action {
             self.wake_at(until);
         }
-        self.note_decision(id, &decision, arrived);
+        self.append_decision(id, &decision, arrived);
         if let Some((index, Ok(plan), rung)) = planned {
             self.dispatch(id, &response, (index, &rung), plan);
         }
@@ -121,7 +121,7 @@ impl Draft {
     }
 
     /// Writes a decision down where it changed.
-    pub(super) fn note_decision(
+    pub(super) fn append_decision(
         &mut self,
         id: IncidentId,
         decision: &Decision,

@@ -7,7 +7,7 @@
 use std::fmt::Debug;
 
 use super::{
-    Cell, NodesSeen, node_guards,
+    Cell, NodesObservation, node_guards,
     variables::{add_look, response_bindings, signals},
 };
 use crate::domain::{
@@ -303,8 +303,9 @@ impl FaultDomain for Api {
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
-        let said =
-            |seen: &NodesSeen| (seen.servers.verdict.label().into(), seen.servers.reason.clone());
+        let said = |seen: &NodesObservation| {
+            (seen.servers.verdict.label().into(), seen.servers.reason.clone())
+        };
         cell.nodes_seen().map_or_else(|| unseen(cell), said)
     }
 }

@@ -16,7 +16,7 @@ const PROOF_AFTER: Duration = Duration::from_mins(10);
 /// How long a due proof is tried before it counts as failed.
 const PROOF_WITHIN: Duration = Duration::from_mins(10);
 /// How long old members are looked out for.
-const ZOMBIES_FOR: Duration = Duration::from_hours(168);
+const OLD_MEMBERS_FOR: Duration = Duration::from_hours(168);
 
 /// The follow-ups that follow a rebuild: for old members from the moment the loss is written down,
 /// whatever becomes of the run; the proof again only where it succeeded.
@@ -27,7 +27,7 @@ pub(super) fn after(run: &Run, kind: FollowUpKind, now: Time) -> Option<Record> 
             let due = now.after(PROOF_AFTER);
             (due, due.after(PROOF_WITHIN))
         }
-        FollowUpKind::Zombies => (now, now.after(ZOMBIES_FOR)),
+        FollowUpKind::OldMembers => (now, now.after(OLD_MEMBERS_FOR)),
         FollowUpKind::Leftovers | FollowUpKind::Marks => (now, now), // they end when nothing is left
     };
     Some(Record::FollowUpSet(FollowUp { run: run.id, kind, from, until, cluster_id }))
@@ -41,8 +41,8 @@ impl Draft {
             match follow_up.kind {
                 FollowUpKind::Proof => self.start_proof(follow_up),
                 FollowUpKind::Marks => self.start_unmarking(follow_up),
-                FollowUpKind::Zombies => {
-                    if let Some(report) = self.zombies(&follow_up) {
+                FollowUpKind::OldMembers => {
+                    if let Some(report) = self.old_members(&follow_up) {
                         self.write(Record::FollowUpReported(report));
                     }
                 }
@@ -98,7 +98,7 @@ impl Draft {
 
     /// Members of the old cluster that answer again. What is found is told until it is gone, also
     /// past the time of the follow-up.
-    fn zombies(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
+    fn old_members(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let key = (follow_up.run, follow_up.kind);
         let foreign = &self.cell.sight.foreign;
         let set = self.cell.look().and_then(|look| look.evidence.voters.as_ref());

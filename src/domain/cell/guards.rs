@@ -106,7 +106,7 @@ pub(super) fn decision_beside(
 
 /// The run that works on the cluster, ours or another quorate's.
 fn at_work(cell: &Cell) -> Option<Conflict> {
-    if let Some(text) = cell.look().and_then(|look| cell.held_by(look)) {
+    if let Some(text) = cell.look().and_then(|look| cell.blocked_by(look)) {
         return Some(Conflict { text, needs_person: true });
     }
     let own = cell

@@ -13,13 +13,13 @@ use crate::domain::{
 
 impl Draft {
     /// Takes in what a look at etcd says.
-    pub(super) fn note_health(&mut self) {
+    pub(super) fn append_health(&mut self) {
         let change = self.cell.changed(Part::Etcd, About::Etcd);
         self.write_health(change.into_iter().collect());
     }
 
     /// Takes in what a look at API servers and nodes says.
-    pub(super) fn note_health_of_nodes(&mut self) {
+    pub(super) fn append_health_of_nodes(&mut self) {
         let mut changes = self.cell.changed_nodes();
         changes.extend(self.cell.changed(Part::Api, About::Api));
         self.write_health(changes);

@@ -20,7 +20,7 @@ impl Draft {
     /// at `began`.
     pub(super) fn sample(&mut self, began: Time) {
         self.cancel_if_back();
-        self.end_if_held();
+        self.end_if_blocking();
         self.open_due();
         self.sample_those(false);
         self.look_again_for_incidents(began);
@@ -82,8 +82,8 @@ impl Draft {
         } else if !complete && incident.confirmed_at.is_some() && !incident.is_repairing() {
             self.write_incident(id, IncidentEvent::IncidentContradicted { verdict });
         }
-        let is_held = self.is_in_quarantine(id, response);
-        if is_held || !self.close_if_over(id, response) {
+        let is_blocked = self.is_in_quarantine(id, response);
+        if is_blocked || !self.close_if_over(id, response) {
             self.decide(id, None);
         }
     }
@@ -103,7 +103,7 @@ impl Draft {
             // The end of the grace is the end of the incident: why nothing was done is told before.
             let (_, decision) = self.decision_for(id, response);
             if decision.reason == Some(Reason::NotConfirmed) {
-                self.note_decision(id, &decision, None);
+                self.append_decision(id, &decision, None);
             }
         }
         let why = self.what_is_missing().filter(|_| is_well);

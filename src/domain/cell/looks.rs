@@ -215,7 +215,7 @@ impl Draft {
         if !looked.is_shallow {
             self.answer_waiting();
         }
-        self.note_health();
+        self.append_health();
         self.sample(asked);
         self.check_follow_ups();
     }
@@ -224,11 +224,11 @@ impl Draft {
     fn warn(&mut self, look: &Observation) {
         let setup = self.cell.setup.clone();
         let other = self.cell.claimed_by_another(look).map(ToString::to_string);
-        let held = self.cell.held_by(look);
+        let blocked = self.cell.blocked_by(look);
         let sight = &mut self.cell.sight;
         let mut found = warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.now);
         found.extend(other.map(|text| Warning { about: Concern::Claimed, text }));
-        found.extend(held.map(|text| Warning { about: Concern::Held, text }));
+        found.extend(blocked.map(|text| Warning { about: Concern::Blocked, text }));
         let before = std::mem::replace(&mut sight.warnings, found);
         let (new, over) = (sight.warnings.difference(&before), before.difference(&sight.warnings));
         self.notes.extend(new.cloned().map(Note::Warned));

@@ -30,12 +30,13 @@
 //! | `others` | who else is at work on the cluster |
 //! | `follow_ups` | follow-ups after a rebuild |
 //! | `leftovers` | what a repair that was given up left to be done by hand |
-//! | `held` | a parked run in the way of a graver repair |
+//! | `blocked` | a parked run in the way of a graver repair |
 //! | `fault`, `node_guards` | the fault domains, and what holds the repair of a node back |
 //! | [`run`] | drives a run |
 
 mod aim;
 mod alerts;
+mod blocked;
 mod by_hand;
 mod decide;
 pub mod effect;
@@ -44,7 +45,6 @@ pub mod fault;
 mod follow_ups;
 pub mod guards;
 mod health;
-mod held;
 mod hosts;
 mod incidents;
 pub mod input;
@@ -81,7 +81,7 @@ use self::{
 };
 pub use self::{
     leftovers::Leftover,
-    nodes::{NodeSight, NodesSeen},
+    nodes::{NodeSight, NodesObservation},
     setup::{Commands, Setup},
     variables::response_bindings,
 };

@@ -3,7 +3,7 @@
 //! What is not known holds it back as well. How much may be away is a person's to weigh: whoever runs a
 //! playbook by hand is asked, and shown what is said here.
 
-use super::{Cell, NodesSeen};
+use super::{Cell, NodesObservation};
 use crate::domain::{
     api_server::verdict::Judgement as Servers,
     base::id::{HostName, MemberName},
@@ -46,7 +46,7 @@ fn left_alone(node: &NodeState) -> Result<(), String> {
 
 /// Whether single faults explain how many are unhealthy; who cannot be told about is.
 fn unhealthy(
-    seen: Option<&NodesSeen>,
+    seen: Option<&NodesObservation>,
     node: Option<&NodeState>,
     most: MaxUnhealthy,
 ) -> Result<(), String> {
@@ -90,7 +90,7 @@ fn within(
 
 /// Hosts of nodes that are away and in somebody's hands. What still runs there is not counted on: the machine may
 /// have been ordered replaced a moment ago, also by quorate.
-fn going(seen: Option<&NodesSeen>) -> Vec<&HostName> {
+fn going(seen: Option<&NodesObservation>) -> Vec<&HostName> {
     let nodes =
         seen.and_then(|seen| seen.nodes.as_ref()).into_iter().flat_map(|all| all.nodes.values());
     nodes

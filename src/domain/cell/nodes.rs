@@ -27,7 +27,7 @@ use crate::domain::{
         evidence::{Evidence, Nodes},
         heartbeat::Heartbeats,
         place,
-        verdict::{self, Judgement, Look, NodeState, SETTLES},
+        verdict::{self, Judgement, NodeState, Observation, SETTLES},
     },
     rules::{bindings, expr::Value, response::About},
     run::plan::Plan,
@@ -40,7 +40,7 @@ const SILENT: Duration = Duration::from_secs(1);
 
 /// What was last seen of the API servers and nodes.
 #[derive(Debug)]
-pub struct NodesSeen {
+pub struct NodesObservation {
     /// When that look began.
     pub began: Time,
     /// When it was complete.
@@ -55,7 +55,7 @@ pub struct NodesSeen {
     values: OnceLock<BTreeMap<String, Value>>,
 }
 
-impl NodesSeen {
+impl NodesObservation {
     /// `api` and `nodes`, as expressions see them.
     pub fn values(&self) -> &BTreeMap<String, Value> {
         self.values.get_or_init(|| {
@@ -71,7 +71,7 @@ impl NodesSeen {
 #[derive(Clone, Debug, Default)]
 pub struct NodeSight {
     /// The last look.
-    pub seen: Option<Arc<NodesSeen>>,
+    pub seen: Option<Arc<NodesObservation>>,
     /// The nodes as they were last read.
     known: Option<Nodes>,
     beats: Arc<Heartbeats>,
@@ -91,7 +91,7 @@ impl NodeSight {
 
 impl Cell {
     /// What was last seen of the API servers and nodes.
-    pub fn nodes_seen(&self) -> Option<&NodesSeen> {
+    pub fn nodes_seen(&self) -> Option<&NodesObservation> {
         self.sight.nodes.seen.as_deref()
     }
 
@@ -181,13 +181,14 @@ impl Draft {
         let nodes = self.judge_nodes(&servers, looked.map(|looked| &looked.nodes), began);
         let nodes = nodes.map(|nodes| self.cell.dated(nodes));
         let hosts = looked.map(|looked| looked.hosts.clone()).unwrap_or_default();
-        let seen = NodesSeen { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
+        let seen =
+            NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
         let sight = &mut self.cell.sight.nodes;
         sight.seen = Some(Arc::new(seen));
         if sight.due <= asked {
             sight.due = now.after(self.cell.setup.look_every);
         }
-        self.note_health_of_nodes();
+        self.append_health_of_nodes();
         self.cancel_if_replaced();
         self.open_due();
         self.sample_those(true);
@@ -241,7 +242,7 @@ impl Draft {
             }),
             None => None,
         };
-        let look = Look {
+        let look = Observation {
             nodes: sight.known.as_ref()?,
             unread: unread.as_deref(),
             beats: &sight.beats,

@@ -32,8 +32,8 @@ pub(super) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) -> Option<S
             let (verdict, _) = domain.verdict(cell, &incident.subject);
             return Some(format!("{} of this cluster goes first while its verdict is {verdict}", other.name));
         }
-        let is_held = response.is_some_and(|held| is_held(cell, incident, (other, held), now));
-        is_held.then(|| {
+        let is_blocked = response.is_some_and(|own| is_blocked(cell, incident, (other, own), now));
+        is_blocked.then(|| {
             format!(
                 "{} of this cluster was confirmed, and what is known of the nodes may be from before: each has to be \
                  heard again first (`quarantine`)",
@@ -44,7 +44,7 @@ pub(super) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) -> Option<S
 }
 
 /// Whether the quarantine after an incident holds a response back.
-fn is_held(
+fn is_blocked(
     cell: &Cell,
     incident: &Incident,
     (other, held): (&Response, &Response),

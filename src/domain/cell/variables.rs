@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cell, NodesSeen};
+use super::{Cell, NodesObservation};
 use crate::domain::{
     base::time::Time,
     etcd::observation::Observation,
@@ -66,7 +66,7 @@ pub(super) fn add_nodes(values: &mut BTreeMap<String, Value>, cell: &Cell) {
         let hosts = bindings::with_services(values.get("hosts"), seen);
         values.insert("hosts".into(), hosts);
     }
-    let seen = cell.nodes_seen().map(NodesSeen::values);
+    let seen = cell.nodes_seen().map(NodesObservation::values);
     values.extend(seen.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone())));
 }
 

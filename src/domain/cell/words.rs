@@ -118,7 +118,7 @@ impl Draft {
             (Some((now, then)), false) if !terms.despite_data => {
                 let (now, then) = (now.as_simple(), then.as_simple());
                 Err(OrderError::Invalid(format!(
-                    "another machine ({now}) answers where {member} stood, and not the one that it served on \
+                    "another machine ({now}) answers in the place of {member}, and not the one that it served on \
                      ({then}). If that one is off for good and this one has taken its place, say so with \
                      --new-machine; else correct the host's address"
                 )))

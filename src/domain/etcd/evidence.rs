@@ -2,7 +2,7 @@
 //!
 //! Nothing here judges. [`Evidence`] is one look at one cluster; [`Observed`] is the one
 //! overwritten row per cluster that outlives the outage: the last linearizable voter set, the
-//! latch, the last revision seen.
+//! proof that it was ever healthy, the last revision seen.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -327,7 +327,7 @@ pub struct Epoch {
 pub struct Observed {
     /// The history all of this belongs to.
     pub epoch: Epoch,
-    /// The last linearizable voter set. Its existence is the latch: this cluster was once formed.
+    /// The last linearizable voter set. That there is one shows that this cluster was ever healthy.
     pub voters: VoterSet,
     /// When it was taken.
     pub at: Time,

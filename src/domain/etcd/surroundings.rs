@@ -60,7 +60,8 @@ pub enum Closed {
     /// There is no route.
     Unrouted,
     /// The connection is taken, and nobody says anything on it.
-    Mute,
+    #[serde(rename = "mute")]
+    Silent,
     /// Who answers does not speak what the URL says.
     Foreign,
 }

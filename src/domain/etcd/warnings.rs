@@ -34,7 +34,7 @@ pub enum Concern {
     /// Another quorate repairs the cluster.
     Claimed,
     /// A parked run keeps a cluster without a quorum from being repaired.
-    Held,
+    Blocked,
 }
 
 impl Concern {
@@ -47,7 +47,7 @@ impl Concern {
         Self::ForceNewCluster,
         Self::Certificate,
         Self::Claimed,
-        Self::Held,
+        Self::Blocked,
     ];
 
     /// The word in labels and JSON.
@@ -60,7 +60,7 @@ impl Concern {
             Self::ForceNewCluster => "force_new_cluster",
             Self::Certificate => "certificate",
             Self::Claimed => "claimed",
-            Self::Held => "held",
+            Self::Blocked => "held",
         }
     }
 }

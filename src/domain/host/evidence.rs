@@ -11,15 +11,15 @@ use crate::domain::{
 };
 
 /// What was read of hosts, by name.
-pub type Hosts = BTreeMap<HostName, Reading<HostSeen>>;
+pub type Hosts = BTreeMap<HostName, Reading<HostObservation>>;
 
 /// A host at one moment, by its own clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostSeen {
+pub struct HostObservation {
     /// That moment.
     pub now: Time,
     /// Its services by the names of the inventory; one that could not be looked at is missing.
-    pub services: BTreeMap<String, ServiceSeen>,
+    pub services: BTreeMap<String, ServiceObservation>,
     /// The file systems that services write to.
     pub disks: Vec<Disk>,
     /// The certificates by which its services know others and are known.
@@ -30,7 +30,7 @@ pub struct HostSeen {
 
 /// A service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ServiceSeen {
+pub struct ServiceObservation {
     /// Its main process, where there is one.
     pub process: Option<Main>,
     /// Whether its manager is about to start or end it.
@@ -88,7 +88,7 @@ pub struct Dated {
     pub certificate: Certificate,
 }
 
-impl HostSeen {
+impl HostObservation {
     /// The least that is free on any of its disks.
     pub fn free_bytes(&self) -> Option<u64> {
         self.disks.iter().map(|disk| disk.free_bytes).min()

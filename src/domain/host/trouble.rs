@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{
     API_SERVER, KUBELET, RUNTIME,
-    evidence::{HostSeen, Off, ServiceSeen},
+    evidence::{HostObservation, Off, ServiceObservation},
 };
 use crate::domain::{
     api_server::verdict::{Standing, said},
@@ -74,7 +74,7 @@ impl Trouble {
 }
 
 /// What keeps a service from its work, and in words; `None` where the host says nothing of it.
-pub fn of(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
+pub fn of(service: &str, host: &HostObservation) -> Option<(Trouble, String)> {
     let seen = host.services.get(service)?;
     let answer = seen.answer.as_ref().map(said);
     if matches!(&answer, Some((Standing::Ready, _))) {
@@ -95,7 +95,7 @@ pub fn of(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
 }
 
 /// One that runs is in use, whatever its next boot will make of it.
-fn off(service: &str, seen: &ServiceSeen) -> Option<(Trouble, String)> {
+fn off(service: &str, seen: &ServiceObservation) -> Option<(Trouble, String)> {
     let text = match seen.off? {
         Off::Masked => {
             "is masked: nobody can start it. Whoever did that wants it off, or forgot it"
@@ -109,14 +109,14 @@ fn off(service: &str, seen: &ServiceSeen) -> Option<(Trouble, String)> {
     Some((Trouble::Off, format!("{service} {text}")))
 }
 
-fn full(host: &HostSeen) -> Option<(Trouble, String)> {
+fn full(host: &HostObservation) -> Option<(Trouble, String)> {
     let disk = host.disks.iter().find(|disk| disk.free_bytes < ROOM)?;
     let text =
         format!("{} bytes are free on the disk of {}: make room", disk.free_bytes, disk.path);
     Some((Trouble::DiskFull, text))
 }
 
-fn expired(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
+fn expired(service: &str, host: &HostObservation) -> Option<(Trouble, String)> {
     let own = host.certificates.iter().filter(|dated| dated.service == service);
     let mut dates = own.map(|dated| &dated.certificate);
     let wrong = dates.find(|date| host.now >= date.until || host.now < date.from)?;
@@ -129,7 +129,7 @@ fn expired(service: &str, host: &HostSeen) -> Option<(Trouble, String)> {
 }
 
 /// What an API server said of its etcd when it ended is old: it may be back, and then a restart helps.
-fn cut_off(host: &HostSeen, standing: Option<Standing>) -> Option<(Trouble, String)> {
+fn cut_off(host: &HostObservation, standing: Option<Standing>) -> Option<(Trouble, String)> {
     let text = match standing {
         Some(Standing::NoEtcd) => "it runs, and its etcd does not answer it",
         None if host.reaches_etcd == Some(false) => {
@@ -141,7 +141,11 @@ fn cut_off(host: &HostSeen, standing: Option<Standing>) -> Option<(Trouble, Stri
 }
 
 /// What it stands on.
-fn below(service: &str, host: &HostSeen, seen: &ServiceSeen) -> Option<(Trouble, String)> {
+fn below(
+    service: &str,
+    host: &HostObservation,
+    seen: &ServiceObservation,
+) -> Option<(Trouble, String)> {
     let is_down = |name: &str| {
         let below = host.services.get(name);
         below.is_some_and(|below| below.process.is_none() && !below.changes)
@@ -158,7 +162,7 @@ fn below(service: &str, host: &HostSeen, seen: &ServiceSeen) -> Option<(Trouble,
 }
 
 /// The check is `kms-providers`, and `kms-provider-0` of old. After what it stands on: the plugin is often a pod, too.
-fn keyless(seen: &ServiceSeen) -> Option<(Trouble, String)> {
+fn keyless(seen: &ServiceObservation) -> Option<(Trouble, String)> {
     let mut failing = seen.answer.as_ref()?.failing.iter();
     let check = failing.find(|check| check.starts_with("kms-provider"))?;
     let text = format!(
@@ -169,7 +173,7 @@ fn keyless(seen: &ServiceSeen) -> Option<(Trouble, String)> {
 
 fn itself(
     service: &str,
-    seen: &ServiceSeen,
+    seen: &ServiceObservation,
     answer: Option<(Standing, String)>,
     now: Time,
 ) -> (Trouble, String) {

@@ -56,7 +56,8 @@ pub enum FollowUpKind {
     /// The same proof again: all members hold the same.
     Proof,
     /// Members of the old cluster that come back.
-    Zombies,
+    #[serde(rename = "zombies")]
+    OldMembers,
     /// That nothing is left of what a repair that was given up left to be done by hand.
     Leftovers,
     /// That what a run had to leave on Kubernetes objects is taken off.

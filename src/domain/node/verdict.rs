@@ -179,7 +179,7 @@ pub struct Judgement {
 
 /// What a verdict is drawn from.
 #[derive(Clone, Copy, Debug)]
-pub struct Look<'a> {
+pub struct Observation<'a> {
     /// The nodes, as they were read last.
     pub nodes: &'a Nodes,
     /// Why that is not how they are now, where it is not.
@@ -195,7 +195,7 @@ pub struct Look<'a> {
 }
 
 /// Draws the verdict on every node; `before` is what the last look said.
-pub fn judge(look: &Look<'_>, before: Option<&Judgement>) -> Judgement {
+pub fn judge(look: &Observation<'_>, before: Option<&Judgement>) -> Judgement {
     let unread: Option<Arc<str>> = look.unread.map(Arc::from);
     let nodes = look.nodes.iter().map(|(name, node)| {
         let last = before.and_then(|before| before.nodes.get(name));
@@ -235,7 +235,7 @@ pub fn judge(look: &Look<'_>, before: Option<&Judgement>) -> Judgement {
 }
 
 /// One node of a cluster whose API server answers.
-fn one(node: &Node, pulse: Pulse, was_ready: bool, look: &Look<'_>) -> (Verdict, Why) {
+fn one(node: &Node, pulse: Pulse, was_ready: bool, look: &Observation<'_>) -> (Verdict, Why) {
     let ready = node.ready.as_ref();
     let holds = ready.and_then(|ready| ready.holds);
     let (verdict, why) = match (pulse, holds) {

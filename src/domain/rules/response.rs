@@ -73,7 +73,7 @@ pub struct Response {
     /// Opens the incident.
     pub when: Expr,
     /// Whether what is seen opens it, too, without any alert.
-    pub is_watching: bool,
+    pub opens_by_poll: bool,
     /// How long a resolved alert still counts as context, from its resolve.
     pub memory: Duration,
     /// How long a firing alert without repeat counts as firing.

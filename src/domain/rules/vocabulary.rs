@@ -26,7 +26,7 @@ pub const LAYOUTS: &[&str] = &["hosts", "static_pods", "statefulset"];
 pub const PLACES: &[&str] = &["old", "new", "failed", "scratch", "backup"];
 
 /// Names of variables that nothing else may be called.
-pub const ROOTS: &[&str] = &[
+pub const BINDINGS: &[&str] = &[
     "cluster", "subject", "signals", "etcd", "nodes", "api", "hosts", "run", "params", "steps",
     "self", "ledger", "now", "away",
 ];

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     domain::{
-        alert::{Alert, Delivery, Fold, Full, Incoming, OwnerId, Seen, labels::Labels},
+        alert::{Alert, Arrival, Delivery, Fold, Full, Incoming, OwnerId, labels::Labels},
         base::time::Time,
     },
     store::AlertRow,
@@ -145,7 +145,7 @@ impl<'t> Merge<'t> {
             self.rows.push(AlertRow { id, body: Some(alert.to_row()) });
             self.undo.push(Undo { id, before });
         }
-        if seen == Seen::OldNews(id) {
+        if seen == Arrival::OldNews(id) {
             self.tally.old_news.push(alert);
         } else if let Some(cluster) = self.roll.name(alert.owner()) {
             self.gathered.alert(cluster, alert);

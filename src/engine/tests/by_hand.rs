@@ -203,7 +203,7 @@ async fn no_cluster_keeps_its_id_whose_survivor_was_started_with_the_flag() {
 async fn an_old_member_of_a_cluster_that_kept_its_id_is_reported() {
     let (bed, run) = forced_from_a_laggard(three()).await;
     let found = async |bed: &Bed| {
-        let key = (run.id, FollowUpKind::Zombies);
+        let key = (run.id, FollowUpKind::OldMembers);
         bed.known(move |state| state.findings.get(&key).map(|one| one.text.clone())).await
     };
     bed.pass(60).await;

@@ -190,7 +190,7 @@ async fn the_proof_is_repeated_after_ten_minutes() {
     let follow_ups = async |bed: &Bed| {
         bed.known(|state| state.follow_ups.iter().map(|w| w.kind).collect::<Vec<_>>()).await
     };
-    assert_eq!(follow_ups(&bed).await, [FollowUpKind::Zombies, FollowUpKind::Proof]);
+    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers, FollowUpKind::Proof]);
     let rebuilt =
         bed.runs().await[0].step("restore").unwrap().output().unwrap()["cluster_id"].clone();
     let ids = bed.known(|state| state.follow_ups.iter().map(|w| w.cluster_id).collect::<Vec<_>>());
@@ -200,7 +200,7 @@ async fn the_proof_is_repeated_after_ten_minutes() {
     assert_eq!(follow_ups(&bed).await.len(), 2);
     let bed = bed.crash().await;
     bed.pass(120).await;
-    assert_eq!(follow_ups(&bed).await, [FollowUpKind::Zombies]);
+    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers]);
     assert!(bed.known(|state| state.findings.is_empty()).await);
 }
 

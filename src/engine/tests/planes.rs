@@ -132,7 +132,7 @@ async fn no_api_server_is_restarted_once_its_etcd_has_lost_its_quorum() {
 #[tokio::test(start_paused = true)]
 async fn where_it_gets_worse_no_other_control_plane_is_touched() {
     let another_goes_down: fn(&FakeTarget) = |patient| patient.set_plane("h-m3", Stopped);
-    let ways = [(another_goes_down, "It got worse"), (stop_majority, "a graver incident")];
+    let ways = [(another_goes_down, "It got worse"), (stop_majority, "a more urgent incident")];
     for (worsen, said) in ways {
         let bed = down(patient().planes(["h-m3"]), Broken, Stopped).await;
         let is_tried = async |bed: &Bed| bed.patient.effects_of("host.static_pod.move_in") > 0;

@@ -61,7 +61,7 @@ async fn every_variable_is_of_the_type_that_rules_are_checked_against() {
         let roots = response_bindings(&cell, subject, &signals, now);
         let names: Vec<&str> = signals.iter().map(|signal| signal.name.as_str()).collect();
         let schema = vocabulary::response_schema(names, ["cluster"]);
-        let check = |(name, value): (&String, &Value)| match schema.roots.get(name.as_str()) {
+        let check = |(name, value): (&String, &Value)| match schema.bindings.get(name.as_str()) {
             Some(ty) => misfits(name, value, ty),
             None => vec![format!("{name} has no type")],
         };

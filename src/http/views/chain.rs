@@ -178,7 +178,7 @@ impl Window {
     fn new(now: Time, cell: &Cell, incident: &Incident, response: &Response) -> Self {
         let (grace, streaks) = (&response.grace, cell.streaks_of(incident.id));
         Self {
-            hold: format_duration(grace.r#for),
+            r#for: format_duration(grace.r#for),
             samples: grace.samples,
             max_gap: format_duration(grace.max_gap),
             complete: streaks.confirming.is_complete(now, grace),

@@ -51,7 +51,7 @@ pub struct ClusterView {
     /// All voters that were counted.
     pub voters: usize,
     /// Last seen with a leader; `None`: never, so that nothing is ever done to it.
-    pub last_seen: Option<Seen>,
+    pub last_seen: Option<LastSeen>,
     /// The pause in force.
     pub paused: Option<PauseView>,
     /// Open incidents.
@@ -97,7 +97,7 @@ pub struct ClusterView {
 
 /// When a cluster was last seen with a leader, and where it stood.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Seen {
+pub struct LastSeen {
     /// When.
     pub at: Time,
     /// Its revision.
@@ -168,7 +168,8 @@ pub struct MemberView {
     /// Why it will not come back.
     pub permanence: Option<String>,
     /// Whether a run holds it: then the readings are from before.
-    pub held: bool,
+    #[serde(rename = "held")]
+    pub quiesced: bool,
     /// One sentence.
     pub why: String,
     /// Its readings.
@@ -225,7 +226,7 @@ impl ClusterView {
             blind: judgement.and_then(|judgement| judgement.blind.clone()),
             alive: voters.iter().filter(alive).count(),
             voters: voters.len(),
-            last_seen: cell.sight.observed.as_ref().map(|row| Seen {
+            last_seen: cell.sight.observed.as_ref().map(|row| LastSeen {
                 at: row.at,
                 revision: row.voters.revision,
                 busiest_least: row.busiest.evenly,
@@ -315,7 +316,7 @@ impl MemberView {
             revision: member.revision,
             data: member.data.map(|data| data.label().into()),
             permanence: member.permanence.map(|class| class.label().into()),
-            held: member.quiesced,
+            quiesced: member.quiesced,
             why: member.why.clone(),
             readings: evidence.map(readings).unwrap_or_default(),
         }

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    cluster::{Attested, ClusterView, Finding, MemberView, PauseView, ReadingView, Seen},
+    cluster::{Attested, ClusterView, Finding, LastSeen, MemberView, PauseView, ReadingView},
     doctor::{DoctorView, Tried},
     health::HealthView,
     incident::{DecisionView, IncidentView, Line, RunLink, SignalView},

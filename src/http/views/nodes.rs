@@ -9,7 +9,7 @@ use crate::domain::{
         id::{HostName, NodeName},
         time::Time,
     },
-    cell::NodesSeen,
+    cell::NodesObservation,
     node::verdict::{Judgement, NodeState, Verdict},
 };
 
@@ -60,7 +60,7 @@ pub struct NodeView {
 
 impl ApiView {
     /// What was last seen.
-    pub fn new(seen: &NodesSeen) -> Self {
+    pub fn new(seen: &NodesObservation) -> Self {
         let servers = seen.servers.servers.iter().map(|server| ServerView {
             host: server.host.clone(),
             ready: server.standing.is_ready(),

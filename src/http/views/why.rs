@@ -82,7 +82,8 @@ pub struct ResponseView {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Window {
     /// How long the verdict must hold.
-    pub hold: String,
+    #[serde(rename = "hold")]
+    pub r#for: String,
     /// In at least so many samples.
     pub samples: u32,
     /// No two of them further apart.

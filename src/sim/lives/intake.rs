@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::domain::{
-    alert::{Alert, Alerts, Bounds, Delivery, Incoming, OwnerId, Seen, labels::Labels},
+    alert::{Alert, Alerts, Arrival, Bounds, Delivery, Incoming, OwnerId, labels::Labels},
     base::time::Time,
     incident::owners::Owners,
     inventory::Cluster,
@@ -105,7 +105,7 @@ impl Intake {
                 self.rows.insert(fold.alert.id, fold.alert.to_row());
             }
             let OwnerId(place) = fold.alert.owner();
-            if !matches!(fold.seen, Seen::OldNews(_)) && fold.alert.owner() != OwnerId::NONE {
+            if !matches!(fold.seen, Arrival::OldNews(_)) && fold.alert.owner() != OwnerId::NONE {
                 let place = usize::try_from(place).unwrap_or(usize::MAX);
                 by_cluster.entry(place).or_default().push(fold.alert);
             }

@@ -95,7 +95,7 @@ pub(super) fn scratch_stop(world: &mut World, call: &Call) -> Result<Done, Failu
 }
 
 pub(super) fn choose_survivor(world: &World, call: &Call) -> Result<Done, Failure> {
-    let seen = choose::Seen::read(call.args.get("observed"));
+    let seen = choose::Past::read(call.args.get("observed"));
     let among = call.args.get("among").cloned().unwrap_or(Value::Null);
     let mut all = choose::candidates(&among, &world.order)?;
     choose::exclude(&mut all, &seen)?;

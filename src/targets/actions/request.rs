@@ -47,7 +47,7 @@ impl Request {
                 arg("url", ArgType::Text, "Where to; `http://` or `https://`, without a password."),
                 optional("query", texts(), "Parameters for the URL, encoded as it needs them."),
                 optional("headers", texts(), "Headers. No secrets: `headers_from` is for those."),
-                optional("headers_from", files, "Headers whose values stand in these files."),
+                optional("headers_from", files, "Headers whose values are read from these files."),
                 optional("body", ArgType::Text, "What is sent."),
                 optional("body_from", ArgType::Path, "The file that is sent instead."),
                 arg("changes", ArgType::Word(Changes::SAID), changes),

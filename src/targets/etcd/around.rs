@@ -276,10 +276,10 @@ async fn way(url: &str, config: &Result<ClientConfig, String>) -> Way {
     let open = Way::Open { ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX) };
     if url.scheme() != "https" {
         return match version(tcp).await {
-            Said::Etcd => open,
-            Said::Nothing => Way::Closed(Closed::Mute),
+            Heard::Etcd => open,
+            Heard::Nothing => Way::Closed(Closed::Silent),
             // so does a port that speaks TLS
-            Said::Other | Said::Farewell => Way::Closed(Closed::Foreign),
+            Heard::Other | Heard::Farewell => Way::Closed(Closed::Foreign),
         };
     }
     match (config, ServerName::try_from(host.to_owned())) {
@@ -303,7 +303,7 @@ async fn shaken(tcp: TcpStream, name: ServerName<'static>, config: &ClientConfig
     let mut stream = match timeout(ANSWER, shaking).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Some(unshaken(&error)),
-        Err(_) => return Some(Way::Closed(Closed::Mute)),
+        Err(_) => return Some(Way::Closed(Closed::Silent)),
     };
     // under TLS 1.3 a refusal comes after the handshake, and is lost to whoever already wrote
     if let Ok(Err(error)) = timeout(AFTER_HANDSHAKE, stream.read_u8()).await {
@@ -313,10 +313,10 @@ async fn shaken(tcp: TcpStream, name: ServerName<'static>, config: &ClientConfig
         });
     }
     match version(stream).await {
-        Said::Etcd => None,
-        Said::Nothing => Some(Way::Closed(Closed::Mute)),
-        Said::Farewell => Some(Way::Refused(Doubt::Unsaid)),
-        Said::Other => Some(Way::Closed(Closed::Foreign)),
+        Heard::Etcd => None,
+        Heard::Nothing => Some(Way::Closed(Closed::Silent)),
+        Heard::Farewell => Some(Way::Refused(Doubt::Unsaid)),
+        Heard::Other => Some(Way::Closed(Closed::Foreign)),
     }
 }
 
@@ -342,7 +342,7 @@ fn unshaken(error: &io::Error) -> Way {
             other => return Way::Untold(format!("quorate cannot judge that certificate: {other}")),
         }),
         Some(other) => Way::Untold(format!("quorate's TLS fails there: {other}")),
-        None => Way::Closed(Closed::Mute),
+        None => Way::Closed(Closed::Silent),
     }
 }
 
@@ -360,7 +360,7 @@ fn refused(alert: AlertDescription) -> Way {
 }
 
 /// What came back on a connection.
-enum Said {
+enum Heard {
     Etcd,
     Nothing,
     /// It was closed without a word.
@@ -369,13 +369,13 @@ enum Said {
 }
 
 /// Asks who is there.
-async fn version(stream: impl AsyncRead + AsyncWrite + Unpin) -> Said {
+async fn version(stream: impl AsyncRead + AsyncWrite + Unpin) -> Heard {
     let (answer, in_time) = ask(stream, "/version").await;
     match String::from_utf8_lossy(&answer) {
-        text if text.contains("etcdserver") => Said::Etcd,
-        text if !text.is_empty() => Said::Other,
-        _ if in_time => Said::Farewell,
-        _ => Said::Nothing,
+        text if text.contains("etcdserver") => Heard::Etcd,
+        text if !text.is_empty() => Heard::Other,
+        _ if in_time => Heard::Farewell,
+        _ => Heard::Nothing,
     }
 }
 

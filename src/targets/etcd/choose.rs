@@ -48,7 +48,7 @@ pub(crate) struct Candidate {
 
 /// What the caller observed before the outage.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Seen {
+pub(crate) struct Past {
     /// Names of the last linearizable voter set.
     pub(crate) voters: Option<Vec<MemberName>>,
     cluster_id: Option<EtcdId>,
@@ -56,7 +56,7 @@ pub(crate) struct Seen {
     peers: BTreeMap<MemberName, String>,
 }
 
-impl Seen {
+impl Past {
     /// Reads the injected argument; nothing where there is none.
     pub(crate) fn read(observed: Option<&Value>) -> Self {
         let Some(observed) = observed else { return Self::default() };
@@ -122,10 +122,10 @@ fn candidate(
 }
 
 /// Marks those that cannot be chosen whatever they hold: no voter, another cluster.
-pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Seen) -> Result<(), Failure> {
+pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
-            one.why_not = Some("it was no voter when the cluster last had a leader".into());
+            one.why_not = Some("it was not a voter when the cluster last had a leader".into());
         } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) {
             one.why_not = Some(format!("it belongs to another cluster, {}", one.cluster_id));
         }
@@ -278,7 +278,7 @@ impl Found<'_> {
 pub(crate) fn output(
     found: &Found<'_>,
     order: &[MemberName],
-    seen: &Seen,
+    seen: &Past,
 ) -> Result<Value, Failure> {
     let Some(best) = best(found.candidates) else { return Err(no_survivor(found)) };
     let unread = found.unread.iter().map(|(member, why)| {
@@ -371,7 +371,7 @@ mod tests {
     }
 
     fn chosen(candidates: &[Candidate]) -> String {
-        let output = output(&of(candidates), &order(), &Seen::default()).unwrap();
+        let output = output(&of(candidates), &order(), &Past::default()).unwrap();
         output.get("member").and_then(Value::as_str).unwrap().to_owned()
     }
 
@@ -395,16 +395,16 @@ mod tests {
     fn what_may_not_be_chosen_is_not_chosen() {
         let corrupt = Candidate { why_not: Some("corrupt".into()), ..mk_candidate("m1", 99) };
         assert_eq!(chosen(&[corrupt.clone(), mk_candidate("m2", 5)]), "m2");
-        let none = output(&of(&[corrupt]), &order(), &Seen::default()).unwrap_err();
+        let none = output(&of(&[corrupt]), &order(), &Past::default()).unwrap_err();
         assert_eq!(none.kind, ErrorKind::RefusedByGuard);
         let mut all = [mk_candidate("m1", 5), mk_candidate("m2", 9)];
-        let seen = Seen { voters: Some(vec!["m1".into()]), ..Seen::default() };
+        let seen = Past { voters: Some(vec!["m1".into()]), ..Past::default() };
         exclude(&mut all, &seen).unwrap();
         assert_eq!(chosen(&all), "m1");
         let foreign = Candidate { cluster_id: EtcdId(8), ..mk_candidate("m2", 9) };
-        assert!(exclude(&mut [mk_candidate("m1", 5), foreign.clone()], &Seen::default()).is_err());
+        assert!(exclude(&mut [mk_candidate("m1", 5), foreign.clone()], &Past::default()).is_err());
         let mut all = [mk_candidate("m1", 5), foreign];
-        exclude(&mut all, &Seen { cluster_id: Some(EtcdId(7)), ..Seen::default() }).unwrap();
+        exclude(&mut all, &Past { cluster_id: Some(EtcdId(7)), ..Past::default() }).unwrap();
         assert_eq!(chosen(&all), "m1");
     }
 
@@ -453,7 +453,7 @@ mod tests {
         let unread = [(MemberName::from("m3"), "it hangs".to_owned())];
         let candidates = [Candidate { in_company: true, ..mk_candidate("m1", 5) }];
         let found = Found { candidates: &candidates, unread: &unread, checked: false };
-        let output = output(&found, &order(), &Seen::default()).unwrap();
+        let output = output(&found, &order(), &Past::default()).unwrap();
         let notes: Vec<&str> = output
             .get("notes")
             .and_then(Value::as_list)
@@ -467,7 +467,7 @@ mod tests {
             assert!(note.contains(told), "{note}");
         }
         let nobody = Found { candidates: &[], ..found };
-        let refused = super::output(&nobody, &order(), &Seen::default()).unwrap_err();
+        let refused = super::output(&nobody, &order(), &Past::default()).unwrap_err();
         assert!(refused.message.contains("m3: it hangs"), "{refused}");
     }
 
@@ -484,7 +484,7 @@ mod tests {
     #[test]
     fn the_others_are_the_voters_in_the_order_of_the_inventory() {
         let seen =
-            Seen { voters: Some(vec!["m3".into(), "m1".into(), "m2".into()]), ..Seen::default() };
+            Past { voters: Some(vec!["m3".into(), "m1".into(), "m2".into()]), ..Past::default() };
         let output = output(&of(&[mk_candidate("m2", 5)]), &order(), &seen).unwrap();
         let others: Vec<&str> = output
             .get("others")

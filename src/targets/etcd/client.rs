@@ -9,7 +9,7 @@ use std::{future::Future, time::Duration};
 use etcd_client::{Client, GetOptions, Member as ApiMember};
 use tonic::transport::Endpoint;
 
-use super::{channel, door, user::User};
+use super::{channel, scratch_tls, user::User};
 use crate::{
     domain::{
         base::id::EtcdId,
@@ -159,9 +159,9 @@ impl Api {
         signed_in: bool,
         limit: Duration,
     ) -> Result<Self, Trouble> {
-        let is_copy = url.strip_prefix(door::SCHEME).zip(etcd.tls.as_ref());
+        let is_copy = url.strip_prefix(scratch_tls::SCHEME).zip(etcd.tls.as_ref());
         let channel = if let Some((socket, files)) = is_copy {
-            door::channel(files, socket, limit).await.map_err(|error| {
+            scratch_tls::channel(files, socket, limit).await.map_err(|error| {
                 let detail = format!("our certificate cannot be shown: {error}");
                 Trouble::new(Cause::Tls, ErrorKind::Denied, detail)
             })?

@@ -205,7 +205,7 @@ pub(crate) async fn examine(
 ) -> Vec<Finding> {
     let hosts = cluster.hosts.keys().map(|host| on(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| answers(cluster, member));
-    let apis = join(watched(cluster), alerted(cluster));
+    let apis = join(scraped(cluster), alerted(cluster));
     let all =
         join4(join_all(hosts), join_all(members), Box::pin(raft(cluster)), Box::pin(apis)).await;
     let (hosts, members, raft, (prometheus, alertmanager)) = all;
@@ -323,7 +323,7 @@ async fn linearized(cluster: &Cluster, member: &Member) -> Result<(Api, i64), St
     read.await.map_err(|trouble| format!("{}: {}", member.name, trouble.detail))
 }
 
-async fn watched(cluster: &Cluster) -> Option<Finding> {
+async fn scraped(cluster: &Cluster) -> Option<Finding> {
     let api = cluster.prometheus.as_ref()?;
     let up = async {
         let client = http::client(Trust::of([&api.url]), cluster.probe_timeout).await?;

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::Value as Json;
 use tokio::net::TcpStream;
 
-use super::{client::Api, door};
+use super::{client::Api, scratch_tls};
 use crate::{
     domain::{
         etcd::{
@@ -90,7 +90,7 @@ impl Copy {
             // the program that starts it in its place has the same arguments, and is no etcd yet
             let is_etcd = process.argv.get(1)? != "child";
             let is_open = !process.argv.iter().any(|word| word == "--client-cert-auth");
-            let scheme = if is_open { "unix:" } else { door::SCHEME };
+            let scheme = if is_open { "unix:" } else { scratch_tls::SCHEME };
             let endpoint = format!("{scheme}/proc/{}/cwd/{}", process.pid, SOCKETS[0]);
             is_etcd.then_some((process, endpoint))
         })
@@ -130,8 +130,8 @@ impl Copy {
             return Ok(started);
         }
         self.end().await?;
-        let door = cluster.etcd.tls.as_ref().and_then(door::args);
-        let started = self.start_with(cluster, again, door).await?;
+        let tls_args = cluster.etcd.tls.as_ref().and_then(scratch_tls::args);
+        let started = self.start_with(cluster, again, tls_args).await?;
         started.ok_or_else(|| {
             let message =
                 format!("the copy of {} asks for a user, and takes us for none", self.name);
@@ -144,7 +144,7 @@ impl Copy {
         &self,
         cluster: &Cluster,
         lock: File,
-        door: Option<Vec<String>>,
+        tls_args: Option<Vec<String>>,
     ) -> Result<Option<(Process, String, Status)>, Failure> {
         let alone = alone::can_be().await;
         if let Err(why) = &alone
@@ -158,7 +158,7 @@ impl Copy {
             self.data_argument(),
             format!(
                 "--listen-client-urls={}://{client}",
-                if door.is_some() { "unixs" } else { "unix" }
+                if tls_args.is_some() { "unixs" } else { "unix" }
             ),
             format!("--advertise-client-urls={NOBODY}"),
             format!("--listen-peer-urls=unix://{peer}"),
@@ -169,11 +169,12 @@ impl Copy {
         args.extend(self.wal.as_ref().map(|wal| format!("--wal-dir={}", wal.display())));
         args.extend(self.force.then(|| "--force-new-cluster".into()));
         // what the first start tells of the time before it must stay to be read
-        let path = if door.is_none() { self.log.clone() } else { self.log.with_extension("2.log") };
+        let path =
+            if tls_args.is_none() { self.log.clone() } else { self.log.with_extension("2.log") };
         // a user with a password logs in
         let may_know_us =
-            door.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
-        args.extend(door.into_iter().flatten());
+            tls_args.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
+        args.extend(tls_args.into_iter().flatten());
         let etcd = &cluster.etcd.tools.etcd;
         args.insert(0, etcd.to_string_lossy().into_owned());
         let start = child::Start {

@@ -185,8 +185,8 @@ impl User {
     /// Gets a new token for the password, through raft. A member that asks nobody for a user gives
     /// none, and needs none.
     pub(crate) async fn log_in(&self, client: &mut Client, password: String) -> Result<(), Error> {
-        let mut door = client.auth_client();
-        let answer = match door.authenticate(self.auth.username.clone(), password).await {
+        let mut auth = client.auth_client();
+        let answer = match auth.authenticate(self.auth.username.clone(), password).await {
             Err(error) if says(&error, &["authentication is not enabled"]) => return Ok(()),
             answer => answer?,
         };

@@ -64,11 +64,11 @@ pub(crate) fn connected(pid: u32, port: u16) -> BTreeSet<Client> {
 /// the host, and a cluster in trouble is looked at every few seconds.
 const GOOD_FOR: Duration = Duration::from_secs(10);
 
-type Seen = BTreeMap<(u32, u16), (Instant, BTreeSet<Client>)>;
+type Sightings = BTreeMap<(u32, u16), (Instant, BTreeSet<Client>)>;
 
 /// The same as [`connected`], at most [`GOOD_FOR`] old.
 fn lately_connected(pid: u32, port: u16) -> BTreeSet<Client> {
-    static SEEN: Mutex<Seen> = Mutex::new(BTreeMap::new());
+    static SEEN: Mutex<Sightings> = Mutex::new(BTreeMap::new());
     let seen = || SEEN.lock().unwrap_or_else(PoisonError::into_inner);
     seen().retain(|_, (at, _)| at.elapsed() < GOOD_FOR);
     if let Some((_, clients)) = seen().get(&(pid, port)) {

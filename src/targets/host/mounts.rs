@@ -31,7 +31,7 @@ struct Lies {
 }
 
 /// Where a path lies; a link at its end is followed where that is asked for.
-type Look<'l> = &'l dyn Fn(&Path, bool) -> Option<Lies>;
+type Locate<'l> = &'l dyn Fn(&Path, bool) -> Option<Lies>;
 
 /// Every member on this host whose data cannot be renamed, why, and what to do.
 pub(crate) async fn obstacles(
@@ -83,13 +83,13 @@ fn lies(path: &Path, follow: bool) -> Option<Lies> {
     })
 }
 
-fn in_the_way(name: &MemberName, places: &Places, look: Look<'_>) -> Vec<String> {
+fn in_the_way(name: &MemberName, places: &Places, look: Locate<'_>) -> Vec<String> {
     let homes = places.parts("old").into_iter().map(|part| part.home);
     homes.filter_map(|home| obstacle(name, places, &home, look)).collect()
 }
 
 /// Why a rename out of the member's way would fail: `home` goes to `.quorate` beside it.
-fn obstacle(name: &MemberName, places: &Places, home: &Path, look: Look<'_>) -> Option<String> {
+fn obstacle(name: &MemberName, places: &Places, home: &Path, look: Locate<'_>) -> Option<String> {
     let (here, parent) = (look(home, false)?, home.parent()?);
     let around = look(parent, true)?;
     let beside = parent.join(".quorate");

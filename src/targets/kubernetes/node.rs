@@ -62,13 +62,13 @@ struct Mark {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Status {
-    conditions: Option<Vec<Said>>,
+    conditions: Option<Vec<RawCondition>>,
     addresses: Option<Vec<Address>>,
     node_info: Option<Info>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
-struct Said {
+struct RawCondition {
     r#type: String,
     status: String,
     #[serde(default)]
@@ -104,7 +104,7 @@ impl Object {
         let node = Node {
             uid: metadata.uid.into(),
             created: Time(metadata.creation_timestamp.map_or(0, Timestamp::as_millisecond)),
-            ready: ready.map(Said::into_condition),
+            ready: ready.map(RawCondition::into_condition),
             taints: taints.collect(),
             cordoned: spec.unschedulable,
             deleting: metadata.deletion_timestamp.is_some(),
@@ -119,7 +119,7 @@ impl Object {
     }
 }
 
-impl Said {
+impl RawCondition {
     fn into_condition(self) -> Condition {
         let message: String = self.message.chars().take(MESSAGE_MAX).collect();
         let holds = match self.status.as_str() {

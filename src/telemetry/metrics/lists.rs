@@ -36,7 +36,7 @@ pub const NODE_VERDICTS: &[&str] = &["ready", "not_ready", "unreachable", "exclu
 /// Bounds of a loss.
 pub const BOUNDS: &[&str] = &["lower", "upper"];
 /// Look-outs that outlive a run.
-pub const WATCHES: &[&str] = &["proof", "zombies"];
+pub const FOLLOW_UP_KINDS: &[&str] = &["proof", "zombies"];
 /// States of a run.
 pub const RUN_STATES: &[&str] = &[
     "planned",

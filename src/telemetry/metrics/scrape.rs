@@ -12,7 +12,9 @@ use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
 
 use super::{
     labels::labels,
-    lists::{ATTEMPT_OUTCOMES, BOUNDS, NODE_VERDICTS, PHASES, RUN_STATES, VERDICTS, WATCHES},
+    lists::{
+        ATTEMPT_OUTCOMES, BOUNDS, FOLLOW_UP_KINDS, NODE_VERDICTS, PHASES, RUN_STATES, VERDICTS,
+    },
     table::{Labels, Scraped, Series},
 };
 use crate::domain::{
@@ -124,7 +126,7 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
         for about in Concern::ALL.map(Concern::label) {
             zero(&mut to.cluster_warnings, labels!(cluster: cluster, about: about));
         }
-        for kind in WATCHES {
+        for kind in FOLLOW_UP_KINDS {
             zero(&mut to.watch_findings, labels!(cluster: cluster, kind: *kind));
         }
         for (subject, verdicts) in VERDICTS {

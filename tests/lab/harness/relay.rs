@@ -26,7 +26,7 @@ enum Mode {
 
 /// One request and what was answered.
 #[derive(Clone, Debug)]
-pub(crate) struct Seen {
+pub(crate) struct Relayed {
     /// The body.
     pub(crate) body: Value,
     /// The status code it got.
@@ -36,7 +36,7 @@ pub(crate) struct Seen {
 #[derive(Debug)]
 struct Inner {
     mode: Mutex<Mode>,
-    seen: Mutex<Vec<Seen>>,
+    seen: Mutex<Vec<Relayed>>,
 }
 
 /// A receiver on loopback that lives as long as the test process.
@@ -76,7 +76,7 @@ impl Relay {
     }
 
     /// Everything that came, oldest first.
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<Relayed> {
         self.inner.seen.lock().unwrap().clone()
     }
 }
@@ -92,6 +92,6 @@ async fn receive(State(inner): State<Arc<Inner>>, method: Method, bytes: Bytes) 
             request.send().await.map_or(502, |response| response.status().as_u16())
         }
     };
-    inner.seen.lock().unwrap().push(Seen { body, code });
+    inner.seen.lock().unwrap().push(Relayed { body, code });
     StatusCode::from_u16(code).unwrap()
 }

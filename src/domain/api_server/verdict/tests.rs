@@ -1,7 +1,7 @@
 //! The table of the verdict on API servers, row by row.
 
 use super::*;
-use crate::domain::{base::time::Time, etcd::reading::Cause, host::evidence::HostSeen};
+use crate::domain::{base::time::Time, etcd::reading::Cause, host::evidence::HostObservation};
 
 fn says(failing: &[&str]) -> Reading<Readiness> {
     let failing = failing.iter().map(|check| (*check).to_owned()).collect();
@@ -89,7 +89,7 @@ fn nothing_is_said_by_who_is_cut_off_or_could_not_ask() {
 /// Rows: C(h).
 #[test]
 fn a_server_that_its_host_finds_ready_is_not_down() {
-    let mut seen = HostSeen::default();
+    let mut seen = HostObservation::default();
     seen.services.entry(API_SERVER.into()).or_default().answer = says(&[]).value().cloned();
     let hosts = Hosts::from([("cp1".into(), Reading::known(seen, Time(0), 1))]);
     let evidence =

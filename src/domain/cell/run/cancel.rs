@@ -21,7 +21,7 @@ use crate::domain::{
     },
 };
 
-const GRAVER: &str = "a graver incident of this cluster goes first";
+const GRAVER: &str = "a more urgent incident of this cluster goes first";
 
 /// Whether a call of this run may have changed anything.
 fn has_changed(run: &Run) -> bool {

@@ -46,7 +46,7 @@ impl Draft {
         };
         let output = Value::map([("loss", Value::str(loss.id.to_string()))]);
         self.write(Record::LossRecorded(loss));
-        if let Some(follow_up) = follow_ups::after(run, FollowUpKind::Zombies, self.now) {
+        if let Some(follow_up) = follow_ups::after(run, FollowUpKind::OldMembers, self.now) {
             self.write(follow_up);
         }
         let event = RunEvent::StepDone {
@@ -120,7 +120,7 @@ impl Draft {
         let look = self.cell.sight.look.clone();
         let loss = self.loss_record(&run, look.as_deref(), &chosen, Vec::new());
         self.write(Record::LossRecorded(loss));
-        if let Some(follow_up) = follow_ups::after(&run, FollowUpKind::Zombies, self.now) {
+        if let Some(follow_up) = follow_ups::after(&run, FollowUpKind::OldMembers, self.now) {
             self.write(follow_up);
         }
     }

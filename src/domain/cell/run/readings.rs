@@ -6,7 +6,7 @@ use super::{AGE_MAX, RunObservation, step::args_of};
 use crate::domain::{
     base::time::Time,
     cell::{
-        Draft, NodesSeen,
+        Draft, NodesObservation,
         effect::{Effect, Pace},
         input::RunLooked,
         variables::{add_look, add_nodes, missing},
@@ -113,8 +113,9 @@ impl Draft {
     fn nodes_since(&mut self, not_before: Time) -> Option<()> {
         let (now, floor) = (self.now, self.cell.driving.floor);
         // one that only just came in is as fresh as looks get
-        let is_fresh =
-            |seen: &NodesSeen| seen.began >= not_before || (seen.at == now && seen.began >= floor);
+        let is_fresh = |seen: &NodesObservation| {
+            seen.began >= not_before || (seen.at == now && seen.began >= floor)
+        };
         if self.cell.inventory().kubernetes.is_none()
             || self.cell.nodes_seen().is_some_and(is_fresh)
         {

@@ -156,12 +156,12 @@ fn a_clock_matters_only_where_a_certificate_is_judged_by_it() {
 fn members_that_hang_or_wait_for_their_disk_are_heard_by_nobody() {
     let stopped = |heard: &mut Heard| heard.seen.hangs = Some("it is stopped".into());
     let slow = |heard: &mut Heard| heard.seen.write_ms = Some(1900);
-    let mute = Way::Closed(Closed::Mute);
-    let told = well().heard("m1", stopped).heard("m2", slow).way(&["m2>m1", "m3>m1"], &mute);
+    let silent = Way::Closed(Closed::Silent);
+    let told = well().heard("m1", stopped).heard("m2", slow).way(&["m2>m1", "m3>m1"], &silent);
     told.check(true, &["m1 hangs: it is stopped"]);
     let page = told.page();
     assert!(page.contains("also: the disk of m2 takes 1900 ms"), "{page}");
-    assert!(!page.contains("gets through"), "that m1 is mute is explained: {page}");
+    assert!(!page.contains("gets through"), "that m1 is silent is explained: {page}");
     let once = |heard: &mut Heard| heard.seen.write_ms = Some(600);
     well().heard("m1", once).heard("m2", once).check(false, &["the disk of m1 takes 600 ms"]);
     well().way(&["m1>m2"], &Way::Open { ms: 1010 }).check(false, &["connections from m1 to m2"]);

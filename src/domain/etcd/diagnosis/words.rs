@@ -81,7 +81,7 @@ pub(super) fn closed(cluster: &Cluster, how: Closed, group: &Group, back: bool) 
              a firewall rejects it"
         }
         Closed::Unrouted => "there is no route. See `ip route` and `ip addr` on both hosts",
-        Closed::Mute => {
+        Closed::Silent => {
             "the connection is taken, and nobody says anything. Something between them answers in the member's \
              place, or its host has no time for it: see the load there"
         }
@@ -214,7 +214,7 @@ pub(super) fn slow(group: &Group) -> String {
         Group::Towards(from, to) => format!("connections from {} to {}", list(from), list(to)),
     };
     format!(
-        "{what} take half a second or more to stand: packets are lost, or the line is slow, and a leader is given \
+        "{what} take half a second or more to open: packets are lost, or the line is slow, and a leader is given \
          up after 1 s. See `ip -s link` on the hosts"
     )
 }

@@ -47,7 +47,7 @@ impl Context<'_> {
 
 /// A member's state and what it says of a leader.
 #[expect(clippy::struct_excessive_bools, reason = "each is a word of its own, not a state")]
-pub(super) struct Seen {
+pub(super) struct MemberObservation {
     pub(super) state: MemberState,
     /// The leader it names *now*, where its word counts, and the term it says so in.
     pub(super) claim: Option<(EtcdId, u64)>,
@@ -63,7 +63,7 @@ pub(super) struct Seen {
     pub(super) is_stopped: bool,
 }
 
-impl Seen {
+impl MemberObservation {
     /// Whether it may be leading, or following somebody whom we do not see: it lives or may live, and
     /// neither it nor its host says otherwise. One that a run stopped leads nobody.
     pub(super) fn may_lead(&self) -> bool {
@@ -96,7 +96,7 @@ enum Life {
 
 /// A member of the voter set that the inventory does not know: nobody can be asked about it, and only a
 /// person's word tells anything.
-pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> Seen {
+pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> MemberObservation {
     let word = current_attestation(&context);
     let why = match word {
         Some(word) => attested(word),
@@ -129,7 +129,7 @@ pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> Seen {
         quiesced: false,
         why,
     };
-    Seen {
+    MemberObservation {
         state,
         claim: None,
         has_leader: false,
@@ -153,7 +153,11 @@ pub(super) fn groups(readings: &MemberEvidence) -> BTreeSet<Vantage> {
 }
 
 /// Judges one member of the inventory.
-pub(super) fn see(name: &MemberName, current: &MemberEvidence, context: Context<'_>) -> Seen {
+pub(super) fn see(
+    name: &MemberName,
+    current: &MemberEvidence,
+    context: Context<'_>,
+) -> MemberObservation {
     let listed = context.set.and_then(|set| set.members.get(name));
     let context = context.about(listed.map(|listed| listed.id));
     let other_hand = context.before.is_some_and(|before| is_contradicted(current, before));
@@ -220,7 +224,7 @@ pub(super) fn see(name: &MemberName, current: &MemberEvidence, context: Context<
     let says_none = word_counts && says_none(current, who);
     let follows = follows.map(|(leader, _)| leader);
     let is_stopped = context.before.is_some() && !other_hand;
-    Seen { state, claim, has_leader, follows, follows_some, says_none, is_stopped }
+    MemberObservation { state, claim, has_leader, follows, follows_some, says_none, is_stopped }
 }
 
 /// Why a member counts as it does, with what there is to mend.

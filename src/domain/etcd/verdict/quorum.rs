@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Judgement, MemberState, Quorum,
-    member::{self, Context, Seen},
+    member::{self, Context, MemberObservation},
 };
 use crate::domain::{
     base::{
@@ -49,7 +49,7 @@ pub fn judge(
     let set = current.or_else(|| observed.map(|observed| &observed.voters));
     // believed although it is behind what was seen: it was built anew, and that says nothing of its data
     let is_anew = current.is_some_and(|set| !is_same_history(set, observed));
-    let mut seen: BTreeMap<MemberName, Seen> = BTreeMap::new();
+    let mut seen: BTreeMap<MemberName, MemberObservation> = BTreeMap::new();
     for (name, readings) in &evidence.members {
         let context = Context {
             set,
@@ -95,7 +95,7 @@ pub fn judge(
     let voters = table.voters.clone().unwrap_or_default();
     let has_quorum = leader.is_some() && current.is_some();
     let leader = leader.and_then(|leader| leader.id);
-    let named = |seen: &Seen| leader.is_some() && seen.state.id == leader;
+    let named = |seen: &MemberObservation| leader.is_some() && seen.state.id == leader;
     Judgement {
         quorum,
         reason,
@@ -125,7 +125,10 @@ fn not_believed(other: &VoterSet, row: &Observed) -> String {
 }
 
 /// What a person has to know where another member serves in the place of a voter, and leads itself.
-fn in_their_places(seen: &BTreeMap<MemberName, Seen>, current: Option<&VoterSet>) -> String {
+fn in_their_places(
+    seen: &BTreeMap<MemberName, MemberObservation>,
+    current: Option<&VoterSet>,
+) -> String {
     let is_listed = |name: &MemberName| {
         current.is_some_and(|set| set.voters().any(|(_, listed)| listed.name == name.as_str()))
     };
@@ -133,7 +136,7 @@ fn in_their_places(seen: &BTreeMap<MemberName, Seen>, current: Option<&VoterSet>
     let taken = serving.filter_map(|(name, seen)| {
         let taken = seen.state.taken.as_ref()?;
         Some(format!(
-            "; where {name} stood, {taken}, and may take writes: was it started without its data? Then stop it and \
+            "; in the place of {name}, {taken}, and may take writes: was it started without its data? Then stop it and \
              move what it wrote away, and it is replaced"
         ))
     });
@@ -170,7 +173,7 @@ pub(crate) fn is_same_history(set: &VoterSet, observed: Option<&Observed>) -> bo
     })
 }
 
-fn with_leader(seen: Seen, leader: Option<EtcdId>, has_quorum: bool) -> MemberState {
+fn with_leader(seen: MemberObservation, leader: Option<EtcdId>, has_quorum: bool) -> MemberState {
     let follows = seen.is_led_by(leader).filter(|_| has_quorum);
     let mut state = MemberState { follows, ..seen.state };
     state.leader = match (leader, state.id) {
@@ -215,7 +218,7 @@ struct Table<'a> {
     /// Said where members of another cluster than the one that a run built have a leader too: which one
     /// is to live is for a person to say, so that run may not call its work done.
     rival: Option<&'a str>,
-    seen: &'a BTreeMap<MemberName, Seen>,
+    seen: &'a BTreeMap<MemberName, MemberObservation>,
 }
 
 impl Table<'_> {
@@ -229,7 +232,7 @@ impl Table<'_> {
             *newest = term.max(*newest);
         }
         for (leader, (count, _)) in &mut claims {
-            let agrees = |seen: &&Seen| {
+            let agrees = |seen: &&MemberObservation| {
                 seen.state.id == Some(*leader) && seen.claim.is_none() && seen.has_leader
             };
             *count += self.seen.values().filter(agrees).count();
@@ -332,7 +335,7 @@ impl Table<'_> {
     }
 
     fn who(&self, leader: Leader) -> String {
-        let is_it = |seen: &Seen| leader.id.is_some() && seen.state.id == leader.id;
+        let is_it = |seen: &MemberObservation| leader.id.is_some() && seen.state.id == leader.id;
         let who = self.seen.iter().find(|(_, seen)| is_it(seen));
         who.map_or("a leader".into(), |(name, _)| format!("leader {name}"))
     }

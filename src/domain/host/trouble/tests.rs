@@ -9,9 +9,9 @@ use crate::domain::{
 
 const NOW: Time = Time(1_800_000_000_000);
 
-fn runs_for(minutes: u64) -> ServiceSeen {
+fn runs_for(minutes: u64) -> ServiceObservation {
     let process = Main { pid: 7, began: Some(NOW.before(Duration::from_mins(minutes))) };
-    ServiceSeen { process: Some(process), ..ServiceSeen::default() }
+    ServiceObservation { process: Some(process), ..ServiceObservation::default() }
 }
 
 fn answers(failing: &[&str]) -> Readiness {
@@ -19,10 +19,10 @@ fn answers(failing: &[&str]) -> Readiness {
 }
 
 /// A control plane on which all is well, with its API server as a static pod.
-fn plane() -> HostSeen {
-    let server = ServiceSeen { is_pod: true, answer: Some(answers(&[])), ..runs_for(60) };
+fn plane() -> HostObservation {
+    let server = ServiceObservation { is_pod: true, answer: Some(answers(&[])), ..runs_for(60) };
     let services = [(KUBELET, runs_for(60)), (RUNTIME, runs_for(60)), (API_SERVER, server)];
-    HostSeen {
+    HostObservation {
         now: NOW,
         services: services.map(|(name, seen)| (name.to_owned(), seen)).into(),
         disks: vec![Disk { path: "/".into(), free_bytes: 1 << 40 }],
@@ -32,7 +32,7 @@ fn plane() -> HostSeen {
 }
 
 #[track_caller]
-fn check(service: &str, expected: Trouble, change: impl FnOnce(&mut HostSeen)) {
+fn check(service: &str, expected: Trouble, change: impl FnOnce(&mut HostObservation)) {
     let mut host = plane();
     change(&mut host);
     let (found, why) = of(service, &host).unwrap();
@@ -40,16 +40,16 @@ fn check(service: &str, expected: Trouble, change: impl FnOnce(&mut HostSeen)) {
     assert!(!why.is_empty());
 }
 
-fn one<'h>(host: &'h mut HostSeen, name: &str) -> &'h mut ServiceSeen {
+fn one<'h>(host: &'h mut HostObservation, name: &str) -> &'h mut ServiceObservation {
     host.services.get_mut(name).unwrap()
 }
 
-fn dies(host: &mut HostSeen, name: &str) {
+fn dies(host: &mut HostObservation, name: &str) {
     let seen = one(host, name);
     (seen.process, seen.answer) = (None, None);
 }
 
-fn expires(host: &mut HostSeen, service: &str) {
+fn expires(host: &mut HostObservation, service: &str) {
     let (from, until) = (NOW.before(Duration::from_hours(9)), NOW);
     let certificate = Certificate { whose: "/pki/a.crt".into(), from, until };
     host.certificates.push(Dated { service: service.into(), certificate });
@@ -110,18 +110,19 @@ fn the_cause_is_found_before_what_it_causes() {
 /// Rows: C(i).
 #[test]
 fn an_api_server_that_has_just_begun_is_given_time() {
-    let begun = |answer: Option<Readiness>| ServiceSeen { answer, is_pod: true, ..runs_for(1) };
-    let put = |host: &mut HostSeen, seen| *one(host, API_SERVER) = seen;
+    let begun =
+        |answer: Option<Readiness>| ServiceObservation { answer, is_pod: true, ..runs_for(1) };
+    let put = |host: &mut HostObservation, seen| *one(host, API_SERVER) = seen;
     check(API_SERVER, Trouble::Starts, |host| put(host, begun(None)));
     check(API_SERVER, Trouble::Starts, |host| {
         put(host, begun(Some(answers(&["poststarthook/x"]))));
     });
     check(API_SERVER, Trouble::Crashes, |host| {
-        put(host, ServiceSeen { restarts: 5, ..begun(None) });
+        put(host, ServiceObservation { restarts: 5, ..begun(None) });
     });
     check(API_SERVER, Trouble::Starts, |host| {
         let answer = Some(answers(&["poststarthook/x"]));
-        put(host, ServiceSeen { restarts: 5, ..begun(answer) });
+        put(host, ServiceObservation { restarts: 5, ..begun(answer) });
     });
     // it serves until it ends, and whoever told it so starts it again
     check(API_SERVER, Trouble::Starts, |host| {

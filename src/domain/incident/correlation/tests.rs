@@ -136,16 +136,16 @@ fn an_alert_that_is_long_over_makes_no_subject_of_a_node() {
 
 #[test]
 fn a_crowd_is_news_once_until_a_tenth_is_free() {
-    let mut crowds = CardinalityLimit::default();
+    let mut limit = CardinalityLimit::default();
     let mut bed = Bed::new();
     let filed = bed.node("c1", 0, true, NOW);
     let subject = filed.touched.iter().find(|subject| is_bounded(subject)).unwrap();
     let (response, max) = (&subject.response, INCIDENTS_MAX);
-    assert!(crowds.refuse(response));
-    assert!(!crowds.refuse(response));
-    assert!(!crowds.has_room(response, max - 1, max) && crowds.is_any());
-    assert!(!crowds.refuse(response));
-    assert!(crowds.has_room(response, max - max / 10, max) && !crowds.is_any());
-    assert!(!crowds.has_room(response, 0, max));
-    assert!(crowds.refuse(response));
+    assert!(limit.refuse(response));
+    assert!(!limit.refuse(response));
+    assert!(!limit.has_room(response, max - 1, max) && limit.is_any());
+    assert!(!limit.refuse(response));
+    assert!(limit.has_room(response, max - max / 10, max) && !limit.is_any());
+    assert!(!limit.has_room(response, 0, max));
+    assert!(limit.refuse(response));
 }

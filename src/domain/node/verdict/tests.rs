@@ -29,7 +29,7 @@ fn look(nodes: &Nodes, leases: Leases, is_settled: bool, unread: Option<&str>) -
         }
     }
     let hosts = BTreeMap::new();
-    let look = Look { nodes, unread, beats: &beats, is_settled, hosts: &hosts, now: NOW };
+    let look = Observation { nodes, unread, beats: &beats, is_settled, hosts: &hosts, now: NOW };
     judge(&look, None)
 }
 
@@ -131,7 +131,7 @@ fn a_verdict_has_its_time_and_another_node_of_the_same_name_its_own() {
     let judged = |node: Node, now, before: Option<&Judgement>| {
         let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
         let (beats, hosts) = (Heartbeats::default(), BTreeMap::new());
-        let look = Look {
+        let look = Observation {
             nodes: &nodes,
             unread: None,
             beats: &beats,

@@ -55,7 +55,7 @@ impl Checker<'_> {
 
     fn is_hosts(&self, target: &Ast) -> bool {
         matches!(&target.kind, Kind::Name(name) if name == "hosts")
-            && self.schema.roots.contains_key("hosts")
+            && self.schema.bindings.contains_key("hosts")
     }
 
     fn function(&mut self, span: &Range<usize>, name: &str, args: &[Ast]) -> Checks {
@@ -195,7 +195,7 @@ impl Checker<'_> {
                 .fail(Problem::new(variable.span.clone(), "a plain name was expected here"));
         };
         let is_taken = name == "now"
-            || self.schema.roots.contains_key(name.as_str())
+            || self.schema.bindings.contains_key(name.as_str())
             || self.scope.iter().any(|bound| *bound.name == **name);
         if is_taken {
             let message = format!("{name:?} is the name of another variable");

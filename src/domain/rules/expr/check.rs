@@ -115,12 +115,12 @@ impl Checker<'_> {
         if name == "now" {
             return Some((NodeKind::Now, Type::Time));
         }
-        if let Some((name, ty)) = self.schema.roots.get_key_value(name) {
+        if let Some((name, ty)) = self.schema.bindings.get_key_value(name) {
             return Some((NodeKind::Root(name.clone()), ty.clone()));
         }
-        let roots = self.schema.roots.keys().map(|root| &**root);
+        let bindings = self.schema.bindings.keys().map(|root| &**root);
         let bound = self.scope.iter().map(|bound| &*bound.name);
-        let help = suggestion(name, roots.chain(bound).chain(["now"]));
+        let help = suggestion(name, bindings.chain(bound).chain(["now"]));
         self.fail(Problem::new(ast.span.clone(), format!("no variable {name:?}")).help(help))
     }
 

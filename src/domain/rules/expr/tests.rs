@@ -92,7 +92,7 @@ fn bindings() -> Fixed {
         "cluster": {"name": "c1", "labels": {}},
     });
     let readings = readings.as_object().unwrap();
-    let mut roots: BTreeMap<String, Value> = readings
+    let mut bindings: BTreeMap<String, Value> = readings
         .iter()
         .map(|(name, json)| (name.clone(), Value::from_json(json).unwrap()))
         .collect();
@@ -102,10 +102,10 @@ fn bindings() -> Fixed {
         ("since", Value::Time(400_000)),
     ]);
     let second = Value::map([("ready", Value::Bool(false))]);
-    roots.insert("nodes".into(), Value::map([("n1", first), ("n2", second)]));
+    bindings.insert("nodes".into(), Value::map([("n1", first), ("n2", second)]));
     let ledger = Value::map([("unhealthy_for", Value::Duration(400_000))]);
-    roots.insert("ledger".into(), ledger);
-    Fixed(roots)
+    bindings.insert("ledger".into(), ledger);
+    Fixed(bindings)
 }
 
 /// What comes of an expression: its value as JSON, `? the missing reading`, `! an error`, `spent`,

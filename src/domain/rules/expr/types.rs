@@ -120,15 +120,15 @@ impl fmt::Display for Type {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schema {
     /// Root variables by name.
-    pub roots: BTreeMap<Arc<str>, Type>,
+    pub bindings: BTreeMap<Arc<str>, Type>,
 }
 
 impl Schema {
     /// The same schema with one more root, or another type for it.
     #[must_use]
     pub fn with(&self, name: impl Into<Arc<str>>, ty: Type) -> Self {
-        let mut roots = self.roots.clone();
-        roots.insert(name.into(), ty);
-        Self { roots }
+        let mut bindings = self.bindings.clone();
+        bindings.insert(name.into(), ty);
+        Self { bindings }
     }
 }

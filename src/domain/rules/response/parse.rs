@@ -117,7 +117,7 @@ fn read(
         subject,
         signals,
         when: when?,
-        is_watching: watch.unwrap_or(false),
+        opens_by_poll: watch.unwrap_or(false),
         memory: memory.unwrap_or(MEMORY),
         stale_after: stale_after.unwrap_or(STALE_AFTER),
         grace: grace?,

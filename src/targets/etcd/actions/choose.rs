@@ -119,7 +119,7 @@ async fn choose(on: On<'_>) -> Result<Done, Failure> {
     let order: Vec<MemberName> =
         cluster.etcd.members.iter().map(|member| member.name.clone()).collect();
     let among = call.args.get("among").unwrap_or(&Value::Null);
-    let seen = choose::Seen::read(call.args.get("observed"));
+    let seen = choose::Past::read(call.args.get("observed"));
     let mut all = choose::candidates(among, &order)?;
     choose::exclude(&mut all, &seen)?;
     let mut checked = false;

@@ -46,7 +46,7 @@ impl Diagnose {
                 "host.service.diagnose",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Finds out on its host what keeps a service from its work: a full disk, a certificate that ended, what it stands on, or itself.",
+                "Finds out on its host what keeps a service from its work: a full disk, a certificate that ended, what it depends on, or itself.",
             )
         })
     }

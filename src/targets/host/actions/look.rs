@@ -39,9 +39,9 @@ const ANSWER: Duration = Duration::from_secs(3);
 
 /// `host.service.look`.
 #[derive(Debug)]
-pub(super) struct Look(ActionSpec);
+pub(super) struct ServiceLook(ActionSpec);
 
-impl Look {
+impl ServiceLook {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![member()],
@@ -70,7 +70,7 @@ impl Look {
     }
 }
 
-impl Action for Look {
+impl Action for ServiceLook {
     fn spec(&self) -> &ActionSpec {
         &self.0
     }

@@ -30,7 +30,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(start::Start::new()),
         Box::new(stop::Stop::new()),
         Box::new(kill::Kill::new()),
-        Box::new(look::Look::new()),
+        Box::new(look::ServiceLook::new()),
         Box::new(restart::Restart::new()),
         Box::new(diagnose::Diagnose::new()),
         Box::new(manifest::Manifest::out()),

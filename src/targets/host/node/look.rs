@@ -28,7 +28,7 @@ use crate::{
         },
         host::{
             API_SERVER, KUBELET,
-            evidence::{Dated, Disk, HostSeen, Hosts, ServiceSeen},
+            evidence::{Dated, Disk, HostObservation, Hosts, ServiceObservation},
         },
         inventory::{Cluster, HostService},
         rules::action::{ErrorKind, Failure},
@@ -62,7 +62,7 @@ pub(crate) struct LookAtHost(pub(crate) HostName);
 
 impl Question for LookAtHost {
     const NAME: &'static str = "host";
-    type Answer = HostSeen;
+    type Answer = HostObservation;
 
     fn members(&self) -> Vec<MemberName> {
         Vec::new()
@@ -72,12 +72,12 @@ impl Question for LookAtHost {
         Some(Vec::new()) // of those that may be looked at
     }
 
-    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<HostSeen, Failure> {
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<HostObservation, Failure> {
         let services = cluster.hosts.get(&self.0).map(|host| &host.services);
         let services = services.into_iter().flatten();
         let looks = services.map(async |(name, service)| (name, one(name, service, limit).await));
         let (services, disks) = join(join_all(looks), disks(limit)).await;
-        let mut seen = HostSeen { now: now(), disks, ..HostSeen::default() };
+        let mut seen = HostObservation { now: now(), disks, ..HostObservation::default() };
         let mut files: Vec<(String, PathBuf)> =
             USUAL.iter().map(|(name, path)| ((*name).to_owned(), PathBuf::from(path))).collect();
         for (name, found) in services {
@@ -109,7 +109,7 @@ pub(crate) async fn one(
     called: &str,
     service: &HostService,
     limit: Duration,
-) -> Result<(ServiceSeen, String), Failure> {
+) -> Result<(ServiceObservation, String), Failure> {
     let (mut seen, process, arguments) = match service {
         HostService::Unit(name) => {
             let (mut seen, arguments) = unit::look(name, limit).await?;

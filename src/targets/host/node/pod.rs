@@ -18,7 +18,7 @@ use crate::{
     domain::{
         base::id::RunId,
         etcd::evidence::Process,
-        host::evidence::{Main, Off, ServiceSeen},
+        host::evidence::{Main, Off, ServiceObservation},
         rules::action::{ErrorKind, Failure},
     },
     targets::host::{
@@ -79,7 +79,7 @@ fn is_of_pod(group: &str, uids: &[String]) -> bool {
 pub(super) async fn look(
     manifest: &Path,
     limit: Duration,
-) -> Result<(ServiceSeen, Option<Process>, String), Failure> {
+) -> Result<(ServiceObservation, Option<Process>, String), Failure> {
     let process = process(manifest).await?;
     let main = process.as_ref().map(|found| Main { pid: found.pid, began: found.started_at });
     let at = manifest.to_owned();
@@ -92,7 +92,7 @@ pub(super) async fn look(
     })
     .await?;
     let (restarts, said) = log.unwrap_or_default();
-    let seen = ServiceSeen {
+    let seen = ServiceObservation {
         process: main,
         changes: false,
         hangs: false,

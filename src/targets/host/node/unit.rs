@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 use crate::{
     domain::{
-        host::evidence::{Main, Off, ServiceSeen},
+        host::evidence::{Main, Off, ServiceObservation},
         inventory::{ArgsBy, Unit},
         rules::action::{ErrorKind, Failure},
     },
@@ -78,12 +78,15 @@ pub(in crate::targets::host) fn off(shown: &Shown) -> Option<Off> {
 }
 
 /// How it stands, and the command line by which it is started.
-pub(super) async fn look(name: &str, limit: Duration) -> Result<(ServiceSeen, String), Failure> {
+pub(super) async fn look(
+    name: &str,
+    limit: Duration,
+) -> Result<(ServiceObservation, String), Failure> {
     let shown = shown(name, limit).await?;
     let main = main(&shown, limit).await?;
     let process = main.map(|main| Main { pid: main.pid, began: began(main.pid) });
     let rests = matches!(shown.get("ActiveState"), "active" | "inactive" | "failed");
-    let seen = ServiceSeen {
+    let seen = ServiceObservation {
         process,
         changes: !rests,
         hangs: false,

@@ -107,7 +107,7 @@ impl Known {
         let Briefing { name, mut etcd, hosts, probe_timeout, files: secrets } = briefing;
         let members = etcd.members.iter().map(|member| member.name.as_str());
         if let Some(odd) = members.chain([name.as_str()]).find(|name| !is_name(name)) {
-            let message = format!("{odd:?} is not a name that can stand in a path");
+            let message = format!("{odd:?} is not a name that can be part of a path");
             return Err(Failure::new(ErrorKind::Denied, message));
         }
         let mut kept = Vec::new();

@@ -138,14 +138,14 @@ struct Drained {
     /// Those whose eviction was taken.
     told: BTreeSet<String>,
     /// Why the others are not, and since when that is known.
-    held: BTreeMap<String, (String, Instant)>,
+    blocked: BTreeMap<String, (String, Instant)>,
 }
 
 /// What came of an eviction.
 enum Answer {
     Taken,
     Gone,
-    Held(String),
+    Blocked(String),
 }
 
 async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
@@ -199,7 +199,14 @@ impl Drained {
         let told = left.values().filter(|pod| pod.is_ending());
         let told = told.map(|pod| pod.metadata.uid.clone()).collect();
         let was_cordoned = is_cordoned(&subject.object);
-        Ok(Self { server, node: node.to_owned(), was_cordoned, left, told, held: BTreeMap::new() })
+        Ok(Self {
+            server,
+            node: node.to_owned(),
+            was_cordoned,
+            left,
+            told,
+            blocked: BTreeMap::new(),
+        })
     }
 
     /// Until all are gone, or only such are left as never will be.
@@ -241,8 +248,8 @@ impl Drained {
     /// Evicts those that are not told yet, as far as their budgets let them go.
     async fn evict(&mut self) -> Result<(), Failure> {
         let is_due = |uid: &String| {
-            let held = self.held.get(uid).is_some_and(|(_, since)| since.elapsed() < AGAIN);
-            !self.told.contains(uid) && !held
+            let blocked = self.blocked.get(uid).is_some_and(|(_, since)| since.elapsed() < AGAIN);
+            !self.told.contains(uid) && !blocked
         };
         let due: Vec<Pod> =
             self.left.iter().filter(|(uid, _)| is_due(uid)).map(|(_, pod)| pod.clone()).collect();
@@ -256,7 +263,7 @@ impl Drained {
             match answer? {
                 Answer::Taken => drop(self.told.insert(uid)),
                 Answer::Gone => drop(self.left.remove(&uid)),
-                Answer::Held(why) => drop(self.held.insert(uid, (why, Instant::now()))),
+                Answer::Blocked(why) => drop(self.blocked.insert(uid, (why, Instant::now()))),
             }
         }
         Ok(())
@@ -264,13 +271,13 @@ impl Drained {
 
     /// Why it took too long: with the names of the budgets.
     fn late(&self) -> Failure {
-        let left = self.left.iter().map(|(uid, pod)| match self.held.get(uid) {
+        let left = self.left.iter().map(|(uid, pod)| match self.blocked.get(uid) {
             Some((why, _)) if !self.told.contains(uid) => format!("{} ({why})", pod.shown()),
             Some(_) | None => format!("{} (was told to end, and still runs)", pod.shown()),
         });
         let left: Vec<String> = left.collect();
-        let is_held = self.left.keys().any(|uid| !self.told.contains(uid));
-        let kind = if is_held { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
+        let is_blocked = self.left.keys().any(|uid| !self.told.contains(uid));
+        let kind = if is_blocked { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
         let message = format!("{} pods are still on {}: {}", left.len(), self.node, some(&left));
         Failure::new(kind, message)
     }
@@ -306,10 +313,10 @@ async fn evict(server: &Server, pod: &Pod) -> Result<Answer, Failure> {
     match refusal.code() {
         404 => Ok(Answer::Gone),
         // another one of this name, a budget that changed, or a server that is busy: the next list tells
-        0 | 409 | 503 | 504 => Ok(Answer::Held(refusal.failure.message)),
-        429 => Ok(Answer::Held(cause(&refusal, "DisruptionBudget"))),
+        0 | 409 | 503 | 504 => Ok(Answer::Blocked(refusal.failure.message)),
+        429 => Ok(Answer::Blocked(cause(&refusal, "DisruptionBudget"))),
         403 if refusal.has_cause("NamespaceTerminating") => {
-            Ok(Answer::Held("its namespace is being deleted".into()))
+            Ok(Answer::Blocked("its namespace is being deleted".into()))
         }
         _ => Err(refusal.into()),
     }

@@ -54,7 +54,7 @@ pub(super) async fn read(call: &Call) -> Result<Vec<Wanted>, Failure> {
         let shown = file.display();
         if !file.metadata().is_ok_and(|it| it.is_file() && it.len() <= BYTES_MAX) {
             return Err(invalid(format!(
-                "{shown} is no file of at most {BYTES_MAX} bytes where quorate runs; nothing is fetched"
+                "{shown} is not a file of at most {BYTES_MAX} bytes where quorate runs; nothing is fetched"
             )));
         }
         let mut bytes = Vec::new();

@@ -18,7 +18,7 @@ pub(super) const LOOPS_MAX: usize = 2;
 /// Items worked on at once: more than members of the largest cluster helps nobody.
 const AT_ONCE: Bounds<u32> = 1..=16;
 /// How long a condition must hold: none by default.
-const HOLD: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+const FOR: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// Between two looks: a look asks every member, so never more often than ten times a second.
 const POLL: Bounds<Duration> = Duration::from_millis(100)..=Duration::from_mins(5);
 /// Between two looks where the step does not say.
@@ -132,7 +132,7 @@ impl Parser<'_, '_> {
     pub(super) fn wait(&mut self, node: &Node, scope: &Scope) -> Option<StepKind> {
         let mut fields = Fields::of(node, self.sink)?;
         let until = fields.need("until", self.sink);
-        let r#for = fields.get("for").and_then(|node| duration(node, &HOLD, self.sink));
+        let r#for = fields.get("for").and_then(|node| duration(node, &FOR, self.sink));
         let timeout = fields.need("timeout", self.sink);
         let timeout =
             timeout.and_then(|node| duration(node, &SPAN, self.sink).map(|span| (span, node)));

@@ -27,7 +27,7 @@ impl Scope {
     pub(super) fn schema(&self) -> Schema {
         let steps = self.steps.iter().map(|(name, ty)| (Arc::clone(name), ty.clone()));
         let mut schema = self.base.with("steps", Type::record_of(steps));
-        schema.roots.extend(self.names.iter().map(|(name, ty)| (Arc::clone(name), ty.clone())));
+        schema.bindings.extend(self.names.iter().map(|(name, ty)| (Arc::clone(name), ty.clone())));
         schema
     }
 
@@ -67,7 +67,7 @@ impl Scope {
         if !Names::Snake.check(name, span, sink) {
             return;
         }
-        if vocabulary::ROOTS.contains(&name) || self.names.contains_key(name) {
+        if vocabulary::BINDINGS.contains(&name) || self.names.contains_key(name) {
             let message = format!("`{name}` is the name of something else here");
             sink.add_help(&codes::NAME_TAKEN, span, message, "choose another name");
         }

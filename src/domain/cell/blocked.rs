@@ -28,7 +28,7 @@ const GONE_FOR: Duration = Duration::from_mins(1);
 
 impl Cell {
     /// Which parked run keeps a cluster without a quorum from being repaired, and what a person does about it.
-    pub(super) fn held_by(&self, look: &Observation) -> Option<String> {
+    pub(super) fn blocked_by(&self, look: &Observation) -> Option<String> {
         let run = self
             .state
             .open_run()
@@ -96,7 +96,7 @@ impl Draft {
 
     /// Ends a parked run of less weight once the quorum has been gone for long enough; not while somebody has
     /// paused the cluster, who may be at work on it.
-    pub(super) fn end_if_held(&mut self) {
+    pub(super) fn end_if_blocking(&mut self) {
         self.end_if_nobody_is_needed();
         let Some(look) = self.cell.sight.look.clone() else { return };
         if !look.judgement.lacks_quorum() {
@@ -119,8 +119,7 @@ impl Draft {
             (None, true) => Outcome::Cancelled,
             (None, false) => Outcome::Failed,
         };
-        let why =
-            "it was parked while the cluster lost its quorum: a graver repair needs the cluster";
+        let why = "it was parked while the cluster lost its quorum: a more urgent repair needs the cluster";
         let failure = Failure::new(ErrorKind::RefusedByGuard, why);
         let event = RunEvent::UnwindStarted { outcome, failure, undo };
         self.write(Record::Run(RunRecord { run: run.id, event }));
