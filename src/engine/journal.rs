@@ -17,14 +17,17 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, ready},
     time::Duration,
 };
 
 use tokio::time::Instant;
 
-use crate::store::{Batch, Committed, Pending, Store, StoreError};
+use crate::{
+    store::{Batch, Committed, Pending, Store, StoreError},
+    telemetry::metrics::Metrics,
+};
 
 #[cfg(test)]
 mod tests;
@@ -50,6 +53,8 @@ pub struct Journal {
 struct Shared {
     store: Arc<dyn Store>,
     state: Mutex<State>,
+    /// Weak, since their scrape holds this journal.
+    metrics: Weak<Metrics>,
 }
 
 #[derive(Debug, Default)]
@@ -137,7 +142,12 @@ impl CommitError {
 impl Journal {
     /// A journal over this store.
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { shared: Arc::new(Shared { store, state: Mutex::default() }) }
+        Self::measured(store, Weak::new())
+    }
+
+    /// The same, which notes how long each commit took to be durable.
+    pub fn measured(store: Arc<dyn Store>, metrics: Weak<Metrics>) -> Self {
+        Self { shared: Arc::new(Shared { store, state: Mutex::default(), metrics }) }
     }
 
     /// The store, to be read.
@@ -156,12 +166,13 @@ impl Journal {
         }
         state.outstanding += 1;
         state.unanswered += 1;
-        state.owes_since.get_or_insert_with(Instant::now);
+        let at = Instant::now();
+        state.owes_since.get_or_insert(at);
         let is_proof = !batch.is_empty();
         // under the lock, so that no other commit can come between the failure and its notice
         let pending = self.shared.store.commit(batch);
         let guard = Guard { shared: Arc::clone(&self.shared), is_answered: false };
-        Commit(Way::Sent { pending, guard, is_proof })
+        Commit(Way::Sent { pending, guard, is_proof, at })
     }
 
     /// Whether commits become durable, as far as is known.
@@ -249,6 +260,7 @@ enum Way {
         pending: Pending,
         guard: Guard,
         is_proof: bool,
+        at: Instant,
     },
 }
 
@@ -271,10 +283,16 @@ impl Future for Commit {
                 let failure = failure.take();
                 Poll::Ready(Err(failure.unwrap_or(CommitError::Ended(StoreError::Closed))))
             }
-            Way::Sent { pending, guard, is_proof } => {
+            Way::Sent { pending, guard, is_proof, at } => {
                 let result = ready!(Pin::new(pending).poll(cx)).map_err(CommitError::of);
                 guard.answered();
                 guard.shared.note(&result, *is_proof);
+                if *is_proof
+                    && result.is_ok()
+                    && let Some(metrics) = guard.shared.metrics.upgrade()
+                {
+                    metrics.store_append(at.elapsed());
+                }
                 Poll::Ready(result)
             }
         }

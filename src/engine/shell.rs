@@ -101,7 +101,7 @@ impl Engine {
         if let Some(news) = clock.never_before(recovered.last_at) {
             tracing::warn!("{news}");
         }
-        let journal = Journal::new(store.clone());
+        let journal = Journal::measured(store.clone(), Arc::downgrade(&metrics));
         let (to_cells, handed) = mpsc::channel(super::handle::HANDED_MAX);
         let owners = recover::owners(recovered.cells.iter().map(Recovered::cell));
         let parts = alerts::Parts {
