@@ -5,7 +5,7 @@ A panel's title is the question that it answers. Colours mean states, and the sa
 
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
 GOOD, WORK, WATCH, BAD, WORST = "green", "blue", "yellow", "orange", "red"
-UNKNOWN, HELD = "purple", "semi-dark-purple"
+UNKNOWN, HELD, NOTHING = "purple", "semi-dark-purple", "#5A5E66"
 
 # What a state is called, its colour, and the number that stands for it in queries: the worst is the largest.
 VERDICTS = {
