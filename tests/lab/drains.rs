@@ -101,6 +101,39 @@ pub(crate) fn deploy(kubernetes: &Kubernetes, name: &str, node: &str) {
     });
 }
 
+/// The pods would rather stand on the node that is drained, so it is the cordon that sends them elsewhere.
+fn what_is_evicted_is_scheduled_elsewhere(kubernetes: &Kubernetes) {
+    let (ours, _scheduler) = (Hands::on(kubernetes), kubernetes.scheduler());
+    let (sets, labels) = ("/apis/apps/v1/namespaces/default/replicasets", json!({"app": "free"}));
+    let there =
+        json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n2"]}]});
+    let rather = json!({"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "preference": there}]});
+    let spec =
+        json!({"affinity": {"nodeAffinity": rather}, "containers": [{"name": "c", "image": "i"}]});
+    let template = json!({"metadata": {"labels": labels}, "spec": spec});
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": labels}, "template": template});
+    eventually(GENEROUS, "n2 takes pods", || node(kubernetes, "n2")["spec"]["taints"].is_null());
+    kubernetes.make(sets, &json!({"metadata": {"name": "free"}, "spec": spec}));
+    let running = |node| {
+        pods_of(kubernetes, node).iter().filter(|pod| pod["status"]["phase"] == "Running").count()
+    };
+    eventually(GENEROUS, "its pod runs on n2", || running("n2") == 1);
+
+    let n2 = [("node", "n2")];
+    assert!(ours.changes("kubernetes.cordon", &n2) && ours.changes("kubernetes.drain", &n2));
+    eventually(GENEROUS, "another one runs elsewhere", || running("n1") + running("n3") == 1);
+    assert_eq!(pods_of(kubernetes, "n2"), Vec::<Json>::new());
+
+    assert!(ours.changes("kubernetes.uncordon", &n2));
+    eventually(GENEROUS, "n2 takes pods", || node(kubernetes, "n2")["spec"]["taints"].is_null());
+    let scale =
+        |to: u8| kubernetes.patch(&format!("{sets}/free"), &json!({"spec": {"replicas": to}}));
+    scale(2);
+    eventually(GENEROUS, "the next one runs on n2 again", || running("n2") == 1);
+    scale(0);
+    eventually(GENEROUS, "they are gone", || kubernetes.get(PODS)["items"] == json!([]));
+}
+
 /// Rows: C15, C(l), E26. What a person did to a node stays, whatever a run does and takes back.
 fn only_ours_is_taken_back(kubernetes: &Kubernetes) {
     let (ours, others) = (Hands::on(kubernetes), Hands::on(kubernetes));
@@ -347,6 +380,7 @@ fn people_are_told_beside_the_cluster(kubernetes: &Kubernetes) {
 fn nodes_are_worked_on_without_harm_to_what_is_others() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
+    what_is_evicted_is_scheduled_elsewhere(&kubernetes);
     only_ours_is_taken_back(&kubernetes);
     a_change_by_another_hand_is_kept(&kubernetes);
     a_drain_keeps_to_what_is_allowed(&kubernetes);

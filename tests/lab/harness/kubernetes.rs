@@ -75,12 +75,23 @@ impl Kubernetes {
     }
 
     fn start(&mut self, program: &Path, args: &str) {
+        self.daemons.push(self.launch(program, args));
+    }
+
+    fn launch(&self, program: &Path, args: &str) -> Daemon {
         let name = program.file_name().unwrap().to_str().unwrap();
         let words = program.to_str().into_iter().chain(args.split_whitespace()).map(str::to_owned);
         let mut daemon = Daemon::new(words.collect(), self.dir.path(), &self.dir.join(name));
         daemon.env("PATH", self.dir.path().to_str().unwrap());
         daemon.start();
-        self.daemons.push(daemon);
+        daemon
+    }
+
+    /// Pods that name no node are given one until this is dropped.
+    pub(crate) fn scheduler(&self) -> Daemon {
+        let kubeconfig = self.kubeconfig.display();
+        let args = format!("--kubeconfig={kubeconfig} --leader-elect=false --secure-port=0");
+        self.launch(&Tools::kubernetes().join("kube-scheduler"), &args)
     }
 
     /// Nodes count as lost after 10 s and not after 50. Of the controllers only those run that a test meets.
