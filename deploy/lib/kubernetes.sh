@@ -65,6 +65,7 @@ find_kwok() {
 # What other healers' objects look like, as their makers define them: MODULE@VERSION:FILE.
 definitions=(
     sigs.k8s.io/cluster-api@v1.14.2:core/config/crd/bases/cluster.x-k8s.io_machines.yaml
+    sigs.k8s.io/cluster-api@v1.14.2:core/config/crd/bases/cluster.x-k8s.io_machinehealthchecks.yaml
     github.com/argoproj/argo-cd/v3@v3.5.7:manifests/crds/application-crd.yaml
     github.com/fluxcd/kustomize-controller@v1.9.6:config/crd/bases/kustomize.toolkit.fluxcd.io_kustomizations.yaml
 )

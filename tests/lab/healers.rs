@@ -1,11 +1,12 @@
 //! Cluster API, Argo CD and Flux, by their own definitions, in a management cluster beside the one that is repaired.
-//! Karpenter and medik8s, which a person may have to answer for.
+//! Karpenter, which a person has to answer for. The health checks have their part in `checks`.
 
 use serde_json::{Value, json};
 
 use crate::{
+    checks,
     drains::Hands,
-    harness::{GENEROUS, Kubernetes, Layout, eventually},
+    harness::{Kubernetes, Layout},
 };
 
 const MACHINES: &str = "/apis/cluster.x-k8s.io/v1beta2/namespaces/default/machines";
@@ -48,12 +49,12 @@ pub(crate) fn daemon_set(kubernetes: &Kubernetes, name: &str) -> String {
     format!("{SETS}/{name}")
 }
 
-fn notes(kubernetes: &Kubernetes, path: &str) -> Value {
+pub(crate) fn notes(kubernetes: &Kubernetes, path: &str) -> Value {
     kubernetes.get(path)["metadata"]["annotations"].clone()
 }
 
 #[track_caller]
-fn assert_refused(hands: &Hands, action: &str, args: &[(&str, &str)], told: &str) {
+pub(crate) fn assert_refused(hands: &Hands, action: &str, args: &[(&str, &str)], told: &str) {
     let refused = hands.try_(action, args).unwrap_err();
     assert!(refused.message.contains(told), "{refused}");
 }
@@ -115,7 +116,7 @@ fn a_machine_that_somebody_paused_is_left_alone(ours: &Hands, above: &Kubernetes
 
 /// Who was paused for a node, where a person answers for these.
 #[track_caller]
-fn paused_despite(hands: &Hands, node: &str, despite: &str) -> Value {
+pub(crate) fn paused_despite(hands: &Hands, node: &str, despite: &str) -> Value {
     let done = hands.try_("kubernetes.pause_healers", &[("node", node), ("despite", despite)]);
     done.unwrap().output.to_json()["paused"].clone()
 }
@@ -137,33 +138,6 @@ fn karpenter_is_answered_for_and_kept_from_disrupting(kubernetes: &Kubernetes) {
     assert_eq!(paused_despite(&ours, "n3", "karpenter"), both);
     assert!(ours.changes(resume, &n3));
     assert_eq!(notes(kubernetes, path), theirs, "a person's stays");
-}
-
-/// Its health check may keep its leases in any namespace, and would not see ours.
-fn medik8s_is_answered_for_where_no_lease_can_be_taken(kubernetes: &Kubernetes) {
-    let (group, schema) =
-        ("remediation.medik8s.io", json!({"openAPIV3Schema": {"type": "object"}}));
-    kubernetes.define(&json!({
-        "metadata": {"name": format!("nodehealthchecks.{group}")},
-        "spec": {
-            "group": group, "scope": "Cluster",
-            "names": {"kind": "NodeHealthCheck", "plural": "nodehealthchecks"},
-            "versions": [{"name": "v1alpha1", "served": true, "storage": true, "schema": schema}],
-        },
-    }));
-    eventually(GENEROUS, "its group is told", || {
-        !kubernetes.get(&format!("/apis/{group}")).is_null()
-    });
-    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "n4"}}));
-    let (ours, pause, n4) = (Hands::on(kubernetes), "kubernetes.pause_healers", [("node", "n4")]);
-    assert_refused(&ours, pause, &n4, "`despite: [medik8s]`");
-    assert!(notes(kubernetes, "/api/v1/nodes/n4").is_null());
-    assert_eq!(paused_despite(&ours, "n4", "medik8s"), json!(["cluster-autoscaler"]));
-    kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
-    let done = ours.try_(pause, &n4).unwrap().output.to_json();
-    assert_eq!(done["paused"], json!(["medik8s", "cluster-autoscaler"]));
-    let (others, despite) = (Hands::on(kubernetes), [n4[0], ("despite", "medik8s")]);
-    assert_refused(&others, pause, &despite, "by its lease node-n4");
 }
 
 fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes) {
@@ -228,5 +202,5 @@ fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
     machines_are_paused_and_deleted_where_they_are(&kubernetes, &above);
     what_deploys_a_workload_is_paused(&kubernetes, &above);
     karpenter_is_answered_for_and_kept_from_disrupting(&kubernetes);
-    medik8s_is_answered_for_where_no_lease_can_be_taken(&kubernetes);
+    checks::are_read_paused_and_heard(&kubernetes, &above);
 }

@@ -13,6 +13,7 @@ mod answers;
 mod approval;
 mod by_hand;
 mod chain;
+mod checks;
 mod children;
 mod correlation;
 mod crash;

@@ -8,6 +8,7 @@ use std::{fs, process::Command};
 use serde_json::{Value, json};
 
 use crate::{
+    checks::{machine_check, node_check, requests},
     drains::{Hands, deploy},
     harness::{
         Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, eventually_some, repository,
@@ -173,6 +174,18 @@ fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin:
     hands.try_("kubernetes.apply", &apply).expect("a second try finds nothing left to do");
 }
 
+fn a_hook_is_called_after_the_yes(kubernetes: &Kubernetes, quorate: &Quorate) {
+    let hook = Relay::start();
+    kubernetes.set_network("n2", false);
+    await_node(quorate, "n2", "not_ready");
+    let by_hook = format!("--set=hook={}", hook.url());
+    let run = propose(quorate, &["node-replace", "--set=node=n2", &by_hook]);
+    assert!(hook.seen().is_empty());
+    approve(quorate, &run);
+    await_run(quorate, &["succeeded"]);
+    assert_eq!(hook.seen().len(), 1);
+}
+
 /// Whoever ships another one has it lack a verb, too.
 #[test]
 fn these_are_all_that_need_more_than_a_look_does() {
@@ -194,7 +207,10 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
     kubernetes.define_healers();
-    kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
+    kubernetes.define_medik8s();
+    // a person has paused it, so its phase is what a run waits for
+    let check = node_check(&kubernetes, "all", &json!({"pauseRequests": ["a person"]}));
+    kubernetes.patch(&format!("{check}/status"), &json!({"status": {"phase": "Paused"}}));
     let [_, plugin, proxy] =
         ["kured", "weave-net", "kube-proxy"].map(|name| daemon_set(&kubernetes, name));
     deploy(&kubernetes, "web", "n1");
@@ -210,7 +226,10 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
         &["node-drain", "--set=node=n1"],
         ["create", "pods/eviction", "n1"],
     );
-    await_run(&quorate, &["succeeded"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(run.to_string().contains("NodeHealthCheck all"), "{run:#}");
+    assert_eq!(requests(&kubernetes, &check), json!(["a person"]));
+    kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
 
     kubernetes.set_network("n2", false);
     await_node(&quorate, "n2", "not_ready");
@@ -224,21 +243,15 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     half_a_manifest_is_told(&kubernetes);
 
     let machine = machine(&kubernetes, &kubernetes, "n3");
+    machine_check(&kubernetes, "all", &json!({}), &[]);
     kubernetes.set_kubelet("n3", false);
     await_node(&quorate, "n3", "unreachable");
     begin(&kubernetes, &quorate, &["node-replace", "--set=node=n3"], ["patch", "machines", "n3"]);
-    await_run(&quorate, &["succeeded"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(run.to_string().contains("MachineHealthCheck default/all"), "{run:#}");
     assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
 
-    let hook = Relay::start();
-    kubernetes.set_network("n2", false);
-    await_node(&quorate, "n2", "not_ready");
-    let by_hook = format!("--set=hook={}", hook.url());
-    let run = propose(&quorate, &["node-replace", "--set=node=n2", &by_hook]);
-    assert!(hook.seen().is_empty());
-    approve(&quorate, &run);
-    await_run(&quorate, &["succeeded"]);
-    assert_eq!(hook.seen().len(), 1);
+    a_hook_is_called_after_the_yes(&kubernetes, &quorate);
     let mut lists = kubernetes.requests();
     lists.retain(|path| path.starts_with(leases));
     assert!(!lists.is_empty() && !lists.concat().contains("continue="), "a look is one request");

@@ -39,6 +39,10 @@ rules:
     verbs: [get, list, patch]
   # node-drain, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
+    resources: [machinehealthchecks]
+    verbs: [list]
+  # node-drain, node-replace, node-restart-kubelet
+  - apiGroups: [cluster.x-k8s.io]
     resources: [machines]
     verbs: [delete, get, list, patch]
   # always, node-drain, node-replace, node-restart-kubelet
@@ -56,4 +60,8 @@ rules:
   # network-apply, network-restart
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
+    verbs: [get, list, patch]
+  # node-drain, node-replace, node-restart-kubelet
+  - apiGroups: [remediation.medik8s.io]
+    resources: [nodehealthchecks]
     verbs: [get, list, patch]

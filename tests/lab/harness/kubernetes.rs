@@ -234,15 +234,24 @@ impl Kubernetes {
         }
     }
 
+    /// Likewise those of medik8s, which stands in the cluster that it repairs.
+    #[track_caller]
+    pub(crate) fn define_medik8s(&self) {
+        self.define(&node_health_checks());
+    }
+
     /// Has it know one more kind of objects.
     #[track_caller]
-    pub(crate) fn define(&self, crd: &Value) {
+    fn define(&self, crd: &Value) {
         self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd);
         let spec = &crd["spec"];
         let stored = spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
         let parts = [&spec["group"], &stored.unwrap()["name"], &spec["names"]["plural"]];
         let all = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
-        eventually(GENEROUS, &format!("{all} is served"), || !self.get(&all).is_null());
+        eventually(GENEROUS, &format!("{all} is served"), || {
+            !self.get(&all).is_null()
+                && !self.get(&format!("/apis/{}", parts[0].as_str().unwrap())).is_null()
+        });
     }
 
     /// A node's kubelet says that its network is not ready, or that it is again.
@@ -315,7 +324,7 @@ impl Kubernetes {
     }
 }
 
-/// The one definition that is in no Go module, as far as a pause goes.
+/// A definition that is in no Go module, as far as a pause goes.
 fn helm_releases() -> Value {
     let object = |fields: Value| json!({"type": "object", "properties": fields});
     let spec = object(json!({"interval": {"type": "string"}, "suspend": {"type": "boolean"}}));
@@ -326,6 +335,31 @@ fn helm_releases() -> Value {
             "group": "helm.toolkit.fluxcd.io", "scope": "Namespaced",
             "names": {"kind": "HelmRelease", "plural": "helmreleases"},
             "versions": [{"name": "v2", "served": true, "storage": true, "schema": schema}],
+        },
+    })
+}
+
+/// The other one, as far as it tells whom it covers, whom it repairs, and whether it pauses.
+fn node_health_checks() -> Value {
+    let object = |fields: Value| json!({"type": "object", "properties": fields});
+    let list = |items: &Value| json!({"type": "array", "items": items});
+    let text = json!({"type": "string"});
+    let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let spec = object(json!({"selector": any, "pauseRequests": list(&text)}));
+    let status = object(json!({
+        "phase": text, "inFlightRemediations": any,
+        "unhealthyNodes": list(&object(json!({"name": text, "remediations": list(&any)}))),
+    }));
+    let schema = json!({"openAPIV3Schema": object(json!({"spec": spec, "status": status}))});
+    json!({
+        "metadata": {"name": "nodehealthchecks.remediation.medik8s.io"},
+        "spec": {
+            "group": "remediation.medik8s.io", "scope": "Cluster",
+            "names": {"kind": "NodeHealthCheck", "plural": "nodehealthchecks"},
+            "versions": [{
+                "name": "v1alpha1", "served": true, "storage": true, "schema": schema,
+                "subresources": {"status": {}},
+            }],
         },
     })
 }

@@ -8,14 +8,16 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use serde_json::Value as Json;
 
 use super::{
+    checks,
     hold::{Hold, holder},
     kured, lease,
     machine::Machine,
+    machine_check,
     marks::{mark, unmark},
-    subject::{Subject, annotation, node, uid, word},
+    node_check::{self, KeptBy},
+    subject::{Subject, node, uid, word},
 };
 use crate::{
     domain::{
@@ -52,7 +54,7 @@ pub(super) struct Pause(ActionSpec);
 
 impl Pause {
     pub(super) fn new() -> Self {
-        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; `medik8s`, where it keeps its leases elsewhere than in `medik8s-leases`.";
+        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away.";
         let despite = optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), despite);
         Self(ActionSpec {
             args: vec![node(), uid(), despite],
@@ -79,6 +81,12 @@ const VERBS: &[Verbs] = &[
     },
     Verbs {
         group: "cluster.x-k8s.io",
+        resource: "machinehealthchecks",
+        name: None,
+        verbs: &["list"],
+    },
+    Verbs {
+        group: "cluster.x-k8s.io",
         resource: "machines",
         name: None,
         verbs: &["get", "list", "patch"],
@@ -88,6 +96,12 @@ const VERBS: &[Verbs] = &[
         resource: "leases",
         name: None,
         verbs: &["get", "create", "patch", "delete"],
+    },
+    Verbs {
+        group: "remediation.medik8s.io",
+        resource: "nodehealthchecks",
+        name: None,
+        verbs: &["get", "list", "patch"],
     },
 ];
 
@@ -150,18 +164,19 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
 }
 
-/// Pauses all there are; who they are.
-async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<&'static str>, Failure> {
+/// Pauses all there are; who they are, and then their health checks that cover the node.
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
     must_be_idle(subject)?;
     let (run, despite) = (&on.call.run.to_string(), despite(on.call));
     let mut paused = Vec::new();
-    if lease::take(subject, hold).await? {
+    let kept = if lease::take(subject, hold).await? {
         paused.push("medik8s");
-    } else if !despite.contains(&"medik8s") && lease::is_needed(subject).await? {
-        return Err(refused(
-            "a node health check of medik8s may repair the node, too, and there is no namespace medik8s-leases for the lease that pauses it: have it keep its leases there (LEASE_NAMESPACE), or pause it (spec.pauseRequests) and say so by `despite: [medik8s]`",
-        ));
-    }
+        KeptBy::Lease
+    } else if despite.contains(&"medik8s") {
+        KeptBy::Person
+    } else {
+        KeptBy::Request(&hold.holder)
+    };
     if kured::take(&subject.server, hold).await? {
         paused.push("kured");
     }
@@ -177,46 +192,38 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<&'stati
     }
     mark(subject, &marks, run).await?;
     paused.push("cluster-autoscaler");
-    match Machine::of(on.cluster, subject).await? {
+    let machine = match Machine::of(on.cluster, subject).await? {
         Machine::Found(machine) => {
-            // as it is with the mark: what its health check found until then is still acted on
-            let machine = mark(&machine, &[MACHINE], run).await?;
-            if let Some(why) = is_remediated(&machine) {
-                return Err(refused(format!("Cluster API works on the node's machine: {why}")));
-            }
+            mark(&machine, &[MACHINE], run).await?;
             paused.push("cluster-api");
+            Some(machine)
         }
         Machine::Elsewhere if !despite.contains(&"cluster-api") => {
             return Err(refused(
                 "Cluster API manages the node from another cluster: name that as `kubernetes.management`, or pause its health check there and say so by `despite: [cluster-api]`",
             ));
         }
-        Machine::Elsewhere | Machine::None => {}
-    }
-    Ok(paused)
-}
-
-/// Why a machine is being repaired or taken away.
-fn is_remediated(machine: &Json) -> Option<&'static str> {
-    if machine["metadata"]["deletionTimestamp"].is_string() {
-        return Some("it is being deleted");
-    }
-    let conditions = machine["status"]["conditions"].as_array().into_iter().flatten();
-    let is_paused =
-        conditions.clone().any(|one| one["type"] == "Paused" && one["status"] == "True");
-    if is_paused || annotation(machine, "cluster.x-k8s.io/paused").is_some() {
-        return Some("somebody has paused it, as for a move of its cluster");
-    }
-    let mut failed =
-        conditions.filter(|one| one["type"] == "OwnerRemediated" && one["status"] == "False");
-    failed.next().map(|_| "its health check has asked for another one")
+        Machine::Elsewhere | Machine::None => None,
+    };
+    let read = || async {
+        let mut checks = node_check::ask(subject, kept).await?;
+        if let Some(machine) = &machine {
+            checks.extend(machine_check::ask(machine).await?);
+        }
+        Ok(checks)
+    };
+    let checks = checks::await_all(&despite, read).await?;
+    Ok(paused.into_iter().map(str::to_owned).chain(checks).collect())
 }
 
 /// Takes back all that this run paused. One that fails keeps no other from it.
 async fn resume(on: On<'_>) -> Result<bool, Failure> {
     let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
     let (server, _) = find(on.cluster, "/version").await?;
-    let mut all = vec![kured::give_back(&server, &holder).await];
+    let mut all = vec![
+        kured::give_back(&server, &holder).await,
+        node_check::give_back(&server, &holder).await,
+    ];
     let mut machine = None;
     // with a node goes what stood on it and its lease, and nothing else
     match Subject::if_there(on).await {

@@ -12,8 +12,6 @@ use crate::{
 
 /// It is there where one of them is.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/medik8s-leases/leases";
-/// Served where a node health check is installed, wherever that keeps its leases.
-const GROUP: &str = "/apis/remediation.medik8s.io";
 
 fn path(subject: &Subject) -> String {
     format!("{LEASES}/node-{}", subject.name())
@@ -43,15 +41,6 @@ pub(super) async fn take(subject: &Subject, hold: &Hold) -> Result<bool, Failure
         None => Ok(Some(json!({"spec": spec(hold)}))),
     };
     subject.server.change(&path(subject), there, take).await.map(|_| true)
-}
-
-/// Whether somebody may be there who would have to see it.
-pub(super) async fn is_needed(subject: &Subject) -> Result<bool, Failure> {
-    match subject.server.get(GROUP).await {
-        Ok(_) => Ok(true),
-        Err(refusal) if refusal.is_absent() => Ok(false),
-        Err(refusal) => Err(refusal.into()),
-    }
 }
 
 fn spec(hold: &Hold) -> Json {

@@ -3,6 +3,7 @@
 //! Each reads the node anew, from whichever API server answers, and changes it only as it was read.
 
 mod apply;
+mod checks;
 mod cordon;
 mod delete;
 mod drain;
@@ -12,8 +13,10 @@ mod hold;
 mod kured;
 mod lease;
 mod machine;
+mod machine_check;
 mod manifest;
 mod marks;
+mod node_check;
 mod pods;
 mod rollout;
 mod subject;

@@ -1,0 +1,97 @@
+//! Health checks of others that cover a node: what each says of itself, read until none can begin a repair.
+//!
+//! Each kind is read in a file of its own. A check that does not say that it keeps away counts as one that does not.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt as _};
+use serde::Deserialize as _;
+use serde_json::Value as Json;
+use tokio::time::{Instant, sleep};
+
+use crate::domain::rules::action::{ErrorKind, Failure};
+
+/// Cluster API looks at a health check once in 15 s at most: this is two such turns.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(35);
+const POLL: Duration = Duration::from_secs(1);
+
+/// A health check that covers the node, and is not at work on it.
+pub(super) struct Check {
+    /// Its kind and its name.
+    pub(super) name: String,
+    /// Whose it is, as `despite` calls them.
+    pub(super) healer: &'static str,
+    /// What it shows instead of keeping away.
+    pub(super) doubt: Option<String>,
+}
+
+/// Whether the selector of a check takes in this object. One that cannot be read may.
+pub(super) fn covers(check: &Json, object: &Json) -> bool {
+    let labels = BTreeMap::deserialize(&object["metadata"]["labels"]).unwrap_or_default();
+    let selector = LabelSelector::deserialize(&check["spec"]["selector"]).ok();
+    let selector = selector.and_then(|selector| Selector::try_from(selector).ok());
+    selector.is_none_or(|selector| selector.matches(&labels))
+}
+
+/// Whether an object has this condition with this status.
+pub(super) fn says(object: &Json, condition: &str, status: &str) -> bool {
+    let mut all = object["status"]["conditions"].as_array().into_iter().flatten();
+    all.any(|one| one["type"] == condition && one["status"] == status)
+}
+
+/// Reads until each keeps away, save those that a person answers for; the names of those that do.
+pub(super) async fn await_all<F: Future<Output = Result<Vec<Check>, Failure>>>(
+    despite: &[&str],
+    read: impl Fn() -> F,
+) -> Result<Vec<String>, Failure> {
+    let ends = Instant::now() + ANSWERS_WITHIN;
+    loop {
+        let checks = read().await?;
+        let doubts = checks.iter().filter(|check| !despite.contains(&check.healer));
+        let doubts = doubts.filter_map(|Check { name, healer, doubt }| {
+            doubt.as_ref().map(|doubt| format!("{name} {doubt} (`despite: [{healer}]`)"))
+        });
+        let doubts: Vec<String> = doubts.collect();
+        if doubts.is_empty() {
+            let paused = checks.into_iter().filter(|check| check.doubt.is_none());
+            return Ok(paused.map(|check| check.name).collect());
+        }
+        if Instant::now() >= ends {
+            let message = format!(
+                "a health check may repair the node, too, and has not said within {} s that it keeps away; see to its controller, or answer for it: {}",
+                ANSWERS_WITHIN.as_secs(),
+                doubts.join("; ")
+            );
+            return Err(Failure::new(ErrorKind::Conflict, message));
+        }
+        sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rows: E26.
+    #[test]
+    fn only_a_selector_that_is_understood_leaves_a_node_out() {
+        let node = json!({"metadata": {"labels": {"role": "worker"}}});
+        let such = |operator: &str| json!({"matchExpressions": [{"key": "role", "operator": operator, "values": ["worker"]}]});
+        for (selector, is_covered) in [
+            (Json::Null, true),
+            (json!({}), true),
+            (json!({"matchLabels": {"role": "worker"}}), true),
+            (json!({"matchLabels": {"role": "plane"}}), false),
+            (such("In"), true),
+            (such("NotIn"), false),
+            (such("Like"), true),
+            (json!("role=plane"), true),
+        ] {
+            let check = json!({"spec": {"selector": selector}});
+            assert_eq!(covers(&check, &node), is_covered, "{check}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The `NodeHealthCheck`s of medik8s.
+//!
+//! The node's lease keeps them from that one node, and ends by itself. Only where there is none to take is a check
+//! asked to pause, for that holds it from all its nodes. Neither stops what it has begun.
+
+use serde_json::{Value as Json, json};
+
+use super::{
+    checks::{Check, covers},
+    subject::Subject,
+};
+use crate::{
+    domain::rules::action::{ErrorKind, Failure},
+    targets::kubernetes::objects::{Server, name},
+};
+
+const GROUP: &str = "/apis/remediation.medik8s.io";
+
+/// What keeps them from the node.
+#[derive(Clone, Copy)]
+pub(super) enum KeptBy<'h> {
+    /// Its lease, which is ours.
+    Lease,
+    /// An entry of this holder in `spec.pauseRequests`.
+    Request(&'h str),
+    /// Whatever a person did.
+    Person,
+}
+
+/// All there are.
+async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let group = match server.get(GROUP).await {
+        Err(refusal) if refusal.is_absent() => return Ok(Vec::new()),
+        group => group?,
+    };
+    let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1alpha1");
+    let list = format!("{GROUP}/{version}/nodehealthchecks");
+    let all = server.list(&list).await?.into_iter().map(|object| {
+        let path = format!("{list}/{}", name(object["metadata"]["name"].as_str().unwrap_or(""))?);
+        Ok(Subject { server: server.clone(), path, object })
+    });
+    all.collect()
+}
+
+/// Those that cover the node, each asked to pause where that is the way. Fails where one is at work on it.
+pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, Failure> {
+    let all = all(&node.server).await?;
+    // also one whose selector has let go of the node since
+    if let Some(check) = all.iter().find(|check| repaired(&check.object).contains(&node.name())) {
+        let message = format!("NodeHealthCheck {} repairs {} already", check.name(), node.name());
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let mut checks = Vec::new();
+    for check in all.iter().filter(|check| covers(&check.object, &node.object)) {
+        let doubt = match kept {
+            KeptBy::Request(holder) if request(check, holder, true).await? => {
+                Some("was asked to pause just now".into())
+            }
+            KeptBy::Lease => doubt(&check.object, true),
+            KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
+        };
+        let name = format!("NodeHealthCheck {}", check.name());
+        checks.push(Check { name, healer: "medik8s", doubt });
+    }
+    Ok(checks)
+}
+
+/// The nodes for which it has begun a repair; its older versions list them in the second place.
+fn repaired(check: &Json) -> Vec<&str> {
+    let status = &check["status"];
+    let unhealthy = status["unhealthyNodes"].as_array().into_iter().flatten();
+    let begun = unhealthy.filter(|node| !node["remediations"][0].is_null());
+    let in_flight = status["inFlightRemediations"].as_object().into_iter().flatten();
+    let in_flight = in_flight.map(|(node, _)| node.as_str());
+    begun.filter_map(|node| node["name"].as_str()).chain(in_flight).collect()
+}
+
+fn doubt(check: &Json, is_leased: bool) -> Option<String> {
+    match check["status"]["phase"].as_str() {
+        Some("Paused" | "Disabled") => None,
+        Some("Remediating") if repaired(check).is_empty() => {
+            Some("repairs a node, and does not say which".into())
+        }
+        Some("Enabled" | "Remediating") if is_leased => None,
+        Some(phase) => Some(format!("is in the phase {phase:?}")),
+        None => Some("tells no phase".into()),
+    }
+}
+
+/// Puts a holder's request to pause among those of others, or takes it out; whether that changed anything.
+async fn request(check: &Subject, holder: &str, is_wanted: bool) -> Result<bool, Failure> {
+    let change = |object: &Json| {
+        let mut all = object["spec"]["pauseRequests"].as_array().cloned().unwrap_or_default();
+        if all.iter().any(|one| one == holder) == is_wanted {
+            return Ok(None);
+        }
+        all.retain(|one| one != holder);
+        all.extend(is_wanted.then(|| json!(holder)));
+        Ok(Some(json!({"spec": {"pauseRequests": (!all.is_empty()).then_some(all)}})))
+    };
+    check.server.change(&check.path, check.object.clone(), change).await
+}
+
+/// Takes back this holder's requests, whichever node they were for. One that fails keeps no other from it.
+pub(super) async fn give_back(server: &Server, holder: &str) -> Result<bool, Failure> {
+    let mut results = Vec::new();
+    for check in all(server).await? {
+        results.push(request(&check, holder, false).await);
+    }
+    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+}
