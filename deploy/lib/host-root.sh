@@ -1,9 +1,19 @@
-# The root file system that the tests' hosts boot from: Debian with systemd and sshd, built once. Sourced by install.sh.
+# The root file system that the tests' hosts boot from: Debian with systemd and sshd, built once. Sourced by install.sh
+# and tests/image.
 #
 # Of this machine's own release, so that every program that runs here runs there too. All packages come through apt,
 # with the options and from the mirror that apt is set up with here.
 
 host_packages=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,procps,containerd
+
+# debian_mirror: the address this machine's own apt takes Debian from.
+debian_mirror() {
+    apt-get indextargets --format '$(ORIGIN)|$(LABEL)|$(COMPONENT)|$(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
+        sed -n 's/^Debian|Debian|main|//p' | head -n 1
+}
+
+# apt_options: mmdebstrap starts from an empty apt configuration: proxies and the like are told to it.
+apt_options() { apt-config dump | grep '^Acquire::' && say 'APT::Sandbox::User "root";'; }
 
 # finish_root DIR: what mmdebstrap runs at the end. Each host gets its own identity when it is first started.
 finish_root() {
@@ -33,8 +43,7 @@ finish_root() {
 build_root() {
     local work status=0
     work=$(mktemp -d "$QUORATE_CACHE/root.XXXXXX")
-    # mmdebstrap starts from an empty apt configuration: proxies and the like are told to it.
-    { apt-config dump | grep '^Acquire::' && say 'APT::Sandbox::User "root";'; } >"$work/apt.conf"
+    apt_options >"$work/apt.conf"
     { declare -f finish_root && say 'finish_root "$1"'; } >"$work/finish"
     tries unpack_root "$work" "$2" "$3" && mv "$work/root" "$1" || status=1
     rm -rf "$work"

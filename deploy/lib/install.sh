@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --control-plane]
+#   deploy/lib/install.sh [--tests | --image | --control-plane]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
 # Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go and micromamba, from where they
@@ -9,6 +9,7 @@
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
 # ALERTMANAGER_NEW and, with --tests, CARGO_DENY, GRAFANA_PYTHON and HOST_ROOT, each an absolute path. --control-plane adds
 # KUBERNETES, CRDS (folders) and KWOK, and does nothing else: they take minutes, and `tests/run` begins meanwhile.
+# --image is --tests with buildah.
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -24,11 +25,12 @@ etcd_dir="$QUORATE_CACHE/etcd-$newer_suite"
 alertmanager_dir="$QUORATE_CACHE/alertmanager-$newer_suite"
 deny_dir="$QUORATE_CACHE/cargo-deny"
 
-tests=no
+tests=no image=no
 case "${1-}" in
     --tests) tests=yes ;;
+    --image) tests=yes image=yes ;;
     --control-plane | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --control-plane]" ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --image | --control-plane]" ;;
 esac
 
 did_something=no
@@ -110,6 +112,7 @@ wanted_packages() {
         done
         python3 -c 'import ensurepip' 2>/dev/null || say python3-venv
     fi
+    [ "$image" = no ] || command -v buildah >/dev/null || say buildah
 }
 
 system_packages() {
@@ -175,12 +178,6 @@ find_etcd() {
     unpack_newer "$etcd_dir" etcd-server etcd-client
     passes_gate "$etcd_bin" || die "the etcd in $etcd_bin does not pass the gate (≥ $etcd_gate)"
     done_step
-}
-
-# debian_mirror: the address this machine's own apt takes Debian from.
-debian_mirror() {
-    apt-get indextargets --format '$(ORIGIN)|$(LABEL)|$(COMPONENT)|$(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
-        sed -n 's/^Debian|Debian|main|//p' | head -n 1
 }
 
 # unpack_newer DIR PACKAGE…: packages of the newer release, unpacked and not installed, through a throw-away apt
