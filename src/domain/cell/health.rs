@@ -39,10 +39,13 @@ impl Cell {
             let since = ill.changed.unwrap_or(ill.since);
             if let Part::Node(name) = part
                 && let Some(state) = nodes.nodes.get_mut(name)
-                && state.verdict.label() == ill.is.verdict
                 && state.node.created <= since
             {
-                state.since = state.since.min(since);
+                // none is written down as ill while it is taken for new, and a restart of ours forgets why not
+                state.was_ready = true;
+                if state.verdict.label() == ill.is.verdict {
+                    state.since = state.since.min(since);
+                }
             }
         }
         nodes

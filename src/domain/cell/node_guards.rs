@@ -19,7 +19,7 @@ pub(super) fn guards(cell: &Cell, name: &str, most: MaxUnhealthy, by_person: boo
     if !by_person {
         let seen = cell.nodes_seen();
         guards.push(Guard::Unhealthy(unhealthy(seen, node, most)));
-        let (servers, going) = (seen.map(|seen| &seen.servers).zip(node), going(seen));
+        let (servers, going) = (seen.map(|seen| &seen.servers).zip(node), going(seen, node));
         let alone = servers.map_or(Ok(()), |(all, node)| alone(all, node, &going));
         guards.push(Guard::ControlPlane(alone));
         guards.push(Guard::Voter(node.map_or(Ok(()), |node| voters(cell, node, &going))));
@@ -88,20 +88,28 @@ fn within(
     ))
 }
 
-/// Hosts of nodes that are away and in somebody's hands. What still runs there is not counted on: the machine may
-/// have been ordered replaced a moment ago, also by quorate.
-fn going(seen: Option<&NodesObservation>) -> Vec<&HostName> {
-    let nodes =
-        seen.and_then(|seen| seen.nodes.as_ref()).into_iter().flat_map(|all| all.nodes.values());
-    nodes
-        .filter(|node| node.verdict == Verdict::Excluded)
-        .filter_map(|node| node.host.as_ref())
-        .collect()
+/// Hosts whose nodes are in somebody's hands, well or not. What still runs there is not counted on: the machine may
+/// have been ordered replaced a moment ago, also by quorate. Its node may go before it does: so where control planes
+/// are nodes, as this one shows, one without a node is among them.
+fn going<'s>(seen: Option<&'s NodesObservation>, own: Option<&NodeState>) -> Vec<&'s HostName> {
+    let Some(seen) = seen else { return Vec::new() };
+    let nodes = seen.nodes.iter().flat_map(|all| all.nodes.values());
+    let taken =
+        nodes.clone().filter(|node| node.is_kept_away()).filter_map(|node| node.host.as_ref());
+    let are_nodes = own.is_some_and(|own| has_server(&seen.servers, own));
+    let has_node = |host: &HostName| nodes.clone().any(|node| node.host.as_ref() == Some(host));
+    let planes = seen.servers.servers.iter().filter_map(|server| server.host.as_ref());
+    taken.chain(planes.filter(|host| are_nodes && !has_node(host))).collect()
+}
+
+/// Whether the inventory has an API server on a node's host: a label is only what some installers add.
+fn has_server(servers: &Servers, node: &NodeState) -> bool {
+    node.host.is_some() && servers.servers.iter().any(|server| server.host == node.host)
 }
 
 /// Whether an API server goes on without this node's.
 fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(), String> {
-    if !node.node.control_plane {
+    if !node.node.control_plane && !has_server(servers, node) {
         return Ok(());
     }
     let is_own = |host: &HostName| node.host.as_ref() == Some(host);
@@ -113,7 +121,7 @@ fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(),
         return Ok(());
     }
     let why = |host| {
-        if going.contains(&host) { ", and its node is away and being worked on" } else { "" }
+        if going.contains(&host) { ", and its node is being worked on, or gone" } else { "" }
     };
     let others: Vec<String> =
         others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
@@ -162,7 +170,8 @@ fn voters(cell: &Cell, node: &NodeState, going: &[&HostName]) -> Result<(), Stri
     }
     Err(format!(
         "its host {host} holds {}, and etcd has no quorum without: {live} of its {all} voters live elsewhere, on \
-         hosts that nobody is taking away. Bring another one back first",
+         hosts that nobody is taking away (whose nodes are neither cordoned, nor being worked on, nor gone). Bring \
+         another one back first",
         needed.join(", ")
     ))
 }

@@ -145,7 +145,7 @@ pub struct NodeState {
     pub why: Why,
     /// Since when this verdict was seen; of a node that is not well, as the health record has it.
     pub since: Time,
-    /// Whether it was ever seen ready.
+    /// Whether it was ever seen ready, or else is known not to be new.
     pub was_ready: bool,
     /// When it was last seen to get well. That it can be seen again, after a restart of ours or of the API, is not that.
     pub recovered_at: Option<Time>,
@@ -160,6 +160,15 @@ pub struct NodeState {
 }
 
 impl NodeState {
+    /// Whether it is in somebody's hands, also while it is ready: it may go at any moment.
+    pub fn is_kept_away(&self) -> bool {
+        let node = &self.node;
+        self.verdict == Verdict::Excluded
+            || node.cordoned
+            || node.deleting
+            || others::at_work(node).is_some()
+    }
+
     /// Whether its kubelet says that the container runtime does not answer. One that hangs has a process all the same.
     pub fn is_runtime_down(&self) -> bool {
         matches!(&self.why, Why::Kubelet(_, message) if message.contains("container runtime is down"))

@@ -74,7 +74,11 @@ impl Ward {
         let case =
             self.gone.iter().fold(case, |case, name| case.member(name, gone(DataState::Missing)));
         let case = if self.gone.len() < 2 { case.reads(voters(&ALL, 100)) } else { case };
-        let (cell, _) = tests::look(&cell, &case, NOW);
+        self.seen_by(&tests::look(&cell, &case, NOW).0)
+    }
+
+    /// The cell after one more look at the nodes.
+    fn seen_by(&self, cell: &Cell) -> Cell {
         let server = |member: &str| {
             let host = format!("h-{member}");
             let failing = self.api_down.contains(&member).then(|| "informer-sync".to_owned());
@@ -142,6 +146,19 @@ fn a_node_that_somebody_keeps_away_is_left_alone() {
     }
 }
 
+/// Rows: C20.
+#[test]
+fn a_new_node_that_was_ready_once_is_not_taken_for_one_that_starts_after_a_restart_of_ours() {
+    let mut ward = Ward::new();
+    ward.nodes.get_mut("w1").unwrap().created = NOW;
+    let cell = ward.seen();
+    ward.ill(&["w1"]);
+    let mut cell = ward.seen_by(&cell);
+    cell.sight.nodes.see_anew();
+    let cell = ward.seen_by(&ward.seen_by(&cell));
+    assert_eq!(cell.node("w1").unwrap().verdict, Verdict::NotReady);
+}
+
 /// Rows: E24.
 #[test]
 fn more_nodes_than_single_faults_explain_are_no_matter_of_one() {
@@ -207,10 +224,34 @@ fn nothing_is_counted_on_that_stands_on_a_node_which_is_being_taken_away() {
     ward.nodes.get_mut("n1").unwrap().cordoned = true;
     ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
     ward.api_down = vec!["m3"];
-    ward.check(
-        "n2",
-        &[("ControlPlane", "its node is away and being worked on"), ("Voter", "holds m2")],
-    );
+    ward.check("n2", &[("ControlPlane", "its node is being worked on"), ("Voter", "holds m2")]);
+}
+
+/// Its kubelet may come back once more before the machine goes, and its node may go first.
+/// Rows: E24.
+#[test]
+fn nor_is_it_where_that_node_is_ready_or_gone() {
+    let changes: [fn(&mut Ward); 3] = [
+        |ward| ward.nodes.get_mut("n1").unwrap().cordoned = true,
+        |ward| ward.nodes.get_mut("n1").unwrap().deleting = true,
+        |ward| drop(ward.nodes.remove("n1")),
+    ];
+    for change in changes {
+        let mut ward = Ward::new();
+        ward.ill(&["n2"]);
+        change(&mut ward);
+        ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+    }
+}
+
+/// Rows: C13, E24.
+#[test]
+fn the_host_of_the_last_api_server_is_of_the_control_plane_without_any_label() {
+    let mut ward = Ward::new();
+    ward.ill(&["n1"]);
+    ward.nodes.get_mut("n1").unwrap().control_plane = false;
+    ward.api_down = vec!["m2", "m3"];
+    ward.check("n1", &[("ControlPlane", "no other API server is ready")]);
 }
 
 /// Also where no alert says so yet.
