@@ -39,9 +39,11 @@ spec:
       expect:
         that: >-
           steps.found.output.exists(h, steps.found.output[h].look.trouble
-            in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"])
+            in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]
+            && !api.servers.exists(s, s.host == h && s.kept_away))
         message: >-
-          A restart does not help, and nothing was restarted. ${(steps.found.output.map(h, h + ": " + steps.found.output[h].look.why)
+          A restart does not help, and nothing was restarted. ${(steps.found.output.map(h, h + ": "
+          + (api.servers.exists(s, s.host == h && s.kept_away) ? "its node is cordoned or being worked on" : steps.found.output[h].look.why))
           + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join("; ")}.
 
     - name: ask
@@ -49,11 +51,11 @@ spec:
 
     - name: restart
       foreach:
-        # not one that came back while the question stood
+        # not one that came back while the question stood; and while another one serves, none that somebody works on
         in: >-
           steps.found.output.filter(h, steps.found.output[h].look.trouble
             in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]
-            && !api.servers.exists(s, s.host == h && has(s.ready) && s.ready))
+            && !api.servers.exists(s, s.host == h && (s.kept_away || (has(s.ready) && s.ready))))
         as: h
         # one of those that were down is ready, one that was ready is not, or etcd is gone
         until: >-
@@ -63,7 +65,7 @@ spec:
           - name: runtime
             when: 'steps.found.output[h].look.trouble == "runtime"'
             host.service.restart: {host: "${h}", service: runtime}
-          - name: again            # the kubelet may have ended with it
+          - name: again            # the kubelet may have ended with it, and the server may hang by itself
             when: 'has(steps.runtime.output)'
             host.service.diagnose: {host: "${h}", service: api_server}
           - name: kubelet
@@ -73,11 +75,13 @@ spec:
             when: '!steps.found.output[h].look.pod && steps.found.output[h].look.trouble != "starts"'
             host.service.restart: {host: "${h}", service: api_server}
           - name: out
-            when: 'steps.found.output[h].look.pod && steps.found.output[h].look.trouble in ["stopped", "crashes", "hangs"]'
+            when: >-
+              steps.found.output[h].look.pod
+              && (has(steps.again.output) ? steps.again.output.trouble : steps.found.output[h].look.trouble) in ["stopped", "crashes", "hangs"]
             host.static_pod.move_out: {host: "${h}", service: api_server}
             finally: [{host.static_pod.move_in: {host: "${h}", service: api_server}}]
           - name: in
-            when: 'steps.found.output[h].look.pod && steps.found.output[h].look.trouble in ["stopped", "crashes", "hangs"]'
+            when: 'has(steps.out.output)'
             host.static_pod.move_in: {host: "${h}", service: api_server}
           - name: ready            # a static pod has two minutes to start, by its own probes
             wait:

@@ -17,7 +17,10 @@ spec:
 
   # A static pod takes up to two minutes to start.
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  confirm: 'api.verdict == "degraded" && signals.outage.firing == 0'
+  # Not where only the balancer is down, nor for one whose node is cordoned or being worked on.
+  confirm: >-
+    api.verdict == "degraded" && signals.outage.firing == 0
+    && api.servers.exists(s, !s.kept_away && (!has(s.ready) || !s.ready))
 
   guards:
     tolerance: 2m

@@ -17,8 +17,12 @@ spec:
 
   # A static pod takes up to two minutes to start.
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # One that is down beside others is a matter of `api-server-degraded`, which has attempts of its own.
-  confirm: 'api.verdict == "down" || (api.verdict == "degraded" && signals.outage.firing > 0)'
+  # One that is down beside others is a matter of `api-server-degraded`, which has attempts of its own. Where each is
+  # ready by itself the balancer is to blame, and no attempt is spent on that.
+  confirm: >-
+    api.verdict == "down"
+    || (api.verdict == "degraded" && signals.outage.firing > 0
+      && api.servers.exists(s, !s.kept_away && (!has(s.ready) || !s.ready)))
 
   # What is known of nodes stands still without an API server, and is old for a while after.
   inhibits: [node-not-ready, network-down]

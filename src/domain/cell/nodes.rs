@@ -59,7 +59,7 @@ impl NodesObservation {
     /// `api` and `nodes`, as expressions see them.
     pub fn values(&self) -> &BTreeMap<String, Value> {
         self.values.get_or_init(|| {
-            let api = ("api".to_owned(), bindings::api_value(&self.servers));
+            let api = ("api".to_owned(), bindings::api_value(&self.servers, self.nodes.as_ref()));
             let nodes = self.nodes.as_ref().map(bindings::nodes_value);
             let nodes = nodes.map(|nodes| ("nodes".to_owned(), nodes));
             std::iter::once(api).chain(nodes).collect()

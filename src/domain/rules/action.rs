@@ -180,7 +180,8 @@ pub struct ActionSpec {
     pub proves: bool,
     /// Whether a person has to see it first: a playbook that calls it asks, whatever the mode.
     pub is_shown: bool,
-    /// Whether what it writes stays on the way back: a run that has begun it fails, and is never called undone.
+    /// Whether what it writes stays on the way back: a run that has begun it fails, and is never called undone. It
+    /// fails as `denied` only where it has written nothing.
     pub stays: bool,
     /// What it asks of the Kubernetes API, at most.
     pub verbs: &'static [Verbs],

@@ -151,7 +151,8 @@ fn nodes() -> Type {
 }
 
 fn api() -> Type {
-    let server = Type::record([("host", Type::Str), ("ready", Type::Bool)]);
+    let server =
+        Type::record([("host", Type::Str), ("ready", Type::Bool), ("kept_away", Type::Bool)]);
     Type::record([("verdict", Type::Word(API_VERDICTS)), ("servers", Type::list(server))])
 }
 

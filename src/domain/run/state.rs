@@ -314,6 +314,22 @@ impl Run {
         kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.action.as_str(), call.traits.changes)))
     }
 
+    /// A step with such an action that has begun, and whose only try was neither denied nor found nothing to do.
+    pub fn may_have_done(&self, such: impl Fn(&str) -> bool) -> Option<&Path> {
+        let did_nothing = |row: &StepRun| match &row.stage {
+            Stage::Done { changed, .. } => !changed,
+            Stage::Failed { failure, .. } => failure.kind == ErrorKind::Denied,
+            Stage::Started | Stage::Doubted { .. } | Stage::Skipped | Stage::Disproved => false,
+        };
+        let begun = self.steps.iter().filter(|(_, row)| row.started);
+        let mut paths =
+            begun.filter(|(_, row)| row.attempts > 1 || !did_nothing(row)).map(|(path, _)| path);
+        paths.find(|path| {
+            let kind = self.plan.step(path).map(|step| &step.kind);
+            matches!(kind, Some(StepKind::Action(call)) if such(&call.action))
+        })
+    }
+
     /// The yes that it goes on with. One to an earlier question is none to a later one, which the guards
     /// may have answered.
     pub fn consent(&self) -> Option<&Approval> {

@@ -10,7 +10,7 @@ use crate::{
         run::{event::Outcome, state::Run},
     },
     sim::{
-        Ask, FakeTarget, Fault, NodeState,
+        ApiState, Ask, FakeTarget, Fault, NodeState,
         PlaneState::{self, Broken, Stopped, Up},
         State, Wrong,
     },
@@ -81,6 +81,59 @@ async fn what_is_tried_for_one_server_beside_another_uses_up_no_attempt_of_an_ou
     assert_eq!(bed.runs().await.len(), 3);
     bed.patient.set_plane("h-m1", Stopped);
     bed.until(400, "the last one is started", async |bed| bed.patient.serves("h-m1")).await;
+}
+
+/// Rows: C13, E9.
+#[tokio::test(start_paused = true)]
+async fn a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it() {
+    for alert in ["KubeAPIDown", "KubeAPIInstanceUnreachable"] {
+        let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+        bed.patient.set_api(ApiState::Fails);
+        bed.alert(alert, &[], true).await;
+        bed.pass(600).await;
+        assert!(bed.runs().await.is_empty(), "{alert}");
+    }
+}
+
+/// Rows: C13.
+#[tokio::test(start_paused = true)]
+async fn a_server_that_stays_down_above_its_restarted_runtime_is_started_by_the_same_run() {
+    let bed = down(patient(), Stopped, Broken).await;
+    bed.patient.set_trouble("h-m1", Trouble::Runtime);
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+}
+
+/// A person has drained the first control plane, and stopped what runs there. An outage goes before that.
+/// Rows: C(g), E24.
+#[tokio::test(start_paused = true)]
+async fn a_server_whose_node_is_worked_on_is_left_down_while_another_one_serves() {
+    let bed = Bed::seen(patient().planes(["h-m3"]), Setup::new(Mode::Auto)).await;
+    bed.patient.cordon("n1");
+    bed.patient.set_plane("h-m1", Stopped);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.pass(600).await;
+    assert!(bed.runs().await.is_empty());
+    bed.patient.set_plane("h-m2", Stopped);
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+    assert!(bed.patient.serves("h-m2") && !bed.patient.serves("h-m1"));
+    bed.patient.set_plane("h-m2", Broken);
+    bed.patient.set_plane("h-m3", Broken);
+    bed.until(600, "the first one is started", async |bed| bed.patient.serves("h-m1")).await;
+}
+
+/// A yes to the first question would start only what was down then.
+/// Rows: C13, E25.
+#[tokio::test(start_paused = true)]
+async fn a_question_about_one_server_keeps_no_outage_of_all_waiting() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Propose)).await;
+    bed.patient.set_plane("h-m2", Broken);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.until(600, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    bed.patient.set_plane("h-m1", Stopped);
+    let asks = async |bed: &Bed| bed.runs().await.get(1).is_some_and(Run::is_asking);
+    bed.until(300, "it asks anew", asks).await;
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.until(60, "one serves", async |bed| bed.patient.serves("h-m1")).await;
 }
 
 /// The second is not touched once the first is back.

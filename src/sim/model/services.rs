@@ -4,7 +4,7 @@ use super::{done, refused};
 use crate::{
     domain::{
         base::id::HostName,
-        host::{API_SERVER, KUBELET, trouble::Trouble},
+        host::{API_SERVER, KUBELET, RUNTIME, trouble::Trouble},
         rules::{
             action::{Call, Done, ErrorKind, Failure, Probed},
             expr::Value,
@@ -42,6 +42,9 @@ pub(super) fn restart(world: &mut World, call: &Call) -> Result<Done, Failure> {
         let node = world.kubernetes.nodes.get_mut(&node_on(&host));
         let node = node.ok_or_else(|| refused(ErrorKind::NotFound, "there is no node"))?;
         (node.state, node.since) = (NodeState::Ready, None);
+    } else if service == RUNTIME {
+        let troubles = &mut world.kubernetes.services.troubles;
+        troubles.retain(|of, trouble| of.as_str() != host || *trouble != Trouble::Runtime);
     }
     *world.kubernetes.services.starts.entry((host, service)).or_default() += 1;
     Ok(restarted(call))

@@ -16,7 +16,7 @@ use crate::domain::{
         response::About,
     },
     run::{
-        event::{Outcome, RunEvent},
+        event::Outcome,
         state::{Run, Stage, StepRun},
     },
 };
@@ -146,7 +146,6 @@ impl Draft {
 
     fn cancel(&mut self, id: RunId, reason: &str) {
         let failure = Failure::new(ErrorKind::RefusedByGuard, reason);
-        let outcome = Outcome::Cancelled;
-        self.record(id, RunEvent::UnwindStarted { outcome, failure, undo: true });
+        self.turn_back(id, Outcome::Cancelled, failure);
     }
 }

@@ -179,13 +179,22 @@ impl Draft {
                 outcome = Outcome::Cancelled;
             }
         }
-        let stays =
-            |action: &str, _| self.cell.setup.catalogue.get(action).is_some_and(|row| row.stays);
-        if outcome == Outcome::Undone && run.has_called(stays) {
-            outcome = Outcome::Failed;
-        }
-        self.record(run.id, RunEvent::UnwindStarted { outcome, failure, undo: true });
+        self.turn_back(run.id, outcome, failure);
         true
+    }
+
+    /// Begins the way back, and says what that will not reach.
+    fn turn_back(&mut self, id: RunId, mut outcome: Outcome, mut failure: Failure) {
+        let stays =
+            |action: &str| self.cell.setup.catalogue.get(action).is_some_and(|row| row.stays);
+        if let Some(step) = self.cell.state.runs.get(&id).and_then(|run| run.may_have_done(stays)) {
+            let cause = failure.message.trim_end_matches('.');
+            failure.message = format!("{cause}. Nothing takes back what step {step} has done");
+            if outcome == Outcome::Undone {
+                outcome = Outcome::Failed;
+            }
+        }
+        self.record(id, RunEvent::UnwindStarted { outcome, failure, undo: true });
     }
 
     fn end(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {

@@ -14,7 +14,7 @@ use tokio::{net::TcpStream, time::timeout};
 
 use super::{
     api_server, pod,
-    unit::{self, flag, value},
+    unit::{self, flag, values},
 };
 use crate::{
     domain::{
@@ -175,7 +175,7 @@ async fn dated((service, path): (String, PathBuf), limit: Duration) -> Option<Da
 /// The members that an API server with these arguments asks; kubeadm's asks only that of its own host. Where they
 /// do not say, any.
 fn asked<'a>(cluster: &'a Cluster, arguments: &'a str) -> Vec<&'a str> {
-    let named = value(arguments, "--etcd-servers").into_iter().flat_map(|urls| urls.split(','));
+    let named = values(arguments, "--etcd-servers").into_iter().flat_map(|urls| urls.split(','));
     let named: Vec<&str> = named.collect();
     if !named.is_empty() && named.iter().all(|url| url.starts_with("http") && !url.contains('$')) {
         return named;
@@ -242,6 +242,8 @@ mod tests {
         let cluster = sample::cluster(["m1", "m2", "m3"]);
         let own = "    - --etcd-servers=https://127.0.0.1:2379\n    - --secure-port=6443";
         assert_eq!(asked(&cluster, own), ["https://127.0.0.1:2379"]);
+        let twice = "a --etcd-servers=http://a:1 --etcd-servers=http://b:1,http://c:1";
+        assert_eq!(asked(&cluster, twice), ["http://a:1", "http://b:1", "http://c:1"]);
         for untold in ["kube-apiserver $ARGS", "kube-apiserver --etcd-servers=${ETCD}"] {
             assert_eq!(asked(&cluster, untold).len(), 3);
         }

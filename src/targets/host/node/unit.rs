@@ -170,16 +170,18 @@ async fn lives(name: &str, new: Identity) -> Result<Identity, Failure> {
     Err(Failure::new(ErrorKind::Tool, message))
 }
 
-/// The value of a flag in a command line or a manifest; `None` where it is not given.
-pub(super) fn value<'t>(text: &'t str, name: &str) -> Option<&'t str> {
-    let (_, rest) = text.split_once(&format!("{name}="))?;
-    let end = |c: char| c.is_whitespace() || "\"';".contains(c);
-    rest.split(end).next()
+/// The values of a flag in a command line or a manifest. Whoever changes one often keeps the former in a comment.
+pub(super) fn values<'t>(text: &'t str, name: &str) -> Vec<&'t str> {
+    let is_end = |c: char| c.is_whitespace() || "\"';".contains(c);
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let words =
+        lines.filter_map(|line| line.split(" #").next()).flat_map(|line| line.split(is_end));
+    words.filter_map(|word| word.split_once(name)?.1.strip_prefix('=')).collect()
 }
 
-/// The same of one that names a file.
+/// That of one that names a file; the last one counts.
 pub(super) fn flag(text: &str, name: &str) -> Option<PathBuf> {
-    value(text, name).map(PathBuf::from).filter(|path| path.is_absolute())
+    values(text, name).pop().map(PathBuf::from).filter(|path| path.is_absolute())
 }
 
 #[cfg(test)]
@@ -188,13 +190,18 @@ mod tests {
 
     #[test]
     fn a_flag_is_read_from_a_command_line_and_from_a_manifest() {
-        let read = |text| flag(text, "--tls-cert-file");
+        let read = |text: &str| flag(text, "--tls-cert-file");
         let file = Some(PathBuf::from("/etc/k/a.crt"));
         assert_eq!(read("argv[]=/bin/a --tls-cert-file=/etc/k/a.crt --x ; ignore_errors=no"), file);
         assert_eq!(read("    - --tls-cert-file=/etc/k/a.crt\n    - --v=2\n"), file);
         assert_eq!(read("    - \"--tls-cert-file=/etc/k/a.crt\"\n"), file);
         assert_eq!(read("--tls-cert-file=a.crt"), None, "it begins wherever the server runs");
         assert_eq!(read("--v=2"), None);
+        for former in ["  # - --tls-cert-file=/old", "  - --v=2 # --tls-cert-file=/old"] {
+            assert_eq!(read(&format!("{former}\n  - --tls-cert-file=/etc/k/a.crt")), file);
+            assert_eq!(read(former), None);
+        }
+        assert_eq!(read("a --tls-cert-file=/old --tls-cert-file=/etc/k/a.crt"), file);
     }
 
     #[test]
