@@ -52,7 +52,11 @@ spec:
     - name: is_off              # a person may have switched off another one
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       expect:
-        that: '!has(hosts[hosts.of_node(params.node)].service["kubelet"].running)'
+        # whatever answers there: its host, if only to refuse, a member of etcd, an API server
+        that: >-
+          !has(nodes[params.node].host) || !(hosts[nodes[params.node].host].reachable
+            || etcd.members.exists(m, etcd.members[m].host == nodes[params.node].host && etcd.members[m].serving)
+            || (has(api.servers) && api.servers.exists(s, s.host == nodes[params.node].host && has(s.ready) && s.ready)))
         message: "The machine of ${params.node} answers quorate, so it is not off: no volume was taken from it."
     - name: out_of_service
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'

@@ -27,6 +27,8 @@ fn look(world: &World, host: &HostName, now: Time) -> HostObservation {
     let kubernetes = &world.kubernetes;
     let node = kubernetes.nodes.get(&node_on(host.as_str()));
     let kubelet = node.map(|node| (KUBELET, process(node.state != NodeState::Dead)));
+    let changes = kubernetes.services.troubles.get(host) == Some(&Trouble::Starts);
+    let kubelet = kubelet.map(|(name, seen)| (name, ServiceObservation { changes, ..seen }));
     let plane = kubernetes.services.planes.get(host);
     let server = plane.map(|plane| (API_SERVER, process(plane.runs())));
     let services = kubelet.into_iter().chain(server);

@@ -10,17 +10,24 @@ use crate::domain::{base::id::HostName, incident::ledger::Subject, rules::respon
 const HOSTS_MAX: usize = 16;
 
 impl Cell {
-    /// The hosts of nodes that an incident or the open run is about, and the control planes where the API is.
+    /// The hosts of nodes that an incident or the open run is about, and the control planes where the API is. No crowd
+    /// of nodes takes the place of those on which a repair depends.
     pub(super) fn hosts_in_question(&self) -> Vec<HostName> {
-        let open = self.state.open_incidents().map(|incident| incident.subject.clone());
         let run = self.state.open_run();
-        let answered = run.and_then(|run| self.answered(run)).map(|(_, subject)| subject);
-        let mut hosts: BTreeSet<HostName> =
-            open.chain(answered).flat_map(|subject| self.hosts_of(&subject)).collect();
         let given = run.into_iter().flat_map(|run| run.plan.params.values());
         let named = given.filter_map(|value| self.host_named(value.as_str()?));
-        hosts.extend(named);
-        hosts.into_iter().take(HOSTS_MAX).collect()
+        let answered = run.and_then(|run| self.answered(run)).map(|(_, subject)| subject);
+        let open = self.state.open_incidents().map(|incident| &incident.subject);
+        let (of_nodes, others): (Vec<_>, Vec<_>) = open.partition(|one| one.node().is_some());
+        let subjects = answered.iter().chain(others).chain(of_nodes);
+        let mut hosts = BTreeSet::new();
+        for host in named.chain(subjects.flat_map(|subject| self.hosts_of(subject))) {
+            hosts.insert(host);
+            if hosts.len() == HOSTS_MAX {
+                break;
+            }
+        }
+        hosts.into_iter().collect()
     }
 
     fn hosts_of(&self, subject: &Subject) -> Vec<HostName> {

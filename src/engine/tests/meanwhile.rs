@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     domain::{
+        host::trouble::Trouble,
         incident::{Incident, Quarantined},
         inventory::{Host, Mode, Transport},
         rules::action::ErrorKind,
@@ -248,27 +249,65 @@ async fn a_yes_drains_no_node_that_is_seen_to_be_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_answers_is_not_off_whatever_was_said() {
-    let bed = said_to_be_off(patient()).await;
-    assert!(end(&bed, 0).await.1.contains("so it is not off"));
-    assert_eq!(bed.patient.effects_of("kubernetes.taint"), 0);
+    type Sign = (&'static str, fn(&FakeTarget));
+    // its host; its host, whose kubelet is about to be started; only the member on it
+    let signs: [Sign; 3] = [
+        ("n4", |_| ()),
+        ("n4", |patient| patient.set_trouble("h-n4", Trouble::Starts)),
+        ("n3", |patient| patient.power_off("h-m3")),
+    ];
+    for (node, sign) in signs {
+        let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+        sign(&bed.patient);
+        said_to_be_off(&bed, node).await;
+        assert!(end(&bed, 0).await.1.contains("so it is not off"));
+        assert_eq!(bed.patient.effects_of("kubernetes.taint"), 0);
+    }
 }
 
-/// The kubelet of `n4` is dead, and a person has it replaced.
-async fn said_to_be_off(patient: FakeTarget) -> Bed {
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::Dead);
+/// More are away than hosts are asked in one look.
+#[tokio::test(start_paused = true)]
+async fn the_host_of_a_run_is_asked_before_those_of_a_crowd() {
+    for is_off in [false, true] {
+        let (patient, crowd) = (patient(), (10..30).map(|n| format!("n{n}")));
+        crowd.clone().for_each(|node| patient.set_node(&node, NodeState::Dead));
+        let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+        for node in crowd {
+            bed.alert("KubeNodeNotReady", &[("node", &node)], true).await;
+        }
+        if is_off {
+            bed.patient.power_off("h-n4");
+        }
+        said_to_be_off(&bed, "n4").await;
+        bed.pass(60).await;
+        assert_eq!(bed.patient.effects_of("kubernetes.taint"), usize::from(is_off));
+    }
+}
+
+/// Rows: C(f).
+#[tokio::test(start_paused = true)]
+async fn a_run_that_has_evicted_pods_is_not_called_undone() {
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    said_to_be_off(&bed, "n4").await;
+    let (outcome, why) = end(&bed, 0).await;
+    assert!(outcome == Outcome::Failed && why.contains("step drain"), "{outcome:?}: {why}");
+    assert_eq!(bed.patient.restraints(), [""; 0]);
+}
+
+/// The kubelet of a node is dead, and a person has it replaced.
+async fn said_to_be_off(bed: &Bed, node: &str) {
+    bed.patient.set_node(node, NodeState::Dead);
     bed.pass(120).await;
-    let params = [("node", "n4"), ("off", "seen"), ("hook", "https://machines.example/")];
-    run_with(&bed, "node-replace", &params, &[]).await.unwrap();
+    let params = [("node", node), ("off", "seen"), ("hook", "https://machines.example/")];
+    run_with(bed, "node-replace", &params, &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
-    bed
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_was_said_to_be_off_and_boots_is_in_service_again() {
-    let patient = patient();
-    patient.power_off("h-n4");
-    let bed = said_to_be_off(patient).await;
+    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    bed.patient.power_off("h-n4");
+    said_to_be_off(&bed, "n4").await;
     bed.until(30, "it is tainted", async |bed| bed.patient.restraints().len() == 3).await;
     bed.patient.set_node("n4", NodeState::Ready);
     bed.until(45, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;

@@ -304,7 +304,7 @@ impl Life {
     }
 
     /// What every life comes to: a whole cluster, or what was there before. Nothing in between, but
-    /// where an undo itself failed, or a manifest may have been applied: then it is not called undone.
+    /// where an undo itself failed, or pods may have been evicted or changed: then it is not called undone.
     async fn assert_ended_well(&self, run: &Run, what: &str) {
         let ends_well = match outcome(run) {
             Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied(run) => {
@@ -399,7 +399,9 @@ async fn finish(bed: &Bed, parks: &mut usize, mends: &[String]) -> Run {
 
 /// A manifest is never taken back, and a call that failed may have written some of its objects.
 fn has_applied(run: &Run) -> bool {
-    run.has_called(|action, _| action == "kubernetes.apply")
+    run.has_called(|action, _| {
+        ["kubernetes.apply", "kubernetes.drain", "kubernetes.rollout_restart"].contains(&action)
+    })
 }
 
 fn undo_is_broken(run: &Run) -> bool {

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use super::{
     manifest::{self, Wanted},
-    subject::{kubectl, word},
+    subject::{kubectl, partly, word},
 };
 use crate::{
     domain::rules::{
@@ -159,9 +159,7 @@ fn after(applied: &[Wanted], failure: Failure) -> Failure {
         return failure;
     }
     let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
-    let message =
-        format!("a part was applied and stays so ({}), then: {failure}", applied.join(", "));
-    Failure { message, ..failure }
+    partly(&format!("a part was applied and stays so ({})", applied.join(", ")), failure)
 }
 
 /// What a dry run said of one object.

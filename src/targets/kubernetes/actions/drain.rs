@@ -18,7 +18,7 @@ use serde_json::json;
 use super::{
     cordon::is_cordoned,
     pods::{Fate, Pod, WORDS},
-    subject::{Subject, kubectl, node, uid, word},
+    subject::{Subject, kubectl, node, partly, uid, word},
 };
 use crate::{
     domain::rules::{
@@ -65,6 +65,7 @@ impl Drain {
                 Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
             ],
             timeout: Duration::from_mins(10),
+            stays: true,
             ..ActionSpec::new(
                 "kubernetes.drain",
                 Changes::Nodes,
@@ -94,7 +95,11 @@ impl Action for Drain {
             let subject = Subject::of(on).await?;
             let mut drained = Drained::of(&subject, &allowed(on.call)).await?;
             drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
-            let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await?);
+            let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await);
+            let stuck = stuck.map_err(|failure| match drained.evicted {
+                0 => failure,
+                some => partly(&format!("{some} pods were evicted"), failure),
+            })?;
             let count = i64::try_from(all).unwrap_or(i64::MAX);
             let output = Value::map([
                 ("uid", Value::str(subject.uid())),
@@ -137,6 +142,8 @@ struct Drained {
     left: BTreeMap<String, Pod>,
     /// Those whose eviction was taken.
     told: BTreeSet<String>,
+    /// How many of them by this try.
+    evicted: usize,
     /// Why the others are not, and since when that is known.
     blocked: BTreeMap<String, (String, Instant)>,
 }
@@ -199,14 +206,8 @@ impl Drained {
         let told = left.values().filter(|pod| pod.is_ending());
         let told = told.map(|pod| pod.metadata.uid.clone()).collect();
         let was_cordoned = is_cordoned(&subject.object);
-        Ok(Self {
-            server,
-            node: node.to_owned(),
-            was_cordoned,
-            left,
-            told,
-            blocked: BTreeMap::new(),
-        })
+        let (node, blocked) = (node.to_owned(), BTreeMap::new());
+        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, blocked })
     }
 
     /// Until all are gone, or only such are left as never will be.
@@ -259,6 +260,7 @@ impl Drained {
             (pod.metadata.uid, answer)
         });
         let answers: Vec<_> = answers.buffer_unordered(AT_ONCE).collect().await;
+        self.evicted += answers.iter().filter(|(_, one)| matches!(one, Ok(Answer::Taken))).count();
         for (uid, answer) in answers {
             match answer? {
                 Answer::Taken => drop(self.told.insert(uid)),

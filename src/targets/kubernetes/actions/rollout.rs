@@ -36,6 +36,7 @@ impl Restart {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: workload::args(),
+            stays: true,
             verbs: &[
                 Verbs {
                     group: "apps",
