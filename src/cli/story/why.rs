@@ -53,12 +53,13 @@ pub(in crate::cli) fn text(view: &WhyView) -> String {
     page.head("what to do next");
     if view.next.is_empty() {
         let is_open = view.incident.as_ref().is_some_and(|incident| incident.outcome.is_none());
-        let has_failed = view.runs.last().is_some_and(|run| run.state == "failed");
-        page.line(if is_open && has_failed {
-            "see why the last repair failed: another try may fail alike. `quorate clusters CLUSTER` has every reading"
-        } else {
-            "nothing: no person is needed"
-        });
+        match view.runs.last().filter(|run| is_open && run.state == "failed") {
+            Some(run) => page.line(format!(
+                "see why the last repair failed: another try may fail alike. `quorate clusters {}` has every reading",
+                run.cluster
+            )),
+            None => page.line("nothing: no person is needed"),
+        }
     }
     for next in &view.next {
         page.line(next);

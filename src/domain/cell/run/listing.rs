@@ -256,8 +256,20 @@ impl<'a> Listing<'a> {
         call.args.iter().map(|(name, arg)| (name.clone(), self.arg(arg, shown))).collect()
     }
 
+    /// What is known of it: one part that is not hides no other.
     fn arg(&self, arg: &Arg, shown: &Shown) -> Value {
-        arg.fill(&self.bindings).unwrap_or_else(|_| placeholder(arg, shown))
+        match arg {
+            Arg::Literal(value) => value.clone(),
+            Arg::Template(template) => template
+                .fill(&self.bindings)
+                .unwrap_or_else(|_| placeholder(template.source(), shown)),
+            Arg::List(items) => {
+                Value::list(items.iter().map(|item| self.arg(item, shown)).collect())
+            }
+            Arg::Map(fields) => Value::map(
+                fields.iter().map(|(name, field)| (name.as_str(), self.arg(field, shown))),
+            ),
+        }
     }
 
     /// The parameters of a called playbook, as far as they are known.
@@ -287,23 +299,9 @@ fn one_line(source: &str) -> String {
     source.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn placeholder(arg: &Arg, shown: &Shown) -> Value {
-    match arg {
-        Arg::Literal(value) => value.clone(),
-        Arg::Template(template) => {
-            let source = template.source();
-            let named = shown.iter().find(|(name, _)| source == format!("${{{name}}}"));
-            let text = named.map_or_else(
-                || source.replace("${", "<").replace('}', ">"),
-                |(_, shown)| shown.clone(),
-            );
-            Value::str(text)
-        }
-        Arg::List(items) => {
-            Value::list(items.iter().map(|item| placeholder(item, shown)).collect())
-        }
-        Arg::Map(fields) => {
-            Value::map(fields.iter().map(|(n, a)| (n.as_str(), placeholder(a, shown))))
-        }
-    }
+fn placeholder(source: &str, shown: &Shown) -> Value {
+    let named = shown.iter().find(|(name, _)| source == format!("${{{name}}}"));
+    let text = named
+        .map_or_else(|| source.replace("${", "<").replace('}', ">"), |(_, shown)| shown.clone());
+    Value::str(text)
 }
