@@ -330,3 +330,91 @@ fn a_node_that_flaps_under_two_alerts_is_one_incident_and_never_confirmed() {
     );
     assert!(runs(&quorate).is_empty());
 }
+
+/// The quorum is lost a second time while the nodes are left alone, and quorate is killed at each turn.
+/// Rows: C9, E9, E22.
+#[test]
+fn a_quarantine_outlives_quorate_and_begins_anew_with_the_next_loss() {
+    let etcd = Layout::of(3).start();
+    let kubernetes = Kubernetes::on(&etcd, &NODES);
+    let setup = prompt(Setup::of(&etcd, CLUSTER))
+        .edit_rules("responses", |text| text.replace("at_least: 2m", "at_least: 45s"));
+    let mut quorate = observer(setup, &kubernetes);
+    kubernetes.set_kubelet("n4", false);
+    await_node(&quorate, "n4", "unreachable");
+    let newest =
+        |quorate: &Quorate, response| incidents(quorate, response).pop().unwrap_or_default();
+    let mut back = Instant::now();
+    for _ in 0..2 {
+        for member in ["m2", "m3"] {
+            etcd.kill9(member);
+        }
+        alert(&quorate, QUORUM);
+        eventually(GENEROUS, "the loss is confirmed", || {
+            newest(&quorate, "etcd-quorum-lost")["decision"]["reason"] == "observe"
+        });
+        alert(&quorate, "n4");
+        quorate.kill9();
+        for member in ["m2", "m3"] {
+            etcd.start(member);
+        }
+        kubernetes.await_api();
+        back = Instant::now();
+        quorate.start();
+        eventually(GENEROUS, "the quarantine begins", || {
+            newest(&quorate, "etcd-quorum-lost")["phase"] == "quarantine"
+        });
+        quorate.kill9();
+        quorate.start();
+    }
+    eventually(GENEROUS, "n4 would be repaired", || {
+        newest(&quorate, "node-not-ready")["decision"]["reason"] == "observe"
+    });
+    assert!(back.elapsed() >= Duration::from_secs(45), "{:?}", back.elapsed());
+    let incident = newest(&quorate, "etcd-quorum-lost");
+    assert!(incident["timeline"].to_string().contains("lease_fresh"), "{incident:#}");
+}
+
+/// The clocks of two nodes are decades off, either way: a lease counts by whether it moves. Beside them a zone is away.
+/// Rows: E9, E24.
+#[test]
+fn neither_a_wrong_clock_nor_a_zone_that_is_away_is_held_against_another_node() {
+    let etcd = Layout::of(3).start();
+    let kubernetes = Kubernetes::on(&etcd, &NODES);
+    kubernetes.add_nodes(&["n7", "n8", "n9", "w1", "w2", "w3", "w4"]);
+    for node in ZONE {
+        let zone = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "b"}}});
+        kubernetes.patch(&format!("/api/v1/nodes/{node}"), &zone);
+    }
+    let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
+    for node in ["n2", "n3", "n4", "n5", "n6"] {
+        kubernetes.set_kubelet(node, false);
+    }
+    await_node(&quorate, "n4", "unreachable");
+    let renew = |node: &str, year: u16, nth: u32| {
+        let lease =
+            format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
+        let at = format!("{year}-01-01T00:00:00.{:06}Z", 999_999 - nth);
+        kubernetes.patch(&lease, &json!({"spec": {"renewTime": at}}));
+    };
+    renew("n4", 2099, 0);
+    for node in ["n2", "n3", "n4", "n5", "n6"] {
+        alert(&quorate, node);
+    }
+    let (began, mut nth) = (Instant::now(), 0);
+    let reasons = || {
+        let all = incidents(&quorate, "node-not-ready");
+        ["n2", "n3", "n4", "n5", "n6"].map(|node| {
+            let of = all.iter().rfind(|one| one["subject"].to_string().contains(node));
+            of.map(|one| one["decision"]["reason"].clone()).unwrap_or_default()
+        })
+    };
+    eventually(GENEROUS, "only n4 would be repaired", || {
+        nth += 1;
+        renew("n2", 2001, nth);
+        renew("n3", 2099, nth);
+        let reasons = reasons();
+        assert!(!reasons[..2].contains(&json!("observe")), "{reasons:?}");
+        began.elapsed() > Duration::from_secs(30) && reasons[2..] == ["observe", "budget", "budget"]
+    });
+}

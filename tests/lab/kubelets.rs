@@ -81,3 +81,36 @@ fn an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait() {
         await_run(&quorate, &["succeeded"]);
     });
 }
+
+/// The runtime hangs, and the API server above it does, too; then the runtime hangs, and the API server has ended.
+/// Rows: C13, C(i), C(n).
+#[test]
+fn an_api_server_above_a_runtime_that_hangs_is_back_after_one_run() {
+    let test = "kubelets::an_api_server_above_a_runtime_that_hangs_is_back_after_one_run";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("playbooks", |text| text.replace("timeout: 4m", "timeout: 90s"))
+            .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
+            .start();
+        await_node(&quorate, "n1", "ready");
+        eventually(GENEROUS, "it is too old to be taken for one that starts", || {
+            shell.ask(1, "pgrep -x --older 120 kube-apiserver").is_ok()
+        });
+        let kubelet = shell.run(1, "pgrep -x kubelet");
+        for (earlier, signal) in ["STOP", "KILL"].into_iter().enumerate() {
+            shell.run(1, &format!("pkill -STOP -x containerd; pkill -{signal} -x kube-apiserver"));
+            alert(&quorate, "KubeAPIDown");
+            eventually(GENEROUS, "it is seen to", || runs(&quorate).len() > earlier);
+            await_run(&quorate, &["succeeded"]);
+            await_node(&quorate, "n1", "ready");
+        }
+        assert_eq!(shell.run(1, "pgrep -x kubelet"), kubelet);
+        assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+    });
+}

@@ -1,6 +1,8 @@
 //! API servers on machines of their own: found out over ssh what is wrong with each, and started anew one after
 //! the other.
 
+use std::fs;
+
 use serde_json::{Value, json};
 
 use crate::{
@@ -8,7 +10,12 @@ use crate::{
         By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Unit,
         Webhook, eventually,
     },
-    story::{CLUSTER, GRACE, automatic, await_run, await_verdict, cli, cluster, output, step},
+    nodes::{self, prompt},
+    roles::await_node,
+    story::{
+        CLUSTER, GRACE, automatic, await_run, await_verdict, cli, cluster, incidents, output, runs,
+        step,
+    },
 };
 
 /// Three machines with an etcd, and API servers on the first two.
@@ -160,6 +167,8 @@ fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
         for found in ["h1: api_server does not run", "h2: api_server does not run", "secure-door"] {
             assert!(told.contains(found), "{found}: {told}");
         }
+        let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+        assert!(why.contains("`quorate clusters lab` has every reading"), "{why}");
         assert!(!planes.is_ready(1) && !planes.is_ready(2));
     });
 }
@@ -174,6 +183,9 @@ fn a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone() 
         let shell = machines.shell();
         let kubelets = || [1, 2].map(|n| shell.run(n, "systemctl show -P MainPID kubelet"));
         let before = kubelets();
+        let former =
+            "sed -i '1a # was: --etcd-servers=http://127.0.0.1:1' /etc/kubernetes/manifests/*";
+        shell.run(1, former);
         break_down(&quorate, planes);
         let run = await_run(&quorate, &["succeeded"]);
         let looked: Value = output(&run, "found[h1].look");
@@ -191,5 +203,90 @@ fn a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone() 
         eventually(GENEROUS, "a server that was spoken to before is seen to have expired", || {
             cluster(&quorate)["api"].to_string().contains("certificate expired")
         });
+    });
+}
+
+/// quorate as the administrator, by this kubeconfig.
+fn admin(machines: &Machines<'_>, etcd: &Etcd, entry: Value) -> Quorate {
+    prompt(automatic(etcd).on_machines(etcd, machines))
+        .set("/clusters/0/kubernetes", entry)
+        .set("/clusters/0/hosts/h1/control_plane", json!(true))
+        .set("/clusters/0/hosts/h2/control_plane", json!(true))
+        .edit_rules("responses", |text| text.replace("initial: 1m", "initial: 1s"))
+        .start()
+}
+
+/// Somebody cordons the second one, gives it an etcd that is not there, and uncordons it.
+/// Rows: C9, C13, C(i).
+#[test]
+fn a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one() {
+    let test = "planes::a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let (kubernetes, shell) = (planes.with_nodes(3), machines.shell());
+        let quorate = admin(machines, etcd, planes.entry());
+        await_node(&quorate, "n3", "ready");
+        let cordon = |is: Value| {
+            kubernetes.patch("/api/v1/nodes/n2", &json!({"spec": {"unschedulable": is}}));
+        };
+        cordon(json!(true));
+        let wrong = "sed -i 's|--etcd-servers=[^ ]*|--etcd-servers=http://127.0.0.1:1|' \
+                     /etc/systemd/system/kube-apiserver.service";
+        shell.run(
+            2,
+            &format!("{wrong} && systemctl daemon-reload && pkill -KILL -x kube-apiserver"),
+        );
+        let first = planes.pids(1);
+        alert(&quorate, "KubeAPIInstanceUnreachable");
+        let reason = || {
+            let incident = incidents(&quorate, "api-server-degraded").pop().unwrap_or_default();
+            incident["decision"]["reason"].clone()
+        };
+        await_api(&quorate, "degraded");
+        eventually(GENEROUS, "it is left to who works on it", || reason() == "not_confirmed");
+        assert!(runs(&quorate).is_empty());
+        cordon(Value::Null);
+        eventually(GENEROUS, "its attempts are used up", || reason() == "attempts");
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("no member of etcd that it asks"), "{run:#}");
+
+        let succeeds = |playbook: &str| {
+            eventually(GENEROUS, playbook, || {
+                runs(&quorate).pop().unwrap()["playbook"] == playbook
+            });
+            await_run(&quorate, &["succeeded"]);
+        };
+        shell.run(3, "systemctl kill --signal=KILL kubelet");
+        nodes::alert(&quorate, "n3");
+        succeeds("node-restart-kubelet");
+        assert_eq!(planes.pids(1), first);
+        shell.run(1, "systemctl stop --no-block kube-apiserver && pkill -KILL -x kube-apiserver");
+        alert(&quorate, "KubeAPIDown");
+        succeeds("api-server-restart");
+        assert!(planes.is_ready(1));
+    });
+}
+
+/// The kubeconfig leads to the third machine, where nobody listens.
+/// Rows: C13, E9.
+#[test]
+fn a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it() {
+    let test = "planes::a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let (mut entry, first) = (planes.entry(), planes.first());
+        let [own, balancer] = [1, 3].map(|n| format!("https://{}:", machines.hosts().address(n)));
+        let (direct, file) = (fs::read_to_string(first.kubeconfig()), first.dir().join("balanced"));
+        fs::write(&file, direct.unwrap().replace(&own, &balancer)).unwrap();
+        entry["kubeconfig"] = json!(file);
+        let quorate = admin(machines, etcd, entry);
+        await_api(&quorate, "degraded");
+        alert(&quorate, "KubeAPIDown");
+        eventually(GENEROUS, "the balancer is named", || {
+            assert!(runs(&quorate).is_empty());
+            let incident = incidents(&quorate, "api-server-down").pop().unwrap_or_default();
+            let decision = &incident["decision"];
+            decision["reason"] == "not_confirmed" && decision.to_string().contains("balancer")
+        });
+        planes.stop_all();
+        await_run(&quorate, &["succeeded"]);
     });
 }

@@ -38,14 +38,14 @@ pub(crate) fn await_node(quorate: &Quorate, node: &str, verdict: &str) {
 
 /// A person has a playbook run; the run, once it asks or has failed.
 #[track_caller]
-fn propose(quorate: &Quorate, playbook: &[&str]) -> Value {
+pub(crate) fn propose(quorate: &Quorate, playbook: &[&str]) -> Value {
     let how = ["--cluster", CLUSTER, "--reason", "it is due", "--override", "backoff"];
     cli(quorate, &[&["run"], playbook, &how].concat());
     await_run(quorate, &["awaiting_approval", "failed"])
 }
 
 #[track_caller]
-fn approve(quorate: &Quorate, run: &Value) {
+pub(crate) fn approve(quorate: &Quorate, run: &Value) {
     assert_eq!(run["state"], "awaiting_approval", "{run:#}");
     cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
 }
@@ -103,7 +103,7 @@ fn begin(kubernetes: &Kubernetes, quorate: &Quorate, playbook: &[&str], less: [&
 }
 
 /// A manifest of two objects: its file, and its digest.
-fn pinned(kubernetes: &Kubernetes, [first, second]: &[Value; 2]) -> [String; 2] {
+pub(crate) fn pinned(kubernetes: &Kubernetes, [first, second]: &[Value; 2]) -> [String; 2] {
     let file = kubernetes.dir().join("network.yaml");
     fs::write(&file, format!("{first}\n---\n{second}\n")).unwrap();
     let sum = Command::new("sha256sum").arg(&file).output().unwrap().stdout;
@@ -180,7 +180,7 @@ fn a_hook_is_called_after_the_yes(kubernetes: &Kubernetes, quorate: &Quorate) {
     await_node(quorate, "n2", "not_ready");
     let by_hook = format!("--set=hook={}", hook.url());
     let run = propose(quorate, &["node-replace", "--set=node=n2", &by_hook]);
-    assert!(hook.seen().is_empty());
+    assert!(hook.seen().is_empty() && run.to_string().contains("?cluster=lab&node=n2&"), "{run:#}");
     approve(quorate, &run);
     await_run(quorate, &["succeeded"]);
     assert_eq!(hook.seen().len(), 1);
