@@ -13,7 +13,6 @@ mod packed;
 mod places;
 mod room;
 mod row;
-mod stamp;
 #[cfg(test)]
 mod tests;
 

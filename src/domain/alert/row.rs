@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{known::Alert, labels::Labels, places::OwnerId, stamp::Stamp};
+use super::{known::Alert, labels::Labels, places::OwnerId};
 use crate::domain::base::time::Time;
 
 /// A field that a version did not write yet has its default: what was true of all rows then.
@@ -10,10 +10,10 @@ use crate::domain::base::time::Time;
 struct Row<L> {
     labels: L,
     firing: bool,
-    starts_at: Stamp,
+    starts_at: Time,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    ends_at: Option<Stamp>,
-    changed_at: Stamp,
+    ends_at: Option<Time>,
+    changed_at: Time,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     silenced: bool,
     #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
@@ -33,9 +33,9 @@ impl Alert {
         let row = Row {
             labels: &self.labels,
             firing: self.firing,
-            starts_at: Stamp(self.starts_at),
-            ends_at: self.ends_at.map(Stamp),
-            changed_at: Stamp(self.changed_at),
+            starts_at: self.starts_at,
+            ends_at: self.ends_at,
+            changed_at: self.changed_at,
             silenced: self.silenced,
             delivered: self.delivered,
         };
@@ -53,10 +53,10 @@ impl Alert {
             id,
             labels: row.labels,
             firing: row.firing,
-            starts_at: row.starts_at.0,
-            ends_at: row.ends_at.map(|end| end.0.min(now)),
+            starts_at: row.starts_at,
+            ends_at: row.ends_at.map(|end| end.min(now)),
             seen_at: now,
-            changed_at: row.changed_at.0,
+            changed_at: row.changed_at,
             silenced: row.silenced,
             silenced_at: now,
             delivered: row.delivered,

@@ -3,6 +3,8 @@
 //! Nothing here reads a clock: `now` always comes in as an argument. Durations are written as
 //! Prometheus writes them (`1h30m`, `500ms`); jiff's own parser knows no `1d`.
 
+mod text;
+
 use std::{fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -54,6 +56,9 @@ impl FromStr for Time {
 
     /// RFC 3339, with any offset and any number of decimals (cut to milliseconds).
     fn from_str(text: &str) -> Result<Self, TimeError> {
+        if let Some(time) = text::read(text.as_bytes()) {
+            return Ok(time);
+        }
         let at = text.parse::<jiff::Timestamp>().map(|at| Self(at.as_millisecond()));
         at.ok().filter(|at| *at >= Self::MIN).ok_or_else(|| TimeError(text.into()))
     }
@@ -77,14 +82,28 @@ pub enum DurationError {
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
+        match text::write(*self).as_ref().map(|text| str::from_utf8(text)) {
+            Some(Ok(text)) => to.serialize_str(text),
+            Some(Err(_)) | None => to.collect_str(self),
+        }
     }
 }
 
 impl<'de> Deserialize<'de> for Time {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let text = std::borrow::Cow::<'de, str>::deserialize(from)?;
-        text.parse().map_err(de::Error::custom)
+        struct Text;
+        impl de::Visitor<'_> for Text {
+            type Value = Time;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an RFC 3339 time")
+            }
+
+            fn visit_str<E: de::Error>(self, text: &str) -> Result<Time, E> {
+                text.parse().map_err(de::Error::custom)
+            }
+        }
+        from.deserialize_str(Text)
     }
 }
 

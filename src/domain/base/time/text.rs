@@ -1,19 +1,9 @@
-//! Times in rows, written and read without a calendar's help: a start reads millions of them.
+//! The usual text of a time, written and read without a calendar's help: every alert of a webhook has
+//! some, and a start reads millions.
 //!
-//! The text is the one that [`Time`] shows and reads; what does not look like it is left to [`Time`].
+//! What does not look like it is left to the calendar.
 
-use std::fmt;
-
-use serde::{
-    Deserialize, Deserializer, Serialize, Serializer,
-    de::{self, Visitor},
-};
-
-use crate::domain::base::time::Time;
-
-/// A time as rows have it.
-#[derive(Clone, Copy)]
-pub(super) struct Stamp(pub(super) Time);
+use super::Time;
 
 /// `2026-11-21T03:33:52.240Z`
 const LENGTH: usize = 24;
@@ -24,39 +14,8 @@ const DAY_MS: i64 = 86_400_000;
 /// the year 0 to two days before the year 10,000.
 const WRITTEN: std::ops::Range<i64> = -62_167_219_200_000..253_402_207_200_000;
 
-impl Serialize for Stamp {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let text = write(self.0);
-        match text.as_ref().map(|text| std::str::from_utf8(text)) {
-            Some(Ok(text)) => to.serialize_str(text),
-            Some(Err(_)) | None => self.0.serialize(to),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Stamp {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
-            type Value = Stamp;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an RFC 3339 time")
-            }
-
-            fn visit_str<E: de::Error>(self, text: &str) -> Result<Stamp, E> {
-                match read(text.as_bytes()) {
-                    Some(time) => Ok(Stamp(time)),
-                    None => text.parse().map(Stamp).map_err(de::Error::custom),
-                }
-            }
-        }
-        from.deserialize_str(Text)
-    }
-}
-
 /// The text of a time, where it has this form.
-fn write(time: Time) -> Option<[u8; LENGTH]> {
+pub(super) fn write(time: Time) -> Option<[u8; LENGTH]> {
     if !WRITTEN.contains(&time.0) {
         return None;
     }
@@ -85,7 +44,7 @@ fn put(to: &mut [u8], mut number: i64) {
 }
 
 /// The time of such a text; `None` where it is of another form, or no date.
-fn read(text: &[u8]) -> Option<Time> {
+pub(super) fn read(text: &[u8]) -> Option<Time> {
     const FORM: &[u8; LENGTH] = b"0000-00-00T00:00:00.000Z";
     let fits = |(byte, form): (&u8, &u8)| {
         if *form == b'0' { byte.is_ascii_digit() } else { byte == form }
@@ -136,10 +95,14 @@ mod tests {
 
     use super::*;
 
+    fn by_calendar(text: &str) -> Option<Time> {
+        text.parse::<jiff::Timestamp>().ok().map(|at| Time(at.as_millisecond()))
+    }
+
     fn check(time: Time) {
-        let text = serde_json::to_string(&Stamp(time)).unwrap();
-        assert_eq!(text, serde_json::to_string(&time).unwrap());
-        assert_eq!(serde_json::from_str::<Stamp>(&text).unwrap().0, time, "{text}");
+        let text = format!("{:.3}", jiff::Timestamp::from_millisecond(time.0).unwrap());
+        assert_eq!(write(time).unwrap(), text.as_bytes());
+        assert_eq!(read(text.as_bytes()), Some(time), "{text}");
     }
 
     #[test]
@@ -147,7 +110,7 @@ mod tests {
         for year in ["0000", "0001", "1970", "1999", "2000", "2024", "2100", "9998"] {
             for end in ["01-01T00:00:00.000Z", "02-28T23:59:59.999Z", "12-31T23:59:59.999Z"] {
                 let text = format!("{year}-{end}");
-                let time: Time = text.parse().unwrap();
+                let time = by_calendar(&text).unwrap();
                 assert_eq!(read(text.as_bytes()), Some(time), "{text}");
                 check(time);
                 check(time.after(std::time::Duration::from_millis(1)));
@@ -160,7 +123,7 @@ mod tests {
 
     #[test]
     fn what_is_of_another_form_is_read_as_every_time_is() {
-        let read = |text: &str| serde_json::from_str::<Stamp>(&format!("{text:?}")).map(|s| s.0);
+        let read = |text: &str| serde_json::from_str::<Time>(&format!("{text:?}"));
         assert_eq!(
             read("2026-11-24T11:00:00+01:00").unwrap().to_string(),
             "2026-11-24T10:00:00.000Z"
@@ -172,7 +135,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_stamp_is_the_text_of_the_time(ms in WRITTEN) {
+        fn the_text_is_the_one_that_a_calendar_writes(ms in WRITTEN) {
             check(Time(ms));
         }
 
@@ -181,8 +144,7 @@ mod tests {
             year in 0..10_000, month in 0..15, day in 0..35, hour in 0..26, minute in 0..62,
         ) {
             let text = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:07.089Z");
-            let stamp = serde_json::from_str::<Stamp>(&format!("{text:?}")).ok().map(|stamp| stamp.0);
-            prop_assert_eq!(stamp, text.parse().ok());
+            prop_assert_eq!(text.parse().ok(), by_calendar(&text));
         }
     }
 }
