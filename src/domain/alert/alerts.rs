@@ -7,11 +7,7 @@
 //! Cost and memory: a lookup is logarithmic, counts are kept as things change, nothing walks all
 //! alerts for one. An alert of seven labels takes about 350 bytes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
 
 use super::{
     delivery::Delivery,
@@ -28,7 +24,8 @@ use crate::domain::base::time::Time;
 pub struct Alerts {
     by_key: BTreeMap<Key, Arc<Alert>>,
     prints: BTreeMap<i64, u64>,
-    owned: BTreeMap<OwnerId, BTreeSet<Key>>,
+    /// Numbers and fingerprints. By number a new one goes to the end, which is in the processor's cache.
+    owned: BTreeMap<OwnerId, BTreeMap<i64, u64>>,
     /// With an owner, and without.
     shares: [Share; 2],
     bounds: Bounds,
@@ -50,18 +47,19 @@ impl Alerts {
     /// Takes what was read back ([`Alert::from_row`], [`Alert::filed`]), all of it, whatever the
     /// bounds: it is kept already.
     pub fn load(filed: impl IntoIterator<Item = (Key, Arc<Alert>)>, bounds: Bounds) -> Self {
-        // collected at once: that fills the nodes, which inserting one by one does not
-        let by_key: BTreeMap<Key, Arc<Alert>> = filed.into_iter().collect();
-        let prints = by_key.keys().map(|key| (key.id, key.print)).collect();
-        let mut alerts = Self { by_key, prints, bounds, ..Self::default() };
-        alerts.last_id = alerts.prints.last_key_value().map_or(0, |(id, _)| *id);
-        let mut by_owner: BTreeMap<OwnerId, Vec<Key>> = BTreeMap::new();
-        for (key, alert) in &alerts.by_key {
-            by_owner.entry(alert.owner).or_default().push(*key);
+        let filed: Vec<_> = filed.into_iter().collect();
+        let mut alerts = Self { bounds, ..Self::default() };
+        let mut by_owner: BTreeMap<OwnerId, Vec<(i64, u64)>> = BTreeMap::new();
+        for (key, alert) in &filed {
+            by_owner.entry(alert.owner).or_default().push((key.id, key.print));
             alerts.shares[alert.owner.share()].add(alert);
         }
-        let sets = by_owner.into_iter().map(|(owner, keys)| (owner, keys.into_iter().collect()));
-        alerts.owned = sets.collect();
+        // collected at once: that fills the nodes, which inserting one by one does not
+        let maps = by_owner.into_iter().map(|(owner, keys)| (owner, keys.into_iter().collect()));
+        alerts.owned = maps.collect();
+        alerts.prints = filed.iter().map(|(key, _)| (key.id, key.print)).collect();
+        alerts.last_id = alerts.prints.last_key_value().map_or(0, |(id, _)| *id);
+        alerts.by_key = filed.into_iter().collect();
         alerts
     }
 
@@ -127,8 +125,12 @@ impl Alerts {
         labels: &Labels,
         fold: impl FnOnce(&mut Alert) -> Arrival,
     ) -> Option<Fold> {
-        let same = self.by_key.range_mut(Key::all_of(fingerprint(labels)));
-        let (key, place) = same.into_iter().find(|(_, alert)| alert.labels == *labels)?;
+        let print = fingerprint(labels);
+        // open at its end: that is one search of the tree, not two
+        let from = self.by_key.range_mut(*Key::all_of(print).start()..);
+        let (key, place) = from
+            .take_while(|(key, _)| key.print == print)
+            .find(|(_, alert)| alert.labels == *labels)?;
         let before = Arc::clone(place);
         let mut after = Alert::clone(&before);
         let seen = fold(&mut after);
@@ -235,14 +237,14 @@ impl Alerts {
         if let Some(owner) = had
             && let Some(keys) = self.owned.get_mut(&owner)
         {
-            keys.remove(&key);
+            keys.remove(&key.id);
             if keys.is_empty() {
                 self.owned.remove(&owner);
             }
         }
         match has {
             Some(owner) => {
-                self.owned.entry(owner).or_default().insert(key);
+                self.owned.entry(owner).or_default().insert(key.id, key.print);
                 self.prints.insert(key.id, key.print);
             }
             None => drop(self.prints.remove(&key.id)),
@@ -278,15 +280,17 @@ impl Alerts {
         self.by_key.range(Key::behind(after)).map(|(key, alert)| (*key, alert))
     }
 
-    /// The alerts of one owner behind this one, in the same order.
+    /// The alerts of one owner behind this one, by number.
     pub fn owned_by(
         &self,
         owner: OwnerId,
         after: Option<Key>,
     ) -> impl Iterator<Item = (Key, &Arc<Alert>)> {
-        let keys = self.owned.get(&owner);
-        let keys = keys.into_iter().flat_map(move |keys| keys.range(Key::behind(after)));
-        keys.filter_map(|key| Some((*key, self.by_key.get(key)?)))
+        let behind =
+            (after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.id)), Bound::Unbounded);
+        let keys = self.owned.get(&owner).into_iter().flat_map(move |keys| keys.range(behind));
+        let keys = keys.map(|(id, print)| Key { print: *print, id: *id });
+        keys.filter_map(|key| Some((key, self.by_key.get(&key)?)))
     }
 
     /// Who owns any alert.

@@ -136,9 +136,9 @@ impl AsRef<str> for Text<'_> {
 pub fn fingerprint(labels: &Labels) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;
-    let parts = labels.iter().flat_map(|(name, value)| [name, value]);
-    let bytes = parts.flat_map(|part| part.bytes().chain([0xff]));
-    bytes.fold(OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(PRIME))
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(PRIME);
+    let part = |hash: u64, part: &str| step(part.bytes().fold(hash, step), 0xff);
+    labels.iter().fold(OFFSET, |hash, (name, value)| part(part(hash, name), value))
 }
 
 /// One matcher of Alertmanager.
@@ -147,6 +147,16 @@ struct Matcher {
     name: String,
     negated: bool,
     test: Test,
+}
+
+impl Matcher {
+    fn takes(&self, value: &str) -> bool {
+        let hit = match &self.test {
+            Test::Equal(wanted) => wanted == value,
+            Test::Pattern(pattern) => pattern.is_match(value),
+        };
+        hit != self.negated
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -210,14 +220,12 @@ impl Matchers {
 
     /// Whether every matcher matches.
     pub fn matches(&self, labels: &Labels) -> bool {
-        self.all.iter().all(|matcher| {
-            let value = labels.get(&matcher.name);
-            let hit = match &matcher.test {
-                Test::Equal(wanted) => wanted == value,
-                Test::Pattern(pattern) => pattern.is_match(value),
-            };
-            hit != matcher.negated
-        })
+        self.all.iter().all(|matcher| matcher.takes(labels.get(&matcher.name)))
+    }
+
+    /// Whether labels with this value for this name can match, whatever the others are.
+    pub fn allows(&self, name: &str, value: &str) -> bool {
+        self.all.iter().all(|matcher| matcher.name != name || matcher.takes(value))
     }
 }
 
@@ -370,6 +378,13 @@ mod tests {
         check(r#"{ "job" != "x" }"#, &alert, true);
         check("{}", &alert, true);
         check(r#"{a="x\n\"\\"}"#, &[("a", "x\n\"\\")], true);
+    }
+
+    #[test]
+    fn one_label_rules_out_only_what_no_other_could_make_match() {
+        let allows = |text: &str| Matchers::parse(text).unwrap().allows("alertname", "A");
+        assert!(allows(r#"{alertname=~"A|B", node!=""}"#) && allows(r#"{job="etcd"}"#));
+        assert!(!allows(r#"{alertname="B"}"#) && !allows(r#"{alertname=~".+", alertname!="A"}"#));
     }
 
     #[test]

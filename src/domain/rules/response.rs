@@ -99,6 +99,11 @@ pub struct Response {
 }
 
 impl Response {
+    /// Whether an alert of this name can give one of its signals.
+    pub fn listens_to(&self, alertname: &str) -> bool {
+        self.signals.values().flatten().any(|matchers| matchers.allows("alertname", alertname))
+    }
+
     /// The signals that these labels give.
     pub fn signals_of<'a>(&'a self, labels: &'a Labels) -> impl Iterator<Item = &'a str> {
         let hit = |matchers: &Vec<Matchers>| matchers.iter().any(|matcher| matcher.matches(labels));

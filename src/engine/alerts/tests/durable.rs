@@ -100,7 +100,7 @@ async fn a_full_disk_refuses_what_is_new_and_takes_what_is_known() {
     while bed.handed.try_recv().is_ok() {}
     bed.intake.observe(vec![fires("c1", "new")]).await.unwrap();
     assert_eq!(bed.words().await, "c1 +new");
-    assert_eq!(bed.words().await, "c1 +new +known", "every row is handed out again");
+    assert_eq!(bed.words().await, "c1 +known +new", "every row is handed out again");
     assert_eq!(bed.rows().await, [(1, true), (bed.rows().await[1].0, true)]);
     bed.stop().await;
 }
@@ -113,7 +113,7 @@ async fn after_a_restart_every_row_that_a_cluster_owns_is_handed_out() {
     let store = bed.store.restart();
     bed.stop().await;
     let mut bed = Bed::with(store, Limits::default(), 10).await;
-    assert_eq!((bed.words().await, bed.words().await), ("c1 -c +a".into(), "c2 +b".into()));
+    assert_eq!((bed.words().await, bed.words().await), ("c1 +a -c".into(), "c2 +b".into()));
     assert!(bed.is_quiet().await);
     let counts = bed.intake.table().counts();
     assert_eq!((counts.firing, counts.resolved, counts.unmatched), (3, 1, 1));
