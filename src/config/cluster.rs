@@ -87,8 +87,9 @@ pub(super) fn read(
         name,
         matches: matches?,
         labels,
-        etcd: etcd?,
-        hosts,
+        // it is kept, and a copy has none of the spare room that its lists grew with
+        etcd: etcd.as_ref()?.clone(),
+        hosts: hosts.into_iter().collect(),
         kubernetes,
         management,
         prometheus,

@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     alert::labels::Matchers,
-    base::id::{ClusterName, HostName, MemberName},
+    base::{
+        id::{ClusterName, HostName, MemberName},
+        small::SmallMap,
+    },
 };
 
 /// What quorate may do to a cluster without a person.
@@ -69,7 +72,7 @@ pub struct Cluster {
     /// Its etcd.
     pub etcd: Etcd,
     /// The hosts its members stand on.
-    pub hosts: BTreeMap<HostName, Host>,
+    pub hosts: SmallMap<HostName, Host>,
     /// How its Kubernetes is asked, where it holds one.
     pub kubernetes: Option<Kubernetes>,
     /// The cluster from which Cluster API and Argo CD manage it, where that is another one.
@@ -331,7 +334,7 @@ impl Cluster {
             name,
             matches: Matchers::none(),
             labels: BTreeMap::new(),
-            hosts: BTreeMap::new(),
+            hosts: SmallMap::new(),
             etcd: Etcd {
                 members: Vec::new(),
                 tls: None,

@@ -193,6 +193,8 @@ impl Performer {
         failed: impl FnOnce(String) -> Input + Send + 'static,
     ) {
         let (events, name) = (self.events.clone(), name.clone());
+        // Unboxed it is kept three times in its task, and thousands of tasks wait for a place.
+        let work = Box::pin(work);
         self.tasks.spawn(async move {
             let work = AssertUnwindSafe(work).catch_unwind();
             let work = cancel.run_until_cancelled(tokio::time::timeout(limit, work));

@@ -47,7 +47,7 @@ impl Cell {
 
     /// The host of this name, or that of a node of this name.
     fn host_named(&self, name: &str) -> Option<HostName> {
-        let own = self.inventory().hosts.get_key_value(name).map(|(name, _)| name.clone());
+        let own = self.inventory().hosts.keys().find(|host| host.as_str() == name).cloned();
         own.or_else(|| self.node(name)?.host.clone())
     }
 }

@@ -204,7 +204,8 @@ impl Draft {
         self.note_foreign(&look.evidence);
         self.end_words(&look);
         self.cell.sight.miss(&look, now);
-        self.cell.sight.look = Some(Arc::new(look));
+        // it is kept, and a copy has none of the spare room that its sentences grew with
+        self.cell.sight.look = Some(Arc::new(look.clone()));
         if is_unsure {
             self.look_soon(); // something is wrong: ask every vantage before saying anything
             return;

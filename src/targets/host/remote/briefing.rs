@@ -127,6 +127,7 @@ impl Known {
             kept.push(file);
         }
         let entry = Cluster::retired(name);
+        let hosts = hosts.into_iter().collect();
         let cluster = Arc::new(Cluster { etcd, hosts, probe_timeout, ..entry });
         Ok(Self { cluster, _files: Arc::new(kept) })
     }

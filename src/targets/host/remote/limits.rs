@@ -176,7 +176,7 @@ mod tests {
             paths: vec!["/etc/kubernetes/manifests".into()],
             programs: Vec::new(),
         };
-        let seen = limits.narrowed(&cluster).hosts.into_values().next().unwrap().services;
+        let seen = limits.narrowed(&cluster).hosts.values().next().unwrap().services.clone();
         assert_eq!(seen.into_keys().collect::<Vec<_>>(), ["api_server", "kubelet"]);
         let failure = limits.service(&unit("containerd.service")).unwrap_err();
         assert!(failure.message.contains("add it to `units`"), "{failure}");
