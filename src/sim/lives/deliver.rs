@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use super::{
+    faults::Fault,
     intake::labels,
     life::{Event, Life},
     report::Sabotage,
+    script::Storm,
 };
 use crate::domain::{alert::Incoming, base::time::Time, cell::input::Input};
 
@@ -17,7 +19,12 @@ const HANDED_AFTER: Duration = Duration::from_millis(2);
 impl Life {
     /// The rule is evaluated; what it finds is sent where that is due.
     pub(super) fn evaluate(&mut self, at: usize) {
-        let fires = self.slots[at].led_since.is_none();
+        let is_led = self.slots[at].led_since.is_some();
+        let sender = &self.intake.senders[at];
+        let fires = !is_led || self.now < sender.false_until;
+        if fires && is_led && sender.since.is_none() {
+            self.struck(at, Fault::FalseAlarm);
+        }
         let (now, wall) = (self.now, self.now);
         let sender = &mut self.intake.senders[at];
         let of = |firing: bool, since: Time| Incoming {
@@ -41,7 +48,12 @@ impl Life {
             (None, Some(owed)) => owed.clone(),
             _ => return,
         };
-        if !self.deliver(at, vec![due.clone()]) {
+        if let Some(delay) = sender.delay.take() {
+            let late = Event::Delayed(at, vec![due.clone()], sender.taken);
+            self.push(now.after(delay), late);
+        } else if self.deliver(at, vec![due.clone()]) {
+            self.intake.senders[at].taken += 1;
+        } else {
             return; // tried again at the next evaluation
         }
         let sender = &mut self.intake.senders[at];
@@ -56,26 +68,44 @@ impl Life {
     /// The last delivery comes once more: a straggler, or the other one of a pair.
     pub(super) fn deliver_again(&mut self, at: usize) {
         let last = self.intake.senders[at].last.clone();
-        self.deliver(at, last);
+        if self.deliver(at, last) {
+            self.struck(at, Fault::Duplicate);
+        }
     }
 
-    /// Alerts about many parts of the cluster at once.
-    pub(super) fn storm(&mut self, at: usize, count: u32) {
+    /// A delivery comes that left when so many had been taken. Where it is not taken, nobody tries again.
+    pub(super) fn deliver_late(&mut self, at: usize, incoming: Vec<Incoming>, taken: u64) {
+        if self.deliver(at, incoming) && self.intake.senders[at].taken > taken {
+            self.struck(at, Fault::Reordering);
+        }
+    }
+
+    /// Alerts about many parts of the cluster at once; two of three fire for a while.
+    pub(super) fn storm(&mut self, at: usize, storm: Storm) {
+        let (now, lasts) = (self.now, self.dice.seconds(1, 600));
+        let one = |part: u64| of_part(at, storm, part, now, part.is_multiple_of(3).then_some(now));
+        if self.deliver(at, (0..storm.count).map(one).collect()) {
+            self.struck(at, Fault::Storm);
+            self.push(now.after(lasts), Event::Subsides(at, storm, now));
+        }
+    }
+
+    /// The alerts of a storm resolve; a sender tries until that is taken.
+    pub(super) fn subside(&mut self, at: usize, storm: Storm, since: Time) {
         let now = self.now;
-        let one = |part: u32| Incoming {
-            labels: labels(at, "KubeNodeNotReady", Some(part)),
-            firing: !part.is_multiple_of(3),
-            starts_at: now,
-            ends_at: part.is_multiple_of(3).then_some(now),
-            silenced: None,
-        };
-        self.deliver(at, (0..count).map(one).collect());
+        let resolved = (0..storm.count).map(|part| of_part(at, storm, part, since, Some(now)));
+        if !self.deliver(at, resolved.collect()) {
+            self.push(now.after(REPEAT_AFTER), Event::Subsides(at, storm, since));
+        }
     }
 
     /// Whether it was taken: then it is durable.
     fn deliver(&mut self, at: usize, incoming: Vec<Incoming>) -> bool {
-        let is_heard = self.is_up && self.asleep <= self.now && !self.intake.senders[at].is_deaf;
-        if !is_heard || incoming.is_empty() {
+        if !self.is_up || self.asleep > self.now || incoming.is_empty() {
+            return false;
+        }
+        if self.intake.senders[at].is_deaf {
+            self.struck(at, Fault::Deaf);
             return false;
         }
         let now = self.clock();
@@ -94,4 +124,16 @@ impl Life {
         let arrived = self.clock();
         self.give(at, Input::Alerts { alerts, forgotten: Vec::new(), arrived })
     }
+}
+
+fn of_part(
+    cluster: usize,
+    storm: Storm,
+    part: u64,
+    starts_at: Time,
+    ends_at: Option<Time>,
+) -> Incoming {
+    let name = if part < storm.nodes { "KubeNodeNotReady" } else { "KubePodNotReady" };
+    let labels = labels(cluster, name, Some(part));
+    Incoming { labels, firing: ends_at.is_none(), starts_at, ends_at, silenced: None }
 }

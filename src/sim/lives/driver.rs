@@ -5,13 +5,16 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::{
     super::{State, world::World},
     dice::Dice,
+    faults::{Armed, Fault},
     intake::Intake,
-    life::{EPOCH, Event, Life, Patience, Slot},
+    life::{EPOCH, Event, Life, Slot},
     report::{Report, Sabotage},
-    script::{Happening, MEMBERS, Script},
+    script::{CALM_FOR, Happening, MEMBERS, Script},
 };
 use crate::domain::{
     base::time::Time,
+    cell::input::Input,
+    incident::decision::Reason,
     inventory::{LossBudget, Mode, sample},
     rules::Rules,
 };
@@ -20,6 +23,11 @@ use crate::domain::{
 const RULE_EVERY: Duration = Duration::from_secs(30);
 /// Between two looks of a person.
 const PERSON_EVERY: Duration = Duration::from_mins(2);
+/// Between two sweeps of alerts that are over.
+const SWEEP_EVERY: Duration = Duration::from_hours(1);
+
+/// After which attempts count no more, in the shipped responses.
+const ATTEMPTS_PER: Duration = Duration::from_hours(24);
 
 /// Revisions per second that the clients of a script never reach.
 const WRITES_MAX: u64 = 1000;
@@ -32,7 +40,6 @@ pub fn live(script: &Script, rules: &Arc<Rules>, sabotage: Sabotage) -> Result<R
         let at = Duration::from_millis(life.now.0.abs_diff(EPOCH.0));
         format!("seed {} at {}s: {broken}", script.seed, at.as_secs())
     })?;
-    life.report.hours = script.hours();
     life.report.waits = life.waits();
     Ok(life.report)
 }
@@ -49,7 +56,8 @@ impl Life {
             let mut world = World::new(&MEMBERS);
             world.cluster = name.as_str().into();
             world.set_revision(100);
-            Slot::new(super::process::setup(cluster, rules, kind.look_every), world)
+            let setup = super::process::setup(cluster, rules, kind.look_every);
+            Slot { is_helped: kind.is_helped, ..Slot::new(setup, world) }
         });
         let slots: Vec<Slot> = slots.collect();
         Self {
@@ -59,7 +67,6 @@ impl Life {
             slots,
             report: Report::default(),
             sabotage,
-            is_calm: false,
             process: 0,
             is_up: false,
             ahead: 0,
@@ -77,18 +84,24 @@ impl Life {
         for slot in 0..self.slots.len() {
             self.push(EPOCH.after(RULE_EVERY), Event::Rule(slot));
             self.push(EPOCH.after(PERSON_EVERY), Event::Person(slot));
+            self.push(EPOCH.after(SWEEP_EVERY), Event::Sweep(slot));
         }
         self.start()?;
-        let end = EPOCH.after(script.length);
-        let calm = EPOCH.after(script.calm_from);
-        while let Some(((at, _), event)) = self.queue.pop_first() {
-            if at > end {
-                break;
-            }
-            if at >= calm && !self.is_calm {
-                self.is_calm = true;
-                self.calm_down()?;
-            }
+        self.until(EPOCH.after(script.calm_from), script)?;
+        self.calm_down()?;
+        self.until(EPOCH.after(script.length), script)?;
+        if self.waits().contains_key(Reason::Attempts.label()) {
+            // on to the day when attempts are free again; its looks would cost as much as thirty lives
+            self.at_rest()?;
+            self.kill(ATTEMPTS_PER);
+            self.until(self.now.after(ATTEMPTS_PER + CALM_FOR), script)?;
+        }
+        Ok(())
+    }
+
+    fn until(&mut self, end: Time, script: &Script) -> Result<(), String> {
+        while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 < end) {
+            let ((at, _), event) = next.remove_entry();
             self.now = self.now.max(at);
             self.handle(event, script)?;
         }
@@ -135,6 +148,19 @@ impl Life {
                 self.deliver_again(slot);
                 Ok(())
             }
+            Event::Delayed(slot, incoming, taken) => {
+                self.deliver_late(slot, incoming, taken);
+                Ok(())
+            }
+            Event::Subsides(slot, storm, since) => {
+                self.subside(slot, storm, since);
+                Ok(())
+            }
+            Event::Sweep(slot) => {
+                self.push(self.now.after(SWEEP_EVERY), Event::Sweep(slot));
+                // nothing of the journal is that old: a start folds all of it
+                if self.is_up { self.give(slot, Input::Sweep(Time::default())) } else { Ok(()) }
+            }
             Event::Person(slot) => {
                 self.push(self.now.after(PERSON_EVERY), Event::Person(slot));
                 self.person(slot)
@@ -147,6 +173,9 @@ impl Life {
     fn happens(&mut self, script: &Script, index: usize) -> Result<(), String> {
         let planned = script.events[index];
         let at = planned.cluster;
+        if let Some(fault) = self.strikes_at_once(planned.what) {
+            self.struck(at, fault);
+        }
         let (slot, now) = (&mut self.slots[at], self.now);
         match planned.what {
             Happening::Member(member, state) => {
@@ -164,21 +193,39 @@ impl Life {
             Happening::Partition(is) => slot.world.partitioned = is,
             Happening::Blind(is) => slot.world.blind = is,
             Happening::Write(count) => drop(slot.world.write(count)),
-            Happening::Commit(hurt) => slot.hurts.push_back(hurt),
-            Happening::Wrong(asked, wrong) => {
-                slot.wrongs.entry(asked).or_default().push_back(wrong);
+            Happening::Commit(hurt, spared) => slot.hurts.arm(hurt, spared),
+            Happening::Wrong(asked, wrong, spared) => {
+                slot.wrongs.entry(asked).or_default().arm(wrong, spared);
             }
-            Happening::KillAtCommit { is_durable, down } => slot.kill = Some((is_durable, down)),
+            Happening::KillAtCommit { is_durable, down, spared } => {
+                slot.kills.arm((is_durable, down), spared);
+            }
             Happening::Kill(down) => self.kill(down),
             Happening::Suspended(span) => self.asleep = now.after(span),
             Happening::WallClock(ahead) => self.wall = ahead,
-            Happening::Person => return self.person(at),
+            Happening::Person => return self.whim(at),
+            Happening::Trouble(span) => slot.troubled = slot.troubled.max(Some(now.after(span))),
+            Happening::FalseAlarm(span) => self.intake.senders[at].false_until = now.after(span),
+            Happening::Delayed(span) => self.intake.senders[at].delay = Some(span),
             Happening::Deaf(is) => self.intake.deaf(at, is),
-            Happening::Storm(count) => self.storm(at, count),
+            Happening::Storm(storm) => self.storm(at, storm),
             Happening::Again(later) => self.push(now.after(later), Event::Again(at)),
         }
         self.note_leader(at);
         Ok(())
+    }
+
+    /// The fault that a happening is by itself; others wait for a commit, a question or a delivery.
+    fn strikes_at_once(&self, what: Happening) -> Option<Fault> {
+        match what {
+            Happening::Member(_, state) if state != State::Up => Some(Fault::Member),
+            Happening::MajorityGone => Some(Fault::Majority),
+            Happening::Partition(true) => Some(Fault::Partition),
+            Happening::Blind(true) => Some(Fault::Blind),
+            Happening::Kill(_) if self.is_up => Some(Fault::Kill),
+            Happening::Suspended(_) if self.is_up => Some(Fault::Suspension),
+            _ => None,
+        }
     }
 
     /// Notes whether the cluster has a leader; after everything that happens to its machines.
@@ -196,20 +243,10 @@ impl Life {
         self.wall = 0;
         for at in 0..self.slots.len() {
             let slot = &mut self.slots[at];
-            slot.world.blind = false;
-            slot.world.partitioned = false;
-            for member in MEMBERS {
-                if !slot.world.machines[member].reachable {
-                    slot.world.machines.entry(member.into()).and_modify(|one| one.reachable = true);
-                }
-            }
-            slot.world.settle();
-            slot.hurts.clear();
+            (slot.hurts, slot.kills) = (Armed::default(), Armed::default());
             slot.wrongs.clear();
-            slot.kill = None;
-            slot.patience = Patience::default();
-            self.intake.deaf(at, false);
-            self.note_leader(at);
+            self.intake.senders[at].delay = None;
+            self.end_trouble(at);
         }
         if self.is_up { Ok(()) } else { self.start() }
     }

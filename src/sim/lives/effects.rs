@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{
     super::{look, model, work, world::subject},
+    faults::Fault,
     life::{CallWay, Event, Life, Waiting},
     report::Sabotage,
     script::{Asked, Wrong},
@@ -62,9 +63,9 @@ impl Life {
     }
 
     fn wrong(&mut self, at: usize, asked: Asked) -> Option<Wrong> {
-        let wrong = self.slots[at].wrongs.get_mut(&asked)?.pop_front();
-        self.report.wrongs += u64::from(wrong.is_some());
-        wrong
+        let wrong = self.slots[at].wrongs.get_mut(&asked)?.chance()?;
+        self.struck(at, Fault::of_question(asked, wrong));
+        Some(wrong)
     }
 
     fn look(&mut self, at: usize, waiting: Waiting, (pace, wrong): (Pace, Option<Wrong>)) {

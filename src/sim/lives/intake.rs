@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 use crate::domain::{
@@ -24,6 +25,12 @@ pub(super) struct Sender {
     /// The last delivery that was taken.
     pub(super) last: Vec<Incoming>,
     pub(super) is_deaf: bool,
+    /// How many of the rule's deliveries were taken.
+    pub(super) taken: u64,
+    /// How long the next one is on its way.
+    pub(super) delay: Option<Duration>,
+    /// Until when the rule fires, whatever the cluster does.
+    pub(super) false_until: Time,
 }
 
 /// What is known of alerts.
@@ -37,7 +44,7 @@ pub(super) struct Intake {
     pub(super) handed: Vec<VecDeque<Vec<Arc<Alert>>>>,
 }
 
-pub(super) fn labels(cluster: usize, name: &str, part: Option<u32>) -> Labels {
+pub(super) fn labels(cluster: usize, name: &str, part: Option<u64>) -> Labels {
     let mut all = vec![
         ("alertname".to_owned(), name.to_owned()),
         ("cluster".to_owned(), format!("c{}", cluster + 1)),

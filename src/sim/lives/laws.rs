@@ -177,6 +177,7 @@ fn of_run(
         RunEvent::EntryStarted { entry, .. } if is_past && entry.list == List::Undo => {
             return Err("an undo behind the point of no return".into());
         }
+        RunEvent::RunStarted { .. } => report.runs += 1,
         RunEvent::RunParked { .. } => report.parked += 1,
         RunEvent::RunFinished { outcome: Outcome::Succeeded, .. } => {
             report.rebuilt += u64::from(is_past);
@@ -191,6 +192,10 @@ fn of_incident(event: &IncidentEvent, report: &mut Report) -> Result<(), String>
     match event {
         IncidentEvent::Decided { action, reason: None, .. } if action != "run" => {
             Err(format!("{action} without a reason"))
+        }
+        IncidentEvent::IncidentOpened { .. } => {
+            report.incidents += 1;
+            Ok(())
         }
         IncidentEvent::IncidentClosed { outcome: Closed::Recovered, .. } => {
             report.recovered += 1;

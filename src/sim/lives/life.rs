@@ -9,12 +9,14 @@ use std::{
 use super::{
     super::world::World,
     dice::Dice,
+    faults::{Armed, Fault},
     intake::Intake,
     laws::Laws,
     report::{Report, Sabotage},
-    script::{Asked, Hurt, Wrong},
+    script::{Asked, Hurt, Storm, Wrong},
 };
 use crate::domain::{
+    alert::Incoming,
     base::time::Time,
     cell::{
         Cell, Setup, Step,
@@ -47,6 +49,12 @@ pub(super) enum Event {
     Rule(usize),
     /// A delivery comes once more.
     Again(usize),
+    /// A delivery that was long on its way comes, with the number of those that were taken before it left.
+    Delayed(usize, Vec<Incoming>, u64),
+    /// The alerts of a storm resolve.
+    Subsides(usize, Storm, Time),
+    /// What is over is forgotten.
+    Sweep(usize),
     /// A person looks.
     Person(usize),
     /// Quorate is started again.
@@ -86,9 +94,15 @@ pub(super) struct Slot {
     /// When its cell is woken next, by the true time.
     pub(super) timer: Option<Time>,
     pub(super) last_at: Time,
-    pub(super) hurts: VecDeque<Hurt>,
-    pub(super) kill: Option<(bool, Duration)>,
-    pub(super) wrongs: BTreeMap<Asked, VecDeque<Wrong>>,
+    pub(super) hurts: Armed<Hurt>,
+    pub(super) kills: Armed<(bool, Duration)>,
+    pub(super) wrongs: BTreeMap<Asked, Armed<Wrong>>,
+    pub(super) is_helped: bool,
+    /// Until when people say anything, and mend nothing.
+    pub(super) troubled: Option<Time>,
+    /// The last hour that was counted as one with a fault, and as one with something open.
+    pub(super) struck_in: Option<u64>,
+    pub(super) urgent_in: Option<u64>,
     /// Until when an effect is at work on a member.
     pub(super) busy: BTreeMap<String, Time>,
     /// Since when the cluster has had a leader without a break.
@@ -105,7 +119,6 @@ pub(super) struct Life {
     pub(super) intake: Intake,
     pub(super) report: Report,
     pub(super) sabotage: Sabotage,
-    pub(super) is_calm: bool,
     /// The number of the process that runs, and whether one does.
     pub(super) process: u64,
     pub(super) is_up: bool,
@@ -117,6 +130,20 @@ pub(super) struct Life {
     pub(super) asleep: Time,
     pub(super) queue: BTreeMap<(Time, u64), Event>,
     pub(super) count: u64,
+}
+
+impl Life {
+    /// Which hour of the life it is.
+    pub(super) fn hour(&self) -> u64 {
+        self.now.since(EPOCH).as_secs() / 3600
+    }
+
+    /// Counts a fault that struck a cluster, and its hour once.
+    pub(super) fn struck(&mut self, at: usize, fault: Fault) {
+        let hour = self.hour();
+        self.report.hours += u64::from(self.slots[at].struck_in.replace(hour) != Some(hour));
+        *self.report.faults.entry(fault).or_default() += 1;
+    }
 }
 
 /// A question on its way to the machines.

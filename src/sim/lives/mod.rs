@@ -8,8 +8,10 @@
 
 mod deliver;
 mod dice;
+mod draw;
 mod driver;
 mod effects;
+mod faults;
 mod intake;
 mod laws;
 mod life;
@@ -22,6 +24,7 @@ mod shrink;
 
 pub use self::{
     driver::live,
+    faults::Fault,
     report::{Report, Sabotage},
     script::Script,
     shrink::shrink,

@@ -1,8 +1,8 @@
-//! People: now and then anything, once it is calm what they are asked.
+//! People: in a time of trouble anything, else what they are asked.
 
 use super::{
     super::{State, world::Data},
-    life::{Life, Slot},
+    life::{Life, Patience, Slot},
     script::MEMBERS,
 };
 use crate::domain::{
@@ -10,14 +10,14 @@ use crate::domain::{
     cell::{
         Setup,
         input::Input,
-        order::{Order, Terms},
+        order::{ByHand, Order, Terms},
     },
     etcd::verdict::MemberState,
     incident::decision::Reason,
     inventory::{Cluster, Mode},
     journal::record::Attribution,
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// How long a person's word about a member counts.
 const GONE_FOR: Duration = Duration::from_hours(4);
@@ -32,10 +32,36 @@ impl Life {
     /// A person looks at a cluster.
     pub(super) fn person(&mut self, at: usize) -> Result<(), String> {
         self.slots[at].keeps_data()?;
-        if self.is_calm {
-            self.wants_to_be_asked(at)?;
+        let now = self.now;
+        if self.slots[at].troubled.take_if(|until| *until <= now).is_some() {
+            self.end_trouble(at);
         }
-        let orders = if self.is_calm { self.diligent(at) } else { self.whimsical(at) };
+        if self.slots[at].troubled.is_some() {
+            return self.whim(at);
+        }
+        self.wants_to_be_asked(at)?;
+        let orders = self.diligent(at);
+        self.order(at, orders)
+    }
+
+    /// A person says anything.
+    pub(super) fn whim(&mut self, at: usize) -> Result<(), String> {
+        let orders = self.whimsical(at);
+        self.order(at, orders)
+    }
+
+    /// The network of a cluster is whole again, and people begin anew.
+    pub(super) fn end_trouble(&mut self, at: usize) {
+        let slot = &mut self.slots[at];
+        (slot.world.blind, slot.world.partitioned) = (false, false);
+        slot.world.machines.values_mut().for_each(|machine| machine.reachable = true);
+        slot.world.settle();
+        (slot.troubled, slot.patience) = (None, Patience::default());
+        self.intake.deaf(at, false);
+        self.note_leader(at);
+    }
+
+    fn order(&mut self, at: usize, orders: Vec<Order>) -> Result<(), String> {
         for order in orders {
             if let Order::Attest { .. } = order {
                 self.slots[at].laws.lost_data();
@@ -119,7 +145,11 @@ impl Life {
         orders.extend(cell.state.losses.keys().map(|loss| Order::Ack(*loss, said())));
         let asked = cell.state.open_incidents().filter_map(|one| one.standing.as_ref());
         let reasons: Vec<&str> = asked.filter_map(|one| one.reason.as_deref()).collect();
-        if reasons.contains(&Reason::Permanence.label())
+        let takes_over = slot.is_helped
+            && slot.led_since.is_none()
+            && !slot.has_all_data()
+            && reasons.contains(&Reason::Attempts.label());
+        if (takes_over || reasons.contains(&Reason::Permanence.label()))
             && let Some(look) = cell.look()
         {
             let dead = |(_, member): &(&MemberName, &MemberState)| member.alive != Some(true);
@@ -131,6 +161,9 @@ impl Life {
                 Order::Attest { cluster, member, said: said(), terms }
             };
             orders.extend(members.into_iter().map(attest));
+        }
+        if takes_over {
+            orders.push(slot.rebuild_by_hand());
         }
         slot.mend(reasons.is_empty());
         self.note_leader(at);
@@ -169,6 +202,19 @@ impl Slot {
             }
             self.world.set(name.as_str(), State::Up);
         }
+    }
+
+    /// Ends what runs without data, which no run gets past, and orders the rebuild.
+    fn rebuild_by_hand(&mut self) -> Order {
+        let blank = self.world.machines.values_mut().filter(|machine| machine.data.is_none());
+        blank.for_each(|machine| machine.process = None);
+        Order::Run(Box::new(ByHand {
+            cluster: self.world.cluster.clone(),
+            playbook: "etcd-rebuild-hosts".into(),
+            params: BTreeMap::new(),
+            said: said(),
+            overrides: vec![Reason::Attempts, Reason::Backoff, Reason::Cooldown],
+        }))
     }
 
     fn has_all_data(&self) -> bool {

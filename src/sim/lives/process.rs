@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     super::world::subject,
+    faults::{Armed, Fault},
     laws::Laws,
     life::{Committing, EPOCH, Event, Kept, Life, Patience, Slot},
     report::Sabotage,
@@ -63,8 +64,12 @@ impl Slot {
             not_before: None,
             timer: None,
             last_at: EPOCH,
-            hurts: std::collections::VecDeque::new(),
-            kill: None,
+            hurts: Armed::default(),
+            kills: Armed::default(),
+            is_helped: false,
+            troubled: None,
+            struck_in: None,
+            urgent_in: None,
             wrongs: std::collections::BTreeMap::new(),
             busy: std::collections::BTreeMap::new(),
             led_since: Some(EPOCH),
@@ -94,7 +99,11 @@ impl Life {
         self.is_up = true;
         let last = self.slots.iter().map(|slot| slot.last_at).max().unwrap_or(EPOCH);
         let wall = Time(self.now.0 + self.wall);
-        self.ahead = wall.max(last).0 - self.now.0;
+        let ahead = wall.max(last).0 - self.now.0;
+        if self.wall != 0 && ahead != self.ahead {
+            *self.report.faults.entry(Fault::ClockJump).or_default() += 1;
+        }
+        self.ahead = ahead;
         let now = self.clock();
         self.intake.read_back(now)?;
         for at in 0..self.slots.len() {
@@ -114,9 +123,9 @@ impl Life {
             if !alerts.is_empty() && self.sabotage != Sabotage::ForgetsAlerts {
                 slot.inbox.push_back(Input::Alerts { alerts, forgotten: Vec::new(), arrived: now });
             }
-            self.advance(at)?;
         }
-        Ok(())
+        // only now: a kill at the first commit of one cell ends all of them
+        (0..self.slots.len()).try_for_each(|at| self.advance(at))
     }
 
     /// Ends the process, whatever is under way.
@@ -148,7 +157,7 @@ impl Life {
     /// Steps a cell as long as it can be.
     pub(super) fn advance(&mut self, at: usize) -> Result<(), String> {
         loop {
-            let now = self.clock();
+            let (now, hour) = (self.clock(), self.hour());
             let slot = &mut self.slots[at];
             let Some(cell) = slot.cell.as_ref().filter(|_| slot.committing.is_none()) else {
                 return Ok(());
@@ -164,6 +173,9 @@ impl Life {
             let when = now.max(slot.last_at);
             let step = cell.step(&inputs, when);
             self.report.steps += 1;
+            if step.next.is_urgent() && slot.urgent_in.replace(hour) != Some(hour) {
+                self.report.urgent_hours += 1;
+            }
             slot.laws.stepped(self.now)?;
             if step.records.is_empty() && step.observed.is_none() {
                 self.take_over(at, step, when)?;
@@ -197,7 +209,11 @@ impl Life {
 
     fn commit(&mut self, at: usize, committing: Committing) -> Result<(), String> {
         let has_records = !committing.step.records.is_empty();
-        if has_records && let Some((is_durable, down)) = self.slots[at].kill.take() {
+        if has_records && let Some((is_durable, down)) = self.slots[at].kills.chance() {
+            self.struck(
+                at,
+                if is_durable { Fault::KillAfterCommit } else { Fault::KillBeforeCommit },
+            );
             let hurt = if is_durable { None } else { Some(Hurt::NotDurable) };
             if is_durable {
                 self.keep(at, &committing)?;
@@ -211,8 +227,10 @@ impl Life {
                 self.perform(at, effect.clone())?;
             }
         }
-        let hurt = if has_records { self.slots[at].hurts.pop_front() } else { None };
-        self.report.hurt += u64::from(hurt.is_some());
+        let hurt = if has_records { self.slots[at].hurts.chance() } else { None };
+        if let Some(hurt) = hurt {
+            self.struck(at, Fault::of_commit(hurt));
+        }
         if matches!(hurt, None | Some(Hurt::UnknownThere)) {
             self.keep(at, &committing)?;
         }

@@ -2,11 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use super::faults::Fault;
+
 /// What a life came to.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// Cluster-hours.
-    pub hours: f64,
+    /// Cluster-hours in which a fault struck that cluster; no others are counted.
+    pub hours: u64,
+    /// Cluster-hours in which an incident or a run was open.
+    pub urgent_hours: u64,
+    /// Incidents that were opened.
+    pub incidents: u64,
+    /// Runs that were started.
+    pub runs: u64,
+    /// How often each kind of fault struck.
+    pub faults: BTreeMap<Fault, u64>,
     /// Steps of cells.
     pub steps: u64,
     /// Records that became durable.
@@ -17,10 +27,6 @@ pub struct Report {
     pub effects: u64,
     /// How often quorate was killed.
     pub kills: u64,
-    /// Commits that were not durable as they should be.
-    pub hurt: u64,
-    /// Questions at which something went wrong.
-    pub wrongs: u64,
     /// Majorities that were gone for good.
     pub losses: u64,
     /// Clusters that a run built anew.
@@ -38,15 +44,16 @@ pub struct Report {
 impl Report {
     /// Both together.
     pub fn add(&mut self, other: &Self) {
-        self.hours += other.hours;
         for (mine, theirs) in [
+            (&mut self.hours, other.hours),
+            (&mut self.urgent_hours, other.urgent_hours),
+            (&mut self.incidents, other.incidents),
+            (&mut self.runs, other.runs),
             (&mut self.steps, other.steps),
             (&mut self.records, other.records),
             (&mut self.looks, other.looks),
             (&mut self.effects, other.effects),
             (&mut self.kills, other.kills),
-            (&mut self.hurt, other.hurt),
-            (&mut self.wrongs, other.wrongs),
             (&mut self.losses, other.losses),
             (&mut self.rebuilt, other.rebuilt),
             (&mut self.recovered, other.recovered),
@@ -54,6 +61,9 @@ impl Report {
             (&mut self.undone, other.undone),
         ] {
             *mine += theirs;
+        }
+        for (fault, count) in &other.faults {
+            *self.faults.entry(*fault).or_default() += count;
         }
         for (reason, count) in &other.waits {
             *self.waits.entry(reason.clone()).or_default() += count;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{super::State, dice::Dice};
+use super::super::State;
 use crate::domain::rules::action::ErrorKind;
 
 /// A life of some clusters under one quorate.
@@ -17,7 +17,7 @@ pub struct Script {
     pub clusters: Vec<Kind>,
     /// When it ends, from its beginning.
     pub length: Duration,
-    /// From then on nothing goes wrong any more, and people do what they are asked.
+    /// From then on nothing goes wrong any more.
     pub calm_from: Duration,
     /// What happens, in order.
     pub events: Vec<Planned>,
@@ -32,6 +32,8 @@ pub struct Kind {
     pub budget: u64,
     /// Between two looks while all is well.
     pub look_every: Duration,
+    /// Whether a person runs the rebuild by hand once quorate's attempts are used up.
+    pub is_helped: bool,
 }
 
 /// Something that happens.
@@ -60,29 +62,47 @@ pub enum Happening {
     Write(i64),
     /// The alert's sender cannot reach us, or can again.
     Deaf(bool),
-    /// So many alerts about parts of the cluster, all at once.
-    Storm(u32),
+    /// Alerts about parts of the cluster, all at once.
+    Storm(Storm),
     /// The last delivery comes once more, so much later.
     Again(Duration),
+    /// The next delivery is so long on its way that later ones may come first.
+    Delayed(Duration),
+    /// The rule fires for so long, whatever the cluster does.
+    FalseAlarm(Duration),
+    /// For so long people say anything and mend nothing; then the network is whole again, and they do what they
+    /// are asked.
+    Trouble(Duration),
     /// Quorate is killed, and comes back.
     Kill(Duration),
-    /// Quorate is killed at the next commit of the cluster, before or after it is durable.
+    /// Quorate is killed at a commit of the cluster, before or after it is durable.
     KillAtCommit {
         /// Whether it is durable.
         is_durable: bool,
         /// How long it stays away.
         down: Duration,
+        /// How many commits go well before.
+        spared: u64,
     },
-    /// What becomes of the next commit of the cluster.
-    Commit(Hurt),
+    /// What becomes of a commit of the cluster, after so many that go well.
+    Commit(Hurt, u64),
     /// The machine of quorate is suspended.
     Suspended(Duration),
     /// The wall clock is set; seen at the next start.
     WallClock(i64),
-    /// Something goes wrong at the next question of this kind.
-    Wrong(Asked, Wrong),
-    /// A person says something.
+    /// Something goes wrong at a question of this kind, after so many that go well.
+    Wrong(Asked, Wrong, u64),
+    /// A person says anything.
     Person,
+}
+
+/// Many alerts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Storm {
+    /// How many.
+    pub count: u64,
+    /// How many of them are about a node that is not ready, and may open an incident each.
+    pub nodes: u64,
 }
 
 /// What becomes of a commit that is not durable as it should be.
@@ -135,130 +155,5 @@ pub enum Wrong {
 /// Members of every cluster.
 pub(super) const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 
-/// How long anything happens in a wild life.
-const WILD_FOR: Duration = Duration::from_hours(1);
-
-const ERRORS: [ErrorKind; 5] = [
-    ErrorKind::Timeout,
-    ErrorKind::Unavailable,
-    ErrorKind::Tool,
-    ErrorKind::Conflict,
-    ErrorKind::NotInSync,
-];
-
-impl Script {
-    /// A life in which anything happens for some hours; then it goes on quietly.
-    pub fn wild(seed: u64, clusters: usize, hours: u64) -> Self {
-        let mut dice = Dice::new(seed);
-        let clusters = (0..clusters).map(|_| kind(&mut dice)).collect::<Vec<_>>();
-        let length = Duration::from_secs(hours * 3600);
-        let calm_from = WILD_FOR;
-        let mut events = Vec::new();
-        for cluster in 0..clusters.len() {
-            let mut at = Duration::from_mins(10);
-            while at < calm_from {
-                events.push(Planned { at, cluster, what: anything(&mut dice) });
-                let most = if dice.one_in(3) { 1200 } else { 60 };
-                at += dice.seconds(1, most);
-            }
-        }
-        Self { seed, clusters, length, calm_from, events }.sorted()
-    }
-
-    /// A life in which each cluster loses its majority for good once, and what goes wrong beside that
-    /// is what a repair must bear: quorate is killed, commits fail, answers come late or twice.
-    pub fn losses(seed: u64, clusters: usize, hours: u64) -> Self {
-        let mut dice = Dice::new(seed);
-        let budget = 1_000_000;
-        let clusters: Vec<Kind> =
-            (0..clusters).map(|_| Kind { budget, ..kind(&mut dice) }).collect();
-        let mut events = Vec::new();
-        let mut last = Duration::ZERO;
-        for cluster in 0..clusters.len() {
-            let mut at = dice.seconds(600, 3600);
-            events.push(Planned { at, cluster, what: Happening::MajorityGone });
-            for _ in 0..dice.below(6) {
-                at += dice.seconds(1, 120);
-                events.push(Planned { at, cluster, what: bearable(&mut dice) });
-            }
-            last = last.max(at);
-        }
-        let calm_from = last + Duration::from_secs(1);
-        Self { seed, clusters, length: Duration::from_secs(hours * 3600), calm_from, events }
-            .sorted()
-    }
-
-    fn sorted(mut self) -> Self {
-        self.events.sort_by_key(|event| event.at);
-        self
-    }
-
-    /// Cluster-hours in it.
-    pub fn hours(&self) -> f64 {
-        #[expect(clippy::cast_precision_loss, reason = "a handful of clusters")]
-        let clusters = self.clusters.len() as f64;
-        self.length.as_secs_f64() / 3600.0 * clusters
-    }
-}
-
-fn kind(dice: &mut Dice) -> Kind {
-    let asks = !dice.one_in(2);
-    let budget = *dice.pick(&[0, 1000, 1_000_000]);
-    // most of a cluster's hours are quiet ones
-    let look_every = Duration::from_secs(if dice.one_in(12) { 10 } else { 300 });
-    Kind { asks, budget, look_every }
-}
-
-fn member(dice: &mut Dice) -> usize {
-    usize::try_from(dice.below(MEMBERS.len() as u64)).unwrap_or_default()
-}
-
-fn anything(dice: &mut Dice) -> Happening {
-    match dice.below(32) {
-        0 | 1 => Happening::Member(member(dice), State::Stopped),
-        2..=4 => Happening::Member(member(dice), State::Up),
-        5 if dice.one_in(3) => Happening::Member(member(dice), State::Gone),
-        5 => Happening::Member(member(dice), State::Silent),
-        6 if dice.one_in(4) => Happening::MajorityGone,
-        6 => Happening::Member(member(dice), State::Unreachable),
-        7 => Happening::Partition(dice.one_in(3)),
-        8 => Happening::Blind(dice.one_in(3)),
-        9..=11 => Happening::Write(i64::try_from(dice.below(50)).unwrap_or(1)),
-        12 => Happening::Deaf(dice.one_in(3)),
-        13 => Happening::Storm(u32::try_from(dice.below(200)).unwrap_or(1)),
-        14 => Happening::Again(dice.seconds(0, 900)),
-        15 => Happening::WallClock(i64::try_from(dice.below(7_200_000)).unwrap_or(0) - 3_600_000),
-        16..=19 => Happening::Person,
-        _ => bearable(dice),
-    }
-}
-
-fn bearable(dice: &mut Dice) -> Happening {
-    match dice.below(12) {
-        0 => Happening::Kill(dice.seconds(0, 300)),
-        1..=3 => Happening::KillAtCommit { is_durable: dice.one_in(2), down: dice.seconds(0, 120) },
-        4 => Happening::Commit(Hurt::NotDurable),
-        5 => Happening::Commit(Hurt::UnknownThere),
-        6 => Happening::Commit(Hurt::UnknownGone),
-        7 => Happening::Suspended(dice.seconds(1, 900)),
-        _ => Happening::Wrong(asked(dice), wrong(dice)),
-    }
-}
-
-fn asked(dice: &mut Dice) -> Asked {
-    *dice.pick(&[Asked::Look, Asked::RunLook, Asked::Before, Asked::Act, Asked::Act, Asked::Probe])
-}
-
-fn wrong(dice: &mut Dice) -> Wrong {
-    let kind = *dice.pick(&ERRORS);
-    match dice.below(8) {
-        0 => Wrong::Fails(kind),
-        1 => Wrong::FailsAfter(kind),
-        2 => Wrong::Hangs,
-        3 => Wrong::HangsAfter,
-        4 => Wrong::Lags(dice.seconds(1, 180)),
-        5 => Wrong::Panics,
-        6 => Wrong::Late,
-        _ => Wrong::Twice,
-    }
-}
+/// How long a life goes on once it is calm: a run that is open for two hours then breaks a law.
+pub(super) const CALM_FOR: Duration = Duration::from_mins(150);

@@ -1,11 +1,29 @@
 //! A script that fails, with as little in it as still fails.
 
-use super::script::Script;
+use std::time::Duration;
 
-/// Leaves out events, then clusters' worth of them, as long as the life still fails; `fails` lives it.
+use super::script::{CALM_FOR, Script};
+
+/// Less than this is not worth a life.
+const CUT_MIN: Duration = Duration::from_mins(5);
+
+/// Leaves out the end, then events, many at a time and at last one by one, as long as the life still fails; `fails` lives it.
 /// At most so many lives are lived.
 pub fn shrink(script: Script, mut lives: u32, fails: impl Fn(&Script) -> bool) -> Script {
     let mut best = script;
+    // first what makes each further life cheaper; up to its calm the shorter one is the same life
+    let mut cut = best.calm_from / 2;
+    while cut >= CUT_MIN && lives > 0 {
+        let mut less = best.clone();
+        less.calm_from = less.calm_from.saturating_sub(cut);
+        less.length = less.calm_from + CALM_FOR;
+        less.events.retain(|event| event.at < less.calm_from);
+        lives -= 1;
+        if fails(&less) {
+            best = less;
+        }
+        cut /= 2;
+    }
     let mut chunk = best.events.len().div_ceil(2).max(1);
     while lives > 0 {
         let mut at = 0;

@@ -12,7 +12,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use super::{Report, Sabotage, Script, live, shrink};
+use super::{Fault, Report, Sabotage, Script, live, shrink};
 use crate::{
     domain::rules::{self, Rules},
     targets::catalogue::catalogue,
@@ -104,20 +104,22 @@ fn all(scripts: &[Script]) -> Report {
 #[test]
 fn majorities_that_are_gone_are_recovered() {
     let scripts: Vec<Script> =
-        seeds(50, 5).into_iter().map(|seed| Script::losses(seed, 2, 40)).collect();
+        seeds(50, 5).into_iter().map(|seed| Script::losses(seed, 2)).collect();
     let report = all(&scripts);
-    assert!(report.losses >= 100 && report.hours >= 4_000.0, "{report:#?}");
+    assert!(report.losses >= 100, "{report:#?}");
     assert!(report.recovered * 100 >= report.losses * 95, "{report:#?}");
 }
 
-/// Whatever happens, in whatever order, no law is broken, and in the end everything is at rest.
+/// Whatever happens, in whatever order, no law is broken, and in the end everything is at rest. An hour
+/// counts only where a fault struck its cluster in it, and each kind of fault must have struck.
 #[test]
 fn nothing_that_happens_breaks_a_law() {
     let mut scripts = kept(&regressions());
-    scripts.extend(seeds(3, 1).into_iter().map(|seed| Script::wild(seed, 3, 84)));
+    scripts.extend(seeds(110, 4).into_iter().map(|seed| Script::wild(seed, 2, 24)));
     let report = all(&scripts);
-    assert!(report.hours >= 1_000.0, "{report:#?}");
-    assert!(report.kills > 0 && report.hurt > 0 && report.wrongs > 0, "{report:#?}");
+    assert!(report.hours >= 5_000, "{report:#?}");
+    let never: Vec<_> = Fault::ALL.iter().filter(|one| !report.faults.contains_key(one)).collect();
+    assert!(never.is_empty(), "never struck: {never:?}");
 }
 
 /// Two dozen clusters under one quorate lose their majority within the same hour, and each kill and each
@@ -125,7 +127,7 @@ fn nothing_that_happens_breaks_a_law() {
 #[test]
 fn two_dozen_clusters_that_are_lost_together_are_recovered() {
     let scripts: Vec<Script> =
-        seeds(2, 1).into_iter().map(|seed| Script::losses(seed, 24, 8)).collect();
+        seeds(2, 1).into_iter().map(|seed| Script::losses(seed, 24)).collect();
     let report = all(&scripts);
     // the fixed seeds alone have as many kills: a fresh one may draw hardly any
     assert!(report.losses >= 72 && report.kills > 24, "{report:#?}");
@@ -143,7 +145,7 @@ fn what_is_planted_is_found() {
         Sabotage::ForgetsAlerts,
     ];
     for sabotage in planted {
-        let scripts = (1..=12).map(|seed| Script::losses(seed, 2, 8));
+        let scripts = (1..=12).map(|seed| Script::losses(seed, 2));
         let mut lives = scripts.map(|script| lived(&script, &rules, sabotage));
         let found = lives.find_map(Result::err);
         assert!(found.is_some(), "{sabotage:?} was not noticed");
@@ -161,12 +163,13 @@ fn a_script_that_fails_is_made_smaller() {
     assert!(count(&script) > 1 && script.events.len() > 20);
     let small = shrink(script, 10_000, |less| count(less) > 0);
     assert_eq!((count(&small), small.events.len()), (1, 1));
+    assert!(small.calm_from.as_secs() < 12 * 3600, "{:?}", small.calm_from);
 }
 
 #[test]
 fn a_script_that_was_kept_fails_until_its_fault_is_mended() {
     let (rules, folder) = (shipped(), tempfile::tempdir().unwrap());
-    keep(&Script::losses(1, 1, 8), &rules, Sabotage::NeverActs, folder.path());
+    keep(&Script::losses(1, 1), &rules, Sabotage::NeverActs, folder.path());
     let [script] = kept(folder.path()).try_into().unwrap();
     assert_eq!(script.events.len(), 1);
     assert!(lived(&script, &rules, Sabotage::NeverActs).is_err());
