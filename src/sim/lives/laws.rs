@@ -106,6 +106,16 @@ impl Laws {
         Ok(())
     }
 
+    /// A person resumed the run: the undos and finalizers of the steps that it names begin anew, and the last
+    /// of them has the order that it had.
+    pub(super) fn resumed(&mut self, record: &Record) {
+        let Record::Run(record) = record else { return };
+        let RunEvent::RunResumed { retry, .. } = &record.event else { return };
+        let is_named =
+            |place: &Place| matches!(place, Place::Entry(key) if retry.contains(&key.step));
+        self.begun.retain(|(run, place, ..), _| *run != record.run || !is_named(place));
+    }
+
     /// Records are durable.
     pub(super) fn durable(
         before: Option<&ClusterState>,

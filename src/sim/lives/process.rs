@@ -247,6 +247,7 @@ impl Life {
             let body = record.encode().map_err(|error| format!("{error}: {record:?}"))?;
             slot.journal.push(Kept { kind: record.kind(), body, at: committing.at });
             slot.last_at = committing.at;
+            slot.laws.resumed(record);
             self.report.records += 1;
         }
         if let Some(observed) = &committing.step.observed {
