@@ -172,10 +172,11 @@ impl Performer {
                 self.spawn(name, leash.looks.clone(), Duration::MAX, work, failed);
             }
             Effect::Renew(run) => {
-                let work = async move {
-                    target.renew(run).await;
-                    Input::Wake
-                };
+                let work = async move { target.renew(run).await }.map(|()| Input::Wake);
+                self.spawn(name, leash.looks.clone(), limit, work, |_| Input::Wake);
+            }
+            Effect::Unclaim(run) => {
+                let work = async move { target.unclaim(run).await }.map(|()| Input::Wake);
                 self.spawn(name, leash.looks.clone(), limit, work, |_| Input::Wake);
             }
             Effect::Reconcile | Effect::Answer(..) => {} // the shell's own

@@ -33,7 +33,11 @@ pub use self::{
 };
 use crate::{
     domain::{
-        base::id::MemberName,
+        base::{
+            id::{MemberName, RunId},
+            time::Time,
+        },
+        etcd::claim::Claim,
         inventory::{Cluster, sample},
         rules::action::ErrorKind,
     },
@@ -222,6 +226,12 @@ impl FakeTarget {
         if let Some(data) = data {
             data.log = log;
         }
+    }
+
+    /// A host is back that was silent when this run ended: the run's claim still stands there.
+    pub fn show_claim(&self, run: RunId, since: Time) {
+        let by = "the model".to_owned();
+        self.world().claim = Some(Claim { run, by, since, silent: Duration::ZERO });
     }
 
     /// No control target answers us, or all do again.

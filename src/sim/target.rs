@@ -223,6 +223,10 @@ impl Target for FakeTarget {
         Box::pin(async {}) // no other quorate lives beside this one in the model
     }
 
+    fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.world().unclaim(run) })
+    }
+
     fn commands(&self, call: &Call) -> Vec<String> {
         vec![format!("{} {}", call.action, subject(call))]
     }

@@ -178,6 +178,11 @@ fn first_data(order: &[MemberName], member: &str) -> Option<Data> {
 }
 
 impl World {
+    /// Takes the claim back, where it is that of this run.
+    pub(super) fn unclaim(&mut self, run: RunId) {
+        self.claim.take_if(|claim| claim.run == run);
+    }
+
     /// The claim as its host shows it at this time.
     pub(super) fn claim_at(&self, now: Time) -> Option<Claim> {
         self.claim.clone().map(|claim| Claim { silent: now.since(claim.since), ..claim })

@@ -151,6 +151,12 @@ impl Target for HostsTarget {
         Box::pin(claims::renew(&self.cluster, run))
     }
 
+    fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            claims::give_back(&self.cluster, run).await;
+        })
+    }
+
     fn commands(&self, call: &Call) -> Vec<String> {
         let Ok(action) = carry::action(call) else { return Vec::new() };
         let (spec, on) = (action.spec(), On { cluster: &self.cluster, call });

@@ -118,6 +118,9 @@ pub trait Target: Send + Sync + Debug {
     /// Gives a sign of life of a run that has claimed the cluster.
     fn renew(&self, run: RunId) -> BoxFuture<'_, ()>;
 
+    /// Takes back the claim of a run, where it can be reached.
+    fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()>;
+
     /// The exact commands of a call, for a person who approves; holes as `<…>`.
     fn commands(&self, call: &Call) -> Vec<String>;
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     abandoned::etcdctl,
-    harness::{Etcd, Layout, Quorate, Setup, free_port},
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, free_port},
     losses::assert_losses_are_true,
     story::{
         CLUSTER, GRACE, alert, assert_new_cluster, assert_rebuilt, automatic, await_closed,
@@ -56,14 +56,20 @@ fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which()
     }
     assert_eq!((runs(&second), pids(&etcd)), (Vec::<Value>::new(), stopped));
 
+    let left = etcd.member("m1").data.join(".quorate/claim");
+    let claim = fs::read(&left).unwrap();
     fs::remove_file(&hold).unwrap();
     await_run(&first, &["succeeded"]);
     assert_rebuilt(&etcd, &first, 100);
     assert_new_cluster(&etcd, &before);
     assert_eq!(await_closed(&second, "etcd-quorum-lost"), "recovered_by_itself");
     assert_eq!((runs(&second).len(), runs(&first).len()), (0, 1));
-    let left = etcd.member("m1").data.join(".quorate/claim");
     assert!(!left.exists(), "the cluster is claimed by nobody any more");
+
+    // as on a host that was silent when the run ended
+    fs::write(&left, claim).unwrap();
+    cli(&first, &["plan", "etcd-start-members", "--cluster", CLUSTER]);
+    eventually(GENEROUS, "a claim that was left behind is taken back", || !left.exists());
 }
 
 /// Both wait for the end of the same grace.

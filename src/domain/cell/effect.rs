@@ -41,6 +41,8 @@ pub enum Effect {
     Unmark(FollowUp, Vec<Call>),
     /// Give a sign of life of a run that has claimed the cluster; brings back nothing but a `Wake`.
     Renew(RunId),
+    /// Take back the claim of a run that has finished; likewise.
+    Unclaim(RunId),
     /// Answer a person.
     Answer(Ticket, Result<Reply, OrderError>),
 }

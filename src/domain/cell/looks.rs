@@ -198,7 +198,7 @@ impl Draft {
         look.weigh(self.cell.known()); // this look may be the one that shows the end of the writes
         if !looked.is_shallow {
             self.warn(&look);
-            self.renew_claim(&look);
+            self.tend_claims(&look);
             self.time_next_full(&look, asked);
         }
         self.note_foreign(&look.evidence);

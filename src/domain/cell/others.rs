@@ -14,6 +14,18 @@ impl Cell {
         look.evidence.claims.iter().find(is_another)
     }
 
+    /// The claims that runs of ours have left behind: their hosts were silent when they ended. An action
+    /// cannot tell one from another quorate's.
+    pub(super) fn left_claims<'l>(
+        &'l self,
+        look: &'l Observation,
+    ) -> impl Iterator<Item = &'l Claim> {
+        look.evidence.claims.iter().filter(|claim| {
+            let finished = self.state.runs.get(&claim.run).and_then(|run| run.finished.as_ref());
+            claim.is_in_force() && finished.is_some_and(|(.., at)| *at < look.evidence.at)
+        })
+    }
+
     /// The voters that were added and never started, and what to do about them. No run adds a voter: it
     /// adds learners. The members' own lists name them where there is no quorum any more.
     pub(super) fn idle_voters(&self) -> Option<String> {
@@ -38,8 +50,10 @@ impl Cell {
 }
 
 impl Draft {
-    /// Has our own open run give a sign of life where one is due: it may wait for a person for days.
-    pub(super) fn renew_claim(&mut self, look: &Observation) {
+    /// Takes back what finished runs of ours have left, and has the open one give a sign of life where one is
+    /// due: it may wait for a person for days.
+    pub(super) fn tend_claims(&mut self, look: &Observation) {
+        self.effects.extend(self.cell.left_claims(look).map(|claim| Effect::Unclaim(claim.run)));
         let Some(run) = self.cell.state.open_run().map(|run| run.id) else { return };
         let is_due = |claim: &Claim| claim.run == run && claim.is_due();
         if look.evidence.claims.iter().any(is_due) {

@@ -324,6 +324,10 @@ impl Target for GatedPatient {
         self.0.renew(run)
     }
 
+    fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
+        self.0.unclaim(run)
+    }
+
     fn commands(&self, call: &Call) -> Vec<String> {
         assert!(!self.1.breaks_steps.load(Ordering::SeqCst), "a step breaks off for the test");
         self.0.commands(call)

@@ -2,7 +2,7 @@
 
 use super::bed::{Bed, QUORUM, said, three};
 use crate::{
-    domain::{incident::Closed, inventory::Mode, run::event::Outcome},
+    domain::{incident::Closed, inventory::Mode, rules::action::ErrorKind, run::event::Outcome},
     engine::commands::Order,
     sim::State,
 };
@@ -54,4 +54,19 @@ async fn a_cluster_that_another_quorate_gives_back_is_repaired() {
     asking.command(Order::Deny(run.id, said())).await.unwrap();
     let end = bed.until_rest(900).await.finished.map(|(outcome, ..)| outcome);
     assert_eq!(end, Some(Outcome::Succeeded));
+}
+
+/// Once each further attempt failed at it, and the cluster stayed without a quorum for a day.
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn the_claim_that_a_run_of_ours_left_behind_costs_no_attempt() {
+    let patient = three().fail("etcd.choose_survivor", 1, ErrorKind::Tool);
+    let bed = Bed::start(patient, Mode::Auto, 3).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let first = bed.until_rest(900).await;
+    bed.patient.show_claim(first.id, bed.now());
+    bed.until(1800, "its incident closes", async |bed| bed.closed().await.is_some()).await;
+    let ends: Vec<_> = bed.runs().await.into_iter().map(|run| run.finished.unwrap().0).collect();
+    assert_eq!(ends, [Outcome::Undone, Outcome::Succeeded]);
 }
