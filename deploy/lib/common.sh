@@ -30,6 +30,22 @@ since() {
     printf '%d.%d s' $((hundredths / 100)) $((hundredths % 100 / 10))
 }
 
+# tries COMMAND…: three attempts, as mirrors and networks fail for moments. Output only when the last one fails.
+tries() {
+    local attempt log
+    log=$(mktemp)
+    for attempt in 1 2 3; do
+        if "$@" >"$log" 2>&1; then
+            rm -f "$log"
+            return 0
+        fi
+        [ "$attempt" = 3 ] || { say "    attempt $attempt failed, trying again" && sleep "$attempt"; }
+    done
+    cat "$log" >&2
+    rm -f "$log"
+    return 1
+}
+
 # load_env: the tools' paths as exported variables, for a caller that runs them.
 load_env() {
     [ -r "$QUORATE_ENV" ] || die "$QUORATE_ENV is missing: run deploy/lib/install.sh"

@@ -43,22 +43,6 @@ step() {
 }
 done_step() { say "    done in $(since "$step_began")"; }
 
-# tries COMMAND…: three attempts, as mirrors and networks fail for moments. Output only when the last one fails.
-tries() {
-    local attempt log
-    log=$(mktemp)
-    for attempt in 1 2 3; do
-        if "$@" >"$log" 2>&1; then
-            rm -f "$log"
-            return 0
-        fi
-        [ "$attempt" = 3 ] || { say "    attempt $attempt failed, trying again" && sleep "$attempt"; }
-    done
-    cat "$log" >&2
-    rm -f "$log"
-    return 1
-}
-
 need_root() {
     [ "$(id -u)" = 0 ] || die "missing: $1. Installing them needs root: run this as root, or install them yourself."
 }

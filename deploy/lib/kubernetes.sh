@@ -1,4 +1,5 @@
-# A real Kubernetes control plane for the tests, and kwok, which plays the kubelets. Sourced by install.sh.
+# A real Kubernetes control plane for the tests, and kwok, which plays the kubelets. Sourced by install.sh
+# and tests/versions/kubernetes.
 #
 # The control plane is taken from $KUBEBUILDER_ASSETS, PATH or the cache; where there is none, from conda-forge by
 # micromamba, else it is built from its Go modules. kwok is in no distribution, so it is built. All of it is kept.
@@ -21,8 +22,16 @@ build_go() {
     mkdir -p "$dir" && (cd "$module" && CGO_ENABLED=0 tries go build -trimpath -ldflags "-s -w $flags" -o "$dir/" "$@")
 }
 
+module_version() { sed -n 's/^require k8s.io\/kubernetes //p' "$root/deploy/lib/go/kubernetes/go.mod"; }
+
+# build_kubernetes DIR
+build_kubernetes() {
+    build_go kubernetes "$1" "-X k8s.io/component-base/version.gitVersion=$(module_version)" \
+        k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl,kubelet,kubeadm} ||
+        die "go could not build Kubernetes"
+}
+
 find_kubernetes() {
-    local version
     kubernetes_bin=${KUBEBUILDER_ASSETS:-$(dirname "$(command -v kube-apiserver || say /)")}
     has_kubernetes "$kubernetes_bin" && return
     kubernetes_bin="$kubernetes_dir/bin"
@@ -35,10 +44,7 @@ find_kubernetes() {
     else
         need_go Kubernetes
         step "Kubernetes, built from source once and kept in $kubernetes_dir" "5–10 min on two cores"
-        version=$(sed -n 's/^require k8s.io\/kubernetes //p' "$root/deploy/lib/go/kubernetes/go.mod")
-        build_go kubernetes "$kubernetes_bin" "-X k8s.io/component-base/version.gitVersion=$version" \
-            k8s.io/kubernetes/cmd/{kube-apiserver,kube-controller-manager,kube-scheduler,kubectl,kubelet,kubeadm} ||
-            die "go could not build Kubernetes"
+        build_kubernetes "$kubernetes_bin"
     fi
     has_kubernetes "$kubernetes_bin" || die "$kubernetes_bin lacks a part of the control plane, kubectl, kubelet or kubeadm"
     done_step
