@@ -111,18 +111,20 @@ fn assert_order(quorate: &Quorate) {
     tell(&format!("from the decision until the new kubelet had lived for 2 s: {took:#}"));
 }
 
-/// These may be empty where there is no Kubernetes, as in the demo that asks all others.
+/// These show only zeros where there is no Kubernetes, as in the demo that asks all others.
 #[track_caller]
 fn assert_panels_have_data(prometheus: &Prometheus) {
-    for (dashboard, title, value) in [
-        ("cluster", "Are the API servers up?", 0.0),
-        ("cluster", "How are the nodes?", 4.0),
-        ("fleet", "How are the nodes?", 4.0),
+    let ready = r#"and on (verdict) quorate_nodes{verdict="ready"}"#;
+    for (dashboard, title, series, value) in [
+        ("cluster", "Are the API servers up?", "", 0.0),
+        ("cluster", "How are the nodes?", ready, 4.0),
+        ("fleet", "How are the nodes?", ready, 4.0),
     ] {
         let file = fs::read(repository(&format!("dashboards/{dashboard}.json"))).unwrap();
         let all: Value = serde_json::from_slice(&file).unwrap();
         let panel = all["panels"].as_array().unwrap().iter().find(|panel| panel["title"] == title);
         let query = text(&panel.unwrap()["targets"][0]["expr"]).replace("$cluster", CLUSTER);
+        let query = format!("({query}) {series}");
         eventually(GENEROUS, title, || prometheus.query(&query) == Some(value));
     }
 }
