@@ -3,9 +3,11 @@
 //! Taints are one list, of which nobody owns a part. It is changed as a whole, and only as it was read; beside
 //! it an annotation says which of them are ours, and only those are taken off.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
 
+use futures::future::join_all;
 use serde_json::{Value as Json, json};
+use tokio::{net::TcpStream, time::timeout};
 
 use super::subject::{Subject, kubectl, node, owned, owners, uid, word};
 use crate::{
@@ -25,6 +27,12 @@ const OURS: &str = "quorate.dev/tainted-by";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// A cloud's word that the machine is off.
 const SHUT_DOWN: &str = "node.cloudprovider.kubernetes.io/shutdown";
+/// Those of sshd and the kubelet: a firewall that lets anything through to a node lets these.
+const PORTS: [u16; 2] = [22, 10250];
+/// A kubelet may write any number of them.
+const ADDRESSES_MAX: usize = 8;
+/// Time for three tries of the kernel.
+const CONNECT: Duration = Duration::from_secs(4);
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 const VERBS: &[Verbs] =
     &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
@@ -113,7 +121,7 @@ impl Action for Put {
             let subject = Subject::of(on).await?;
             let taint = Taint::of(on.call);
             if taint.key == OUT_OF_SERVICE {
-                must_be_off(&subject, on.call.text("off"))?;
+                must_be_off(&subject, on.call.text("off")).await?;
             }
             let run = on.call.run.to_string();
             let is_done = owners(&subject.object, OURS).get(&taint.name()) == Some(&run);
@@ -151,8 +159,8 @@ fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failur
 }
 
 /// Only for a machine that is off is it harmless to take its volumes away. That nobody hears from it proves
-/// nothing; that its kubelet speaks proves the opposite.
-fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
+/// nothing; that its kubelet speaks proves the opposite, and so does any sign of life at its address.
+async fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
     let refused = |why: &str| {
         let message =
             format!("the taint {OUT_OF_SERVICE} is only for a machine that is off: {why}");
@@ -162,12 +170,35 @@ fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
         return refused("its kubelet answers");
     }
     let is_shut_down = taints(&subject.object).iter().any(|taint| taint["key"] == SHUT_DOWN);
-    if !is_shut_down && off.is_none_or(|off| off.trim().is_empty()) {
+    if is_shut_down {
+        return Ok(());
+    }
+    if off.is_none_or(|off| off.trim().is_empty()) {
         return refused(
             "neither its cloud nor anybody else says so. Look at its power, and name in `off` who did",
         );
     }
-    Ok(())
+    sign_of_life(&subject.object).await.map_or(Ok(()), |address| {
+        refused(&format!(
+            "something answers at its address {address}. See whether another one was switched off; where a \
+             firewall answers for it, leave `off` out"
+        ))
+    })
+}
+
+/// An address of the node at which a connection is taken or refused: a kernel does either without any service.
+async fn sign_of_life(node: &Json) -> Option<IpAddr> {
+    let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+    let own = addresses.filter(|one| one["type"] == "InternalIP");
+    let own: Vec<IpAddr> = own.filter_map(|one| one["address"].as_str()?.parse().ok()).collect();
+    let tries = own.into_iter().take(ADDRESSES_MAX).flat_map(|own| PORTS.map(|port| (own, port)));
+    let tries: Vec<_> = tries.map(answers).collect();
+    join_all(tries).await.into_iter().flatten().next()
+}
+
+async fn answers((address, port): (IpAddr, u16)) -> Option<IpAddr> {
+    let refusal = timeout(CONNECT, TcpStream::connect((address, port))).await.ok()?.err();
+    refusal.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused).then_some(address)
 }
 
 /// `kubernetes.untaint`.
