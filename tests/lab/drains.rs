@@ -187,7 +187,7 @@ fn a_drain_keeps_to_what_is_allowed(kubernetes: &Kubernetes) {
     kubernetes.make(PODS, &bare);
     let refused = ours.try_("kubernetes.drain", &[("node", "n2")]).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::RefusedByGuard);
-    assert!(refused.message.contains("default/bare"), "{refused}");
+    assert!(refused.message.contains("default/bare") && refused.did_nothing, "{refused}");
     let is_ending = |pod: &Json| pod["metadata"]["deletionTimestamp"].is_string();
     assert!(!pods_of(kubernetes, "n2").iter().any(is_ending), "nothing was evicted");
 
@@ -204,6 +204,8 @@ fn a_drain_keeps_to_what_is_allowed(kubernetes: &Kubernetes) {
     let held = ours.try_for(Duration::from_secs(12), &drain).unwrap_err();
     assert_eq!(held.kind, ErrorKind::RefusedByGuard, "{held}");
     assert!(held.message.contains("keep-web") && !held.message.contains("bare"), "{held}");
+    assert!(!held.did_nothing, "the bare one was evicted");
+    assert!(ours.try_for(Duration::from_secs(12), &drain).unwrap_err().did_nothing);
     another_try_is_the_same_drain(&ours, &drain);
     kubernetes.delete(&format!("{budgets}/keep-web"));
     let done = ours.try_for(GENEROUS, &drain).unwrap().output;
@@ -252,6 +254,14 @@ fn what_a_dead_kubelet_keeps_is_told_and_not_forced(kubernetes: &Kubernetes) {
     assert_eq!(stuck, 2, "{:?}", done.output);
     let refused = ours.try_("kubernetes.taint", &out).unwrap_err();
     assert_eq!(refused.kind, ErrorKind::RefusedByGuard);
+    // whether an sshd listens there or not: only a machine that runs refuses a connection
+    let stands_at = |addresses: Json| {
+        kubernetes.patch("/api/v1/nodes/n3/status", &json!({"status": {"addresses": addresses}}));
+    };
+    stands_at(json!([{"type": "InternalIP", "address": "127.0.0.1"}]));
+    let refused = ours.try_("kubernetes.taint", &off).unwrap_err();
+    assert!(refused.message.contains("something answers at its address 127.0.0.1"), "{refused}");
+    stands_at(Json::Null);
     assert!(ours.changes("kubernetes.taint", &off));
     eventually(GENEROUS, "its pods are gone", || !uids().iter().any(|uid| old.contains(uid)));
     assert!(ours.changes("kubernetes.untaint", &out));

@@ -397,6 +397,9 @@ pub struct Failure {
     /// something of the call may still be at work, or what it would move was used by another hand.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub still_running: bool,
+    /// Whether it is certain that the call changed nothing. Without it, it may have.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub did_nothing: bool,
     /// What a script of people's own had said until then. It is kept with the run and in no log: nobody
     /// knows what is in it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -406,7 +409,14 @@ pub struct Failure {
 impl Failure {
     /// A failure of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), still_running: false, output: String::new() }
+        let (message, output) = (message.into(), String::new());
+        Self { kind, message, still_running: false, did_nothing: false, output }
+    }
+
+    /// The same, of a call that is known to have changed nothing.
+    #[must_use]
+    pub fn before_any_change(self) -> Self {
+        Self { did_nothing: true, ..self }
     }
 
     /// Whether what was asked could not be reached, or did not answer: it may a little later.

@@ -314,11 +314,13 @@ impl Run {
         kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.action.as_str(), call.traits.changes)))
     }
 
-    /// A step with such an action that has begun, and whose only try was neither denied nor found nothing to do.
+    /// A step with such an action that has begun, and whose only try was neither refused at once nor found nothing to do.
     pub fn may_have_done(&self, such: impl Fn(&str) -> bool) -> Option<&Path> {
         let did_nothing = |row: &StepRun| match &row.stage {
             Stage::Done { changed, .. } => !changed,
-            Stage::Failed { failure, .. } => failure.kind == ErrorKind::Denied,
+            Stage::Failed { failure, .. } => {
+                failure.did_nothing || failure.kind == ErrorKind::Denied
+            }
             Stage::Started | Stage::Doubted { .. } | Stage::Skipped | Stage::Disproved => false,
         };
         let begun = self.steps.iter().filter(|(_, row)| row.started);

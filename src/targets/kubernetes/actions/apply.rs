@@ -130,7 +130,8 @@ impl Action for Apply {
             let (server, _) = find(on.cluster, "/version").await?;
             // none is written unless all may be
             for wanted in &all {
-                again(|| as_shown(&server, on.call, wanted)).await?;
+                let shown = again(|| as_shown(&server, on.call, wanted)).await;
+                shown.map_err(Failure::before_any_change)?;
             }
             for (nth, wanted) in all.iter().enumerate() {
                 let written = again(|| write(&server, on.call, wanted)).await;

@@ -92,12 +92,14 @@ impl Action for Drain {
     fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let spent = spent(before);
-            let subject = Subject::of(on).await?;
-            let mut drained = Drained::of(&subject, &allowed(on.call)).await?;
+            let subject = Subject::of(on).await.map_err(Failure::before_any_change)?;
+            let drained = Drained::of(&subject, &allowed(on.call)).await;
+            let mut drained = drained.map_err(Failure::before_any_change)?;
             drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
             let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await);
             let stuck = stuck.map_err(|failure| match drained.evicted {
-                0 => failure,
+                0 if drained.is_in_doubt => failure,
+                0 => failure.before_any_change(),
                 some => partly(&format!("{some} pods were evicted"), failure),
             })?;
             let count = i64::try_from(all).unwrap_or(i64::MAX);
@@ -144,6 +146,8 @@ struct Drained {
     told: BTreeSet<String>,
     /// How many of them by this try.
     evicted: usize,
+    /// Whether an eviction got no clear answer: it may have been taken.
+    is_in_doubt: bool,
     /// Why the others are not, and since when that is known.
     blocked: BTreeMap<String, (String, Instant)>,
 }
@@ -153,6 +157,7 @@ enum Answer {
     Taken,
     Gone,
     Blocked(String),
+    Unclear(String),
 }
 
 async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
@@ -207,7 +212,7 @@ impl Drained {
         let told = told.map(|pod| pod.metadata.uid.clone()).collect();
         let was_cordoned = is_cordoned(&subject.object);
         let (node, blocked) = (node.to_owned(), BTreeMap::new());
-        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, blocked })
+        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, is_in_doubt: false, blocked })
     }
 
     /// Until all are gone, or only such are left as never will be.
@@ -261,11 +266,17 @@ impl Drained {
         });
         let answers: Vec<_> = answers.buffer_unordered(AT_ONCE).collect().await;
         self.evicted += answers.iter().filter(|(_, one)| matches!(one, Ok(Answer::Taken))).count();
+        self.is_in_doubt |= answers.iter().any(|(_, one)| match one {
+            Ok(answer) => matches!(answer, Answer::Unclear(_)),
+            Err(failure) => failure.may_pass(),
+        });
         for (uid, answer) in answers {
             match answer? {
                 Answer::Taken => drop(self.told.insert(uid)),
                 Answer::Gone => drop(self.left.remove(&uid)),
-                Answer::Blocked(why) => drop(self.blocked.insert(uid, (why, Instant::now()))),
+                Answer::Blocked(why) | Answer::Unclear(why) => {
+                    self.blocked.insert(uid, (why, Instant::now()));
+                }
             }
         }
         Ok(())
@@ -315,7 +326,8 @@ async fn evict(server: &Server, pod: &Pod) -> Result<Answer, Failure> {
     match refusal.code() {
         404 => Ok(Answer::Gone),
         // another one of this name, a budget that changed, or a server that is busy: the next list tells
-        0 | 409 | 503 | 504 => Ok(Answer::Blocked(refusal.failure.message)),
+        409 => Ok(Answer::Blocked(refusal.failure.message)),
+        0 | 503 | 504 => Ok(Answer::Unclear(refusal.failure.message)),
         429 => Ok(Answer::Blocked(cause(&refusal, "DisruptionBudget"))),
         403 if refusal.has_cause("NamespaceTerminating") => {
             Ok(Answer::Blocked("its namespace is being deleted".into()))

@@ -94,7 +94,7 @@ async fn restart(on: On<'_>) -> Result<Done, Failure> {
     // the time of the step: once more is no second restart
     let at = on.call.started_at.to_string();
     let change = |object: &Json| {
-        must_roll(object)?;
+        must_roll(object).map_err(Failure::before_any_change)?;
         let annotations = &object["spec"]["template"]["metadata"]["annotations"];
         let wanted = json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED: at}}}}});
         Ok((annotations[RESTARTED] != at.as_str()).then_some(wanted))

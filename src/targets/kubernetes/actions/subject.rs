@@ -131,5 +131,5 @@ pub(super) fn word<'c>(call: &'c Call, name: &str, hole: &'c str) -> &'c str {
 /// A failure after some of the work was done for good. Of a call that was denied it would be thought that none was.
 pub(super) fn partly(done: &str, failure: Failure) -> Failure {
     let kind = if failure.kind == ErrorKind::Denied { ErrorKind::Other } else { failure.kind };
-    Failure { kind, message: format!("{done}, then: {failure}"), ..failure }
+    Failure { kind, message: format!("{done}, then: {failure}"), did_nothing: false, ..failure }
 }
