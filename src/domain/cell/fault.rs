@@ -303,10 +303,17 @@ impl FaultDomain for Api {
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
-        let said = |seen: &NodesObservation| {
-            (seen.servers.verdict.label().into(), seen.servers.reason.clone())
+        let Some(NodesObservation { servers, nodes, .. }) = cell.nodes_seen() else {
+            return unseen(cell);
         };
-        cell.nodes_seen().map_or_else(|| unseen(cell), said)
+        let down = servers.servers.iter().filter(|one| one.standing.is_ready() != Some(true));
+        let down = down.filter_map(|one| one.host.as_ref());
+        let kept = down.filter(|host| nodes.as_ref().is_some_and(|all| all.keeps_away(host)));
+        let kept = kept.map(|host| {
+            format!("the node of {host} is cordoned or being worked on, so its server is left down")
+        });
+        let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(kept).collect();
+        (servers.verdict.label().into(), reasons.join("; "))
     }
 }
 

@@ -119,7 +119,7 @@ fn at_work(cell: &Cell) -> Option<Conflict> {
         let run = cell.left_claims(cell.look()?).next()?.run;
         Some(format!(
             "{run} is over, and its claim still stands (.quorate/claim in a member's data directory): it is being \
-             taken back, and counts for an hour at most"
+             taken back. Where that fails the log says why; it counts for an hour at most, or until you remove it"
         ))
     })?;
     Some(Conflict { text, needs_person: false })

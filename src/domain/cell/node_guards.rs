@@ -121,13 +121,17 @@ fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(),
         return Ok(());
     }
     let why = |host| {
-        if going.contains(&host) { ", and its node is being worked on, or gone" } else { "" }
+        if going.contains(&host) {
+            ", and its node is being worked on, gone, or not known as that host's"
+        } else {
+            ""
+        }
     };
     let others: Vec<String> =
         others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
     Err(if others.is_empty() {
         "it is of the control plane, and no other one is known that would go on: name those hosts in the \
-         inventory with `control_plane: true`"
+         inventory with `control_plane: true`. For the only one `quorate run` asks"
             .into()
     } else {
         format!(

@@ -278,6 +278,12 @@ fn excluded(node: &Node, was_ready: bool, now: Time) -> Option<Why> {
 }
 
 impl Judgement {
+    /// Whether somebody works on the node of this host. While the nodes cannot be read nobody knows of that.
+    pub fn keeps_away(&self, host: &HostName) -> bool {
+        let is_kept = |node: &NodeState| node.host.as_ref() == Some(host) && node.is_kept_away();
+        self.unread.is_none() && self.nodes.values().any(is_kept)
+    }
+
     /// How many nodes there are of each verdict.
     pub fn counts(&self) -> BTreeMap<Verdict, usize> {
         let mut counts = BTreeMap::new();

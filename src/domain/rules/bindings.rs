@@ -200,18 +200,16 @@ pub fn with_services(hosts: Option<&Value>, seen: &Hosts) -> Value {
     Value::Map(Arc::new(all))
 }
 
-/// `api`: the API servers. While none answers nobody knows who works on their nodes, and none is kept away.
+/// `api`: the API servers.
 pub fn api_value(judgement: &Servers, nodes: Option<&Nodes>) -> Value {
-    let nodes = nodes.filter(|nodes| nodes.unread.is_none()).into_iter();
-    let nodes = nodes.flat_map(|nodes| nodes.nodes.values());
     let servers = judgement.servers.iter().filter_map(|server| {
         // behind a balancer only its host can say so: it is not to be restarted, nor waited for in vain
         let is_ready_there = (server.standing == servers::Standing::Unreached).then_some(true);
         let ready = server.standing.is_ready().or(is_ready_there);
         let ready = ready.map(|ready| ("ready", Value::Bool(ready)));
-        let host = ("host", Value::str(server.host.as_ref()?.as_str()));
-        let is_kept_away =
-            nodes.clone().any(|node| node.host == server.host && node.is_kept_away());
+        let host = server.host.as_ref()?;
+        let is_kept_away = nodes.is_some_and(|nodes| nodes.keeps_away(host));
+        let host = ("host", Value::str(host.as_str()));
         Some(Value::map([host, ("kept_away", Value::Bool(is_kept_away))].into_iter().chain(ready)))
     });
     let servers: Vec<Value> = servers.collect();

@@ -113,6 +113,8 @@ async fn a_server_whose_node_is_worked_on_is_left_down_while_another_one_serves(
     bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
     bed.pass(600).await;
     assert!(bed.runs().await.is_empty());
+    let told = format!("{:?}", bed.incidents().await);
+    assert!(told.contains("the node of h-m1 is cordoned"), "{told}");
     bed.patient.set_plane("h-m2", Stopped);
     assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
     assert!(bed.patient.serves("h-m2") && !bed.patient.serves("h-m1"));

@@ -182,6 +182,13 @@ pub(crate) async fn give_back(cluster: &Cluster, run: RunId) -> bool {
 }
 
 async fn give_back_of(cluster: &Cluster, members: &[&Member], run: RunId) -> bool {
-    let given = members.iter().map(|member| at(cluster, member, Work::GiveBack(run)));
-    join_all(given).await.into_iter().flatten().any(|found| matches!(found, Found::Given(true)))
+    let given = members.iter().map(async |member| {
+        let found = at(cluster, member, Work::GiveBack(run)).await;
+        // of a host that is silent enough is said elsewhere
+        if let Some(failure) = found.as_ref().err().filter(|failure| !failure.may_pass()) {
+            tracing::warn!(cluster = %cluster.name, member = %member.name, %run, "a claim cannot be taken back: {failure}");
+        }
+        matches!(found, Ok(Found::Given(true)))
+    });
+    join_all(given).await.contains(&true)
 }
