@@ -15,7 +15,7 @@ spec:
   params:
     node: {type: node, required: true}
     allow: {type: list, default: []}    # as `kubernetes.drain` has it: emptydir, unmanaged
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
+    despite: {type: list, default: []}  # healers that you answer for: karpenter, cluster-api, medik8s, system-upgrade
   timeout: 1h
   steps:
     - name: ask

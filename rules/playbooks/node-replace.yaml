@@ -19,7 +19,7 @@ spec:
     off: {type: string}             # "power off by ipmitool, 14:02": who saw that the machine is off, and how
     hook: {type: string}            # https://…, asked by POST
     token_file: {type: string, default: /dev/null}    # the value of the header `authorization`
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
+    despite: {type: list, default: []}  # healers that you answer for: karpenter, cluster-api, medik8s, system-upgrade
   timeout: 2h
   steps:
     - name: needed
@@ -37,7 +37,7 @@ spec:
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
     - name: can
       expect:
-        that: 'has(params.hook) || "cluster-api" in steps.healers.output.paused'
+        that: 'has(params.hook) || steps.healers.output.has_machine'
         message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}

@@ -13,7 +13,7 @@ spec:
   destroys: nothing
   params:
     node: {type: node, required: true}
-    despite: {type: list, default: []}  # healers that cannot be paused and that you answer for: karpenter, cluster-api, medik8s
+    despite: {type: list, default: []}  # healers that you answer for: karpenter, cluster-api, medik8s, system-upgrade
   timeout: 20m
   steps:
     - name: look

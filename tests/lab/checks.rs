@@ -148,6 +148,47 @@ impl<'k> Covered<'k> {
         set_status(above, of_machines, &json!({"observedGeneration": 3, "targets": ["n4"]}));
     }
 
+    /// It counts only the machines that it looks at: with one unhealthy one less it would replace the others.
+    fn a_check_that_holds_back_is_not_let_loose(&self) {
+        let Self { above, ours, machine, of_machines, .. } = self;
+        set_status(above, of_machines, &conditions("RemediationAllowed", "False"));
+        let version = || above.get(machine)["metadata"]["resourceVersion"].clone();
+        let untouched = version();
+        assert_refused(ours, PAUSE, &[N4[0], ("despite", "medik8s")], "too many are unhealthy");
+        let despite = [N4[0], ("despite", "medik8s,cluster-api")];
+        let output = ours.try_(PAUSE, &despite).unwrap().output.to_json();
+        assert_eq!(output["paused"], json!(["cluster-autoscaler"]));
+        assert_eq!((&output["has_machine"], version()), (&json!(true), untouched));
+        assert!(ours.changes(RESUME, &N4));
+        set_status(above, of_machines, &conditions("RemediationAllowed", "True"));
+    }
+
+    /// What they leave behind stays for as long as the node is ill, or longer.
+    fn those_that_have_given_up_can_be_answered_for(&self) {
+        let Self { kubernetes, above, ours, machine, of_nodes, .. } = self;
+        let at = "2026-01-02T03:04:05Z";
+        let tried = json!([{"name": "n4", "remediations": [{"started": at, "timedOut": at}]}]);
+        let status = json!({"unhealthyNodes": tried, "inFlightRemediations": {"n4": at}});
+        set_status(kubernetes, of_nodes, &status);
+        let mut cannot = conditions("OwnerRemediated", "False");
+        cannot["conditions"][0]["reason"] = json!("CannotBeRemediated");
+        set_status(above, machine, &cannot);
+        let refused = ours.try_(PAUSE, &N4).unwrap_err().message;
+        for told in ["has tried the node in vain", "says that it cannot replace it"] {
+            assert!(refused.contains(told), "{told} is not told: {refused}");
+        }
+        paused_despite(ours, "n4", "medik8s,cluster-api");
+        assert!(ours.changes(RESUME, &N4));
+
+        let [asked, well] = [("OwnerRemediated", "False"), ("HealthCheckSucceeded", "True")]
+            .map(|(name, status)| conditions(name, status)["conditions"][0].clone());
+        set_status(above, machine, &json!({"conditions": [asked, well]}));
+        paused_despite(ours, "n4", "medik8s,cluster-api");
+        assert!(ours.changes(RESUME, &N4));
+        let status = json!({"unhealthyNodes": null, "inFlightRemediations": null});
+        set_status(kubernetes, of_nodes, &status);
+    }
+
     fn the_run_goes_on_once_both_have_answered(&self) {
         let Self { kubernetes, above, ours, of_nodes, of_machines, .. } = self;
         let paused = thread::scope(|scope| {
@@ -203,6 +244,8 @@ pub(crate) fn are_read_paused_and_heard(kubernetes: &Kubernetes, above: &Kuberne
     let covered = Covered::make(kubernetes, above);
     covered.those_that_do_not_answer_keep_the_run_away();
     covered.what_one_began_before_it_answered_is_seen();
+    covered.a_check_that_holds_back_is_not_let_loose();
+    covered.those_that_have_given_up_can_be_answered_for();
     covered.the_run_goes_on_once_both_have_answered();
     covered.one_at_work_on_the_node_keeps_the_run_away();
 }

@@ -140,6 +140,24 @@ fn karpenter_is_answered_for_and_kept_from_disrupting(kubernetes: &Kubernetes) {
     assert_eq!(notes(kubernetes, path), theirs, "a person's stays");
 }
 
+/// A plan without `cordon` and `drain` leaves no mark on the node, and knows it by its host's name.
+fn a_node_that_is_being_upgraded_is_left_alone(kubernetes: &Kubernetes) {
+    kubernetes.define_upgrades();
+    let labels = json!({"kubernetes.io/hostname": "five"});
+    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "n5", "labels": labels}}));
+    let plans = "/apis/upgrade.cattle.io/v1/namespaces/default/plans";
+    let plan = json!({
+        "apiVersion": "upgrade.cattle.io/v1", "kind": "Plan", "metadata": {"name": "kernel"},
+        "status": {"applying": ["five"]},
+    });
+    kubernetes.make(plans, &plan);
+    let (ours, n5) = (Hands::on(kubernetes), [("node", "n5")]);
+    assert_refused(&ours, "kubernetes.pause_healers", &n5, "Plan default/kernel");
+    assert_eq!(paused_despite(&ours, "n5", "system-upgrade"), json!(["cluster-autoscaler"]));
+    kubernetes.patch(&format!("{plans}/kernel"), &json!({"status": {"applying": ["n1"]}}));
+    assert!(ours.changes("kubernetes.pause_healers", &n5));
+}
+
 fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes) {
     let (pause, resume) = ("kubernetes.pause_gitops", "kubernetes.resume_gitops");
     let make = |version: &str, kind: &str, spec: Value| {
@@ -202,5 +220,6 @@ fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
     machines_are_paused_and_deleted_where_they_are(&kubernetes, &above);
     what_deploys_a_workload_is_paused(&kubernetes, &above);
     karpenter_is_answered_for_and_kept_from_disrupting(&kubernetes);
+    a_node_that_is_being_upgraded_is_left_alone(&kubernetes);
     checks::are_read_paused_and_heard(&kubernetes, &above);
 }

@@ -13,7 +13,7 @@ use crate::{
     harness::{
         Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, eventually_some, repository,
     },
-    healers::{daemon_set, machine},
+    healers::{daemon_set, machine, notes},
     nodes::prompt,
     story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
 };
@@ -68,6 +68,16 @@ fn is_clean(kubernetes: &Kubernetes, node: &str) -> bool {
     })
 }
 
+fn without(role: &Value, verb: &str, resource: &str) -> Value {
+    let mut less = role.clone();
+    less["rules"].as_array_mut().unwrap().retain_mut(|rule| {
+        let is_it = rule["resources"][0] == resource;
+        rule["verbs"].as_array_mut().unwrap().retain(|one| !is_it || one != verb);
+        rule["verbs"] != json!([])
+    });
+    less
+}
+
 /// With one verb less the playbook says which, and leaves nothing on the node. Then it is given its role.
 #[track_caller]
 pub(crate) fn assert_lacks(
@@ -77,13 +87,7 @@ pub(crate) fn assert_lacks(
     [verb, resource, node]: [&str; 3],
 ) {
     let role = Kubernetes::role_for(&playbook[..1]);
-    let mut less = role.clone();
-    less["rules"].as_array_mut().unwrap().retain_mut(|rule| {
-        let is_it = rule["resources"][0] == resource;
-        rule["verbs"].as_array_mut().unwrap().retain(|one| !is_it || one != verb);
-        rule["verbs"] != json!([])
-    });
-    kubernetes.allow(&less);
+    kubernetes.allow(&without(&role, verb, resource));
     let run = propose(quorate, playbook);
     if run["state"] != "failed" {
         approve(quorate, &run);
@@ -257,6 +261,75 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     assert!(!lists.is_empty() && !lists.concat().contains("continue="), "a look is one request");
 }
 
+/// A node that all healers look after, none of which is at work; the paths of its machine and of its check.
+fn looked_after(kubernetes: &Kubernetes, node: &str) -> [String; 2] {
+    kubernetes.define_healers();
+    kubernetes.define_medik8s();
+    kubernetes.define_upgrades();
+    daemon_set(kubernetes, "kured");
+    machine_check(kubernetes, "all", &json!({}), &[]);
+    let check = node_check(kubernetes, "all", &json!({}));
+    kubernetes.patch(&format!("{check}/status"), &json!({"status": {"phase": "Paused"}}));
+    [machine(kubernetes, kubernetes, node), check]
+}
+
+/// Whichever right is missing for a pause, nothing stays paused and no run is left for a person. Then quorate is
+/// killed while all are paused, and a budget holds the drain up.
+/// Rows: C(k), E26.
+#[test]
+fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1"]);
+    let [machine, check] = looked_after(&kubernetes, "n1");
+    let are_paused = || {
+        [notes(&kubernetes, &machine), requests(&kubernetes, &check)].map(|mark| !mark.is_null())
+    };
+    deploy(&kubernetes, "web", "n1");
+    let mut quorate = watching(&etcd, &kubernetes);
+    let drain = ["node-drain", "--set=node=n1", "--override=attempts"];
+    for (resource, verbs) in [
+        ("nodes", &["patch"][..]),
+        ("pods", &["list"]),
+        ("daemonsets", &["list", "patch"]),
+        ("leases", &["get", "create"]),
+        ("machines", &["get", "patch"]),
+        ("machinehealthchecks", &["list"]),
+        ("nodehealthchecks", &["list", "patch"]),
+        ("plans", &["list"]),
+    ] {
+        for verb in verbs {
+            assert_lacks(&kubernetes, &quorate, &drain, [verb, resource, "n1"]);
+            assert_eq!(are_paused(), [false; 2], "without {verb} {resource}");
+        }
+    }
+
+    let bare = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
+    let pods = "/api/v1/namespaces/default/pods";
+    kubernetes.make(pods, &json!({"metadata": {"name": "bare"}, "spec": bare}));
+    order(&quorate, &drain);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["outcome"] == "undone" && !run.to_string().contains("Nothing takes"), "{run:#}");
+    kubernetes.delete(&format!("{pods}/bare?gracePeriodSeconds=0"));
+
+    let budget = keep_all(&kubernetes, "web");
+    order(&quorate, &drain);
+    eventually(GENEROUS, "it drains", || step(&runs(&quorate).pop().unwrap(), "cordon") == "done");
+    quorate.kill9();
+    assert_eq!(are_paused(), [true; 2]);
+    quorate.start();
+    kubernetes.delete(&budget);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(are_paused(), [false; 2]);
+}
+
+/// A budget that lets none of the two pods of a deployment go; its path.
+fn keep_all(kubernetes: &Kubernetes, name: &str) -> String {
+    let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": name}}});
+    let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
+    kubernetes.make(budgets, &json!({"metadata": {"name": name}, "spec": spec}));
+    format!("{budgets}/{name}")
+}
+
 /// A budget holds the drain up. A person stops it by uncordoning; the next time its way back is gone with the quorum.
 /// Rows: C9, C(d), E26.
 #[test]
@@ -265,9 +338,7 @@ fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
     daemon_set(&kubernetes, "kured");
     deploy(&kubernetes, "web", "n1");
-    let spec = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
-    let budgets = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
-    kubernetes.make(budgets, &json!({"metadata": {"name": "web"}, "spec": spec}));
+    keep_all(&kubernetes, "web");
     let quorate = watching(&etcd, &kubernetes);
     await_seen(&quorate, 1);
     order(&quorate, &["node-drain", "--set=node=n1"]);

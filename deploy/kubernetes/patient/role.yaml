@@ -65,3 +65,7 @@ rules:
   - apiGroups: [remediation.medik8s.io]
     resources: [nodehealthchecks]
     verbs: [get, list, patch]
+  # node-drain, node-replace, node-restart-kubelet
+  - apiGroups: [upgrade.cattle.io]
+    resources: [plans]
+    verbs: [list]

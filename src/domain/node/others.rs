@@ -16,13 +16,20 @@ const TAINTS: &[(&str, &str)] = &[
 /// Annotations that say so by being there, with any value but this one.
 const ANNOTATIONS: &[(&str, &str, &str)] = &[
     ("weave.works/kured-reboot-in-progress", "", "kured reboots it"),
-    ("machineconfiguration.openshift.io/state", "Done", "the machine config operator updates it"),
+    ("machineconfiguration.openshift.io/state", "Done", UPDATED),
     ("karpenter.sh/nodeclaim-termination-timestamp", "", "karpenter takes it away"),
 ];
 
+/// What the machine config operator has done to a node and what it is to do: they differ before its state says so.
+const CONFIGS: [&str; 2] = [
+    "machineconfiguration.openshift.io/currentConfig",
+    "machineconfiguration.openshift.io/desiredConfig",
+];
+const UPDATED: &str = "the machine config operator updates it";
+
 /// Whether an annotation is kept of a node: of thousands of nodes they are most of what would be kept.
 pub fn is_mark(annotation: &str) -> bool {
-    ANNOTATIONS.iter().any(|(key, ..)| *key == annotation)
+    ANNOTATIONS.iter().any(|(key, ..)| *key == annotation) || CONFIGS.contains(&annotation)
 }
 
 /// Who is at work on a node, in words.
@@ -33,5 +40,8 @@ pub fn at_work(node: &Node) -> Option<&'static str> {
     };
     let taint = TAINTS.iter().find(|(key, _)| has_taint(key)).map(|(_, who)| *who);
     let mark = || ANNOTATIONS.iter().find(|(key, idle, _)| is_marked(key, idle));
-    taint.or_else(|| mark().map(|(_, _, who)| *who))
+    let [current, desired] = CONFIGS
+        .map(|key| node.marks.iter().find(|(name, _)| &**name == key).map(|(_, value)| value));
+    let is_due = current.zip(desired).is_some_and(|(current, desired)| current != desired);
+    taint.or_else(|| mark().map(|(_, _, who)| *who)).or(is_due.then_some(UPDATED))
 }

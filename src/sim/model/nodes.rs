@@ -126,7 +126,8 @@ pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Fail
         return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
     }
     let paused = Value::list(vec![Value::str("medik8s"), Value::str("cluster-api")]);
-    Ok(done([("paused", paused), ("until", Value::Time(call.started_at.0))], true))
+    let until = ("until", Value::Time(call.started_at.0));
+    Ok(done([("paused", paused), ("has_machine", Value::Bool(true)), until], true))
 }
 
 pub(super) fn resume_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {

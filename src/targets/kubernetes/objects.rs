@@ -181,6 +181,25 @@ impl Server {
         Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
+    /// All objects of a kind that a cluster may lack, and the path of its group's preferred version. The group is asked
+    /// first: who has no right to a list is refused it before anybody looks whether it is there.
+    pub(super) async fn list_custom(
+        &self,
+        group: &str,
+        resource: &str,
+    ) -> Result<(String, Vec<Json>), Refusal> {
+        let listed = async {
+            let known = self.get(&format!("/apis/{group}")).await?;
+            let version = known["preferredVersion"]["version"].as_str().unwrap_or_default();
+            let path = format!("/apis/{group}/{}", name(version).map_err(Refusal::ours)?);
+            let all = self.list(&format!("{path}/{resource}")).await?;
+            Ok((path, all))
+        };
+        listed.await.or_else(|refusal: Refusal| {
+            if refusal.is_absent() { Ok(Default::default()) } else { Err(refusal) }
+        })
+    }
+
     /// Makes an object.
     pub(super) async fn create(&self, path: &str, object: &Json) -> Result<Json, Refusal> {
         self.ask(Method::POST, path, Some(("json", object))).await

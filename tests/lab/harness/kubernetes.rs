@@ -240,6 +240,13 @@ impl Kubernetes {
         self.define(&node_health_checks());
     }
 
+    /// Likewise the plans of the system upgrade controller.
+    #[track_caller]
+    pub(crate) fn define_upgrades(&self) {
+        let applying = json!({"applying": {"type": "array", "items": {"type": "string"}}});
+        self.define(&namespaced("upgrade.cattle.io/v1", "Plan", "status", &applying));
+    }
+
     /// Has it know one more kind of objects.
     #[track_caller]
     fn define(&self, crd: &Value) {
@@ -326,20 +333,26 @@ impl Kubernetes {
 
 /// A definition that is in no Go module, as far as a pause goes.
 fn helm_releases() -> Value {
-    let object = |fields: Value| json!({"type": "object", "properties": fields});
-    let spec = object(json!({"interval": {"type": "string"}, "suspend": {"type": "boolean"}}));
-    let schema = json!({"openAPIV3Schema": object(json!({"spec": spec}))});
+    let fields = json!({"interval": {"type": "string"}, "suspend": {"type": "boolean"}});
+    namespaced("helm.toolkit.fluxcd.io/v2", "HelmRelease", "spec", &fields)
+}
+
+/// The definition of a kind that has only these fields, in its `spec` or its `status`.
+fn namespaced(api_version: &str, kind: &str, part: &str, fields: &Value) -> Value {
+    let (group, version) = api_version.split_once('/').unwrap();
+    let plural = format!("{}s", kind.to_lowercase());
+    let object = |fields: &Value| json!({"type": "object", "properties": fields});
+    let schema = json!({"openAPIV3Schema": object(&json!({part: object(fields)}))});
     json!({
-        "metadata": {"name": "helmreleases.helm.toolkit.fluxcd.io"},
+        "metadata": {"name": format!("{plural}.{group}")},
         "spec": {
-            "group": "helm.toolkit.fluxcd.io", "scope": "Namespaced",
-            "names": {"kind": "HelmRelease", "plural": "helmreleases"},
-            "versions": [{"name": "v2", "served": true, "storage": true, "schema": schema}],
+            "group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": version, "served": true, "storage": true, "schema": schema}],
         },
     })
 }
 
-/// The other one, as far as it tells whom it covers, whom it repairs, and whether it pauses.
+/// Another one, as far as it tells whom it covers, whom it repairs, and whether it pauses.
 fn node_health_checks() -> Value {
     let object = |fields: Value| json!({"type": "object", "properties": fields});
     let list = |items: &Value| json!({"type": "array", "items": items});

@@ -70,7 +70,13 @@ fn a_node_that_is_away_on_purpose_is_excluded_and_one_that_is_ready_never_is() {
     let taint = |key: &str| vec![Taint { key: key.into(), effect: "NoSchedule".into() }];
     let mark = |key: &str, value: &str| vec![(key.into(), value.into())];
     let state = "machineconfiguration.openshift.io/state";
+    let config = |desired: &str| {
+        let [current, wanted] = ["currentConfig", "desiredConfig"]
+            .map(|key| format!("machineconfiguration.openshift.io/{key}"));
+        [mark(&current, "a"), mark(&wanted, desired), mark(state, "Done")].concat()
+    };
     for (node, told) in [
+        (Node { marks: config("b"), ..ready() }, "machine config operator"),
         (Node { cordoned: true, ..ready() }, "cordoned"),
         (Node { deleting: true, ..ready() }, "being deleted"),
         (Node { created: NOW.before(Duration::from_mins(9)), ..ready() }, "is new"),
@@ -84,7 +90,7 @@ fn a_node_that_is_away_on_purpose_is_excluded_and_one_that_is_ready_never_is() {
             check(away, Leases::Unasked, Verdict::Excluded, told);
         }
     }
-    let updated = Node { marks: mark(state, "Done"), ..with(None) };
+    let updated = Node { marks: config("a"), ..with(None) };
     check(updated, Leases::Unasked, Verdict::Unreachable, "have not heard");
 }
 

@@ -36,8 +36,14 @@ pub(super) fn covers(check: &Json, object: &Json) -> bool {
 
 /// Whether an object has this condition with this status.
 pub(super) fn says(object: &Json, condition: &str, status: &str) -> bool {
-    let mut all = object["status"]["conditions"].as_array().into_iter().flatten();
-    all.any(|one| one["type"] == condition && one["status"] == status)
+    conditions(object).any(|one| one["type"] == condition && one["status"] == status)
+}
+
+/// All that it has: in version v1beta1 of Cluster API the newer ones stand apart.
+pub(super) fn conditions(object: &Json) -> impl Iterator<Item = &Json> {
+    let status = &object["status"];
+    let lists = [&status["conditions"], &status["v1beta2"]["conditions"]];
+    lists.into_iter().filter_map(Json::as_array).flatten()
 }
 
 /// Reads until each keeps away, save those that a person answers for; the names of those that do.

@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures::future::try_join4;
 use jiff::Timestamp;
 
 use super::{
@@ -18,6 +19,7 @@ use super::{
     marks::{mark, unmark},
     node_check::{self, KeptBy},
     subject::{Subject, node, uid, word},
+    upgrade,
 };
 use crate::{
     domain::{
@@ -30,7 +32,7 @@ use crate::{
         },
     },
     targets::{
-        action::{Action, Doing, On, done, optional},
+        action::{Action, Doing, On, done, nothing, optional},
         kubernetes::{node::Object, objects::find},
     },
 };
@@ -46,7 +48,7 @@ const POOL: &str = "karpenter.sh/nodepool";
 /// What keeps the health checks of Cluster API from a machine.
 const MACHINE: (&str, &str) = ("cluster.x-k8s.io/skip-remediation", "");
 /// Healers that a person may answer for.
-const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s"];
+const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s", "system-upgrade"];
 
 /// `kubernetes.pause_healers`.
 #[derive(Debug)]
@@ -54,18 +56,22 @@ pub(super) struct Pause(ActionSpec);
 
 impl Pause {
     pub(super) fn new() -> Self {
-        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away.";
+        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away, holds back, or has given up; `system-upgrade`, where a plan is stuck at the node.";
         let despite = optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), despite);
         Self(ActionSpec {
             args: vec![node(), uid(), despite],
-            output: Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]),
+            output: Type::record([
+                ("paused", Type::list(Type::Str)),
+                ("has_machine", Type::Bool),
+                ("until", Type::Time),
+            ]),
             undo: Some("kubernetes.resume_healers"),
             verbs: VERBS,
             ..ActionSpec::new(
                 "kubernetes.pause_healers",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them is at work.",
+                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them, or an upgrade, is at work. `has_machine`: whether one of Cluster API was found.",
             )
         })
     }
@@ -103,11 +109,23 @@ const VERBS: &[Verbs] = &[
         name: None,
         verbs: &["get", "list", "patch"],
     },
+    Verbs { group: "upgrade.cattle.io", resource: "plans", name: None, verbs: &["list"] },
 ];
 
 impl Action for Pause {
     fn spec(&self) -> &ActionSpec {
         &self.0
+    }
+
+    /// Reads all that will be read to take the pauses back. Who may not is refused before the step begins: afterwards
+    /// nobody could tell that nothing is left.
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move {
+            let node = Subject::of(on).await?;
+            let (sets, checks) = (kured::sets(&node.server), node_check::all(&node.server));
+            try_join4(sets, checks, lease::read(&node), Machine::of(on.cluster, &node)).await?;
+            Ok(nothing())
+        })
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
@@ -123,14 +141,18 @@ impl Action for Pause {
                 }
                 Err(failure) => Err(failure),
             };
-            let paused = match paused {
-                Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+            let Paused { names, has_machine } = match paused {
+                Ok(paused) => paused,
                 Err(failure) => return Err(given_up(on, failure).await),
             };
             let until =
                 hold.now.saturating_add(jiff::SignedDuration::try_from(LASTS).unwrap_or_default());
             let until = until.map_or(0, Timestamp::as_millisecond);
-            let output = [("paused", paused), ("until", Value::Time(until))];
+            let output = [
+                ("paused", Value::list(names.into_iter().map(Value::str).collect())),
+                ("has_machine", Value::Bool(has_machine)),
+                ("until", Value::Time(until)),
+            ];
             Ok(Done { output: Value::map(output), changed: true })
         })
     }
@@ -164,10 +186,25 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
 }
 
-/// Pauses all there are; who they are, and then their health checks that cover the node.
-async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
+/// What a pause came to.
+struct Paused {
+    /// The healers, and then their health checks that cover the node.
+    names: Vec<String>,
+    has_machine: bool,
+}
+
+/// Pauses all there are.
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Paused, Failure> {
     must_be_idle(subject)?;
     let (run, despite) = (&on.call.run.to_string(), despite(on.call));
+    if !despite.contains(&"system-upgrade")
+        && let Some(plan) = upgrade::applied_to(subject).await?
+    {
+        return Err(refused(format!(
+            "{plan} upgrades {}: wait for it, or where it is stuck say so by `despite: [system-upgrade]`",
+            subject.name()
+        )));
+    }
     let mut paused = Vec::new();
     let kept = if lease::take(subject, hold).await? {
         paused.push("medik8s");
@@ -194,8 +231,7 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>
     paused.push("cluster-autoscaler");
     let machine = match Machine::of(on.cluster, subject).await? {
         Machine::Found(machine) => {
-            mark(&machine, &[MACHINE], run).await?;
-            paused.push("cluster-api");
+            paused.extend(mark_machine(&machine, run, &despite).await?.then_some("cluster-api"));
             Some(machine)
         }
         Machine::Elsewhere if !despite.contains(&"cluster-api") => {
@@ -213,7 +249,20 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>
         Ok(checks)
     };
     let checks = checks::await_all(&despite, read).await?;
-    Ok(paused.into_iter().map(str::to_owned).chain(checks).collect())
+    let names = paused.into_iter().map(str::to_owned).chain(checks).collect();
+    Ok(Paused { names, has_machine: machine.is_some() })
+}
+
+/// Keeps Cluster API from a machine, unless that would turn it on others; whether it is kept away.
+async fn mark_machine(machine: &Subject, run: &str, despite: &[&str]) -> Result<bool, Failure> {
+    match machine_check::holding_back(machine).await? {
+        None => mark(machine, &[MACHINE], run).await.map(|_| true),
+        Some(_) if despite.contains(&"cluster-api") => Ok(false),
+        Some(check) => Err(refused(format!(
+            "{check} replaces no machine while too many are unhealthy. Kept from this one it would count one less, \
+             and might replace the others: pause it, or go on with it unpaused by `despite: [cluster-api]`"
+        ))),
+    }
 }
 
 /// Takes back all that this run paused. One that fails keeps no other from it.

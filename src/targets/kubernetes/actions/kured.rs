@@ -43,7 +43,7 @@ impl Lock {
 }
 
 /// Every kured there is. A tenant may call a daemon set so, and cannot give it the node's processes.
-async fn sets(server: &Server) -> Result<Vec<(String, Json)>, Failure> {
+pub(super) async fn sets(server: &Server) -> Result<Vec<(String, Json)>, Failure> {
     let is_real = |set: &Json| {
         set["spec"]["template"]["spec"]["hostPID"] == true
             || set["metadata"]["namespace"] == "kube-system"

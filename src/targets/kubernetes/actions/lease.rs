@@ -60,18 +60,20 @@ fn held_by_another<'l>(lease: &'l Json, hold: &Hold) -> Option<&'l str> {
     (holder != hold.holder && ends > hold.now.as_second()).then_some(holder)
 }
 
+/// The node's, where there is one.
+pub(super) async fn read(subject: &Subject) -> Result<Option<Json>, Failure> {
+    match subject.server.get(&path(subject)).await {
+        Err(refusal) if refusal.is_absent() => Ok(None),
+        lease => Ok(Some(lease?)),
+    }
+}
+
 /// Gives it back where it is this run's.
 pub(super) async fn give_back(subject: &Subject, holder: &str) -> Result<bool, Failure> {
-    let path = path(subject);
-    let lease = match subject.server.get(&path).await {
-        Err(refusal) if refusal.is_absent() => return Ok(false),
-        lease => lease?,
-    };
-    if lease["spec"]["holderIdentity"] != holder {
-        return Ok(false);
-    }
+    let own = read(subject).await?.filter(|lease| lease["spec"]["holderIdentity"] == holder);
+    let Some(lease) = own else { return Ok(false) };
     let uid = lease["metadata"]["uid"].as_str().unwrap_or_default();
-    match subject.server.delete(&path, uid).await {
+    match subject.server.delete(&path(subject), uid).await {
         Ok(()) => Ok(true),
         Err(refusal) if gone(&refusal) => Ok(false),
         Err(refusal) => Err(refusal.into()),

@@ -6,41 +6,77 @@
 use serde_json::Value as Json;
 
 use super::{
-    checks::{Check, covers, says},
-    subject::{Subject, annotation},
+    checks::{Check, conditions, covers, says},
+    subject::{Subject, annotation, shown},
 };
 use crate::domain::rules::action::{ErrorKind, Failure};
 
-/// Those that cover a machine which has the mark. Fails where Cluster API is at work on it.
-pub(super) async fn ask(machine: &Subject) -> Result<Vec<Check>, Failure> {
+/// Those that cover a machine, and the machine as it is after them: a check writes on its machines first, and its
+/// own status last.
+async fn covering(machine: &Subject) -> Result<(Vec<Json>, Json), Failure> {
     let (namespace, _) = machine.path.rsplit_once("/machines/").expect("it is that of a machine");
     let mut checks = match machine.server.list(&format!("{namespace}/machinehealthchecks")).await {
         Err(refusal) if refusal.is_absent() => Vec::new(),
         checks => checks?,
     };
-    // after them: a check writes on its machines first, and its own status last
     let now = machine.server.get(&machine.path).await?;
     checks.retain(|check| {
         check["spec"]["clusterName"] == now["spec"]["clusterName"] && covers(check, &now)
     });
+    Ok((checks, now))
+}
+
+/// One that counts the machine, and replaces none because too many are unhealthy. It does not count one with the
+/// mark, and might then replace all the others.
+pub(super) async fn holding_back(machine: &Subject) -> Result<Option<String>, Failure> {
+    let (checks, _) = covering(machine).await?;
+    let holds_back = |check: &&Json| {
+        says(check, "RemediationAllowed", "False")
+            && is_target(check, machine.name())
+            && !is_paused(check)
+    };
+    Ok(checks.iter().find(holds_back).map(name))
+}
+
+/// Those that cover a machine which has the mark. Fails where Cluster API is at work on it.
+pub(super) async fn ask(machine: &Subject) -> Result<Vec<Check>, Failure> {
+    let (checks, now) = covering(machine).await?;
     if let Some(why) = is_remediated(&now, &checks) {
         let names: Vec<String> = checks.iter().map(name).collect();
         let by = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         let message = format!("Cluster API works on the node's machine: {why}{by}");
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
-    let told = |check| Check {
-        name: name(check),
+    let told = |name, doubt: Option<&str>| Check {
+        name,
         healer: "cluster-api",
-        doubt: doubt(check, machine.name()).map(str::to_owned),
+        doubt: doubt.map(str::to_owned),
     };
-    Ok(checks.iter().map(told).collect())
+    let owner = (is_asked_for(&now) && has_given_up(&now)).then(|| {
+        let doubt = "says that it cannot replace it, and will once it can";
+        told(format!("the owner of {}", shown("Machine", &now)), Some(doubt))
+    });
+    let checks = checks.iter().map(|check| told(name(check), doubt(check, machine.name())));
+    Ok(checks.chain(owner).collect())
 }
 
 fn name(check: &Json) -> String {
-    let [namespace, name] =
-        ["namespace", "name"].map(|key| check["metadata"][key].as_str().unwrap_or_default());
-    format!("MachineHealthCheck {namespace}/{name}")
+    shown("MachineHealthCheck", check)
+}
+
+fn is_paused(object: &Json) -> bool {
+    says(object, "Paused", "True") || annotation(object, "cluster.x-k8s.io/paused").is_some()
+}
+
+/// Whether its owner was asked for another one. The request may outlast the illness, and is void then.
+fn is_asked_for(machine: &Json) -> bool {
+    says(machine, "OwnerRemediated", "False") && !says(machine, "HealthCheckSucceeded", "True")
+}
+
+/// As the owner of the only control plane does.
+fn has_given_up(machine: &Json) -> bool {
+    conditions(machine)
+        .any(|one| one["type"] == "OwnerRemediated" && one["reason"] == "CannotBeRemediated")
 }
 
 /// Why a machine is being repaired or taken away.
@@ -48,10 +84,10 @@ fn is_remediated(machine: &Json, checks: &[Json]) -> Option<&'static str> {
     if machine["metadata"]["deletionTimestamp"].is_string() {
         return Some("it is being deleted");
     }
-    if says(machine, "Paused", "True") || annotation(machine, "cluster.x-k8s.io/paused").is_some() {
+    if is_paused(machine) {
         return Some("somebody has paused it, as for a move of its cluster");
     }
-    if says(machine, "OwnerRemediated", "False") {
+    if is_asked_for(machine) && !has_given_up(machine) {
         return Some("its health check has asked for another one");
     }
     // `ExternallyRemediated` does not tell: v1beta1 lacks it, and nobody has to take it back afterwards
@@ -65,12 +101,15 @@ fn is_remediated(machine: &Json, checks: &[Json]) -> Option<&'static str> {
 
 fn doubt(check: &Json, machine: &str) -> Option<&'static str> {
     // its targets stand still meanwhile, and it finds the mark when it goes on
-    if says(check, "Paused", "True") {
+    if is_paused(check) {
         return None;
     }
     if check["status"]["observedGeneration"] != check["metadata"]["generation"] {
         return Some("has no status for what it is now");
     }
-    let mut targets = check["status"]["targets"].as_array().into_iter().flatten();
-    targets.any(|one| one == machine).then_some("still has the machine among its targets")
+    is_target(check, machine).then_some("still has the machine among its targets")
+}
+
+fn is_target(check: &Json, machine: &str) -> bool {
+    check["status"]["targets"].as_array().into_iter().flatten().any(|one| one == machine)
 }

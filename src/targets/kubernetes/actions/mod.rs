@@ -21,6 +21,7 @@ mod pods;
 mod rollout;
 mod subject;
 mod taint;
+mod upgrade;
 mod workload;
 
 use crate::targets::action::Action;

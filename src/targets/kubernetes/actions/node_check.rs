@@ -14,8 +14,6 @@ use crate::{
     targets::kubernetes::objects::{Server, name},
 };
 
-const GROUP: &str = "/apis/remediation.medik8s.io";
-
 /// What keeps them from the node.
 #[derive(Clone, Copy)]
 pub(super) enum KeptBy<'h> {
@@ -28,15 +26,11 @@ pub(super) enum KeptBy<'h> {
 }
 
 /// All there are.
-async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
-    let group = match server.get(GROUP).await {
-        Err(refusal) if refusal.is_absent() => return Ok(Vec::new()),
-        group => group?,
-    };
-    let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1alpha1");
-    let list = format!("{GROUP}/{version}/nodehealthchecks");
-    let all = server.list(&list).await?.into_iter().map(|object| {
-        let path = format!("{list}/{}", name(object["metadata"]["name"].as_str().unwrap_or(""))?);
+pub(super) async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let (group, all) = server.list_custom("remediation.medik8s.io", "nodehealthchecks").await?;
+    let all = all.into_iter().map(|object| {
+        let own = name(object["metadata"]["name"].as_str().unwrap_or_default())?;
+        let path = format!("{group}/nodehealthchecks/{own}");
         Ok(Subject { server: server.clone(), path, object })
     });
     all.collect()
@@ -46,7 +40,10 @@ async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
 pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, Failure> {
     let all = all(&node.server).await?;
     // also one whose selector has let go of the node since
-    if let Some(check) = all.iter().find(|check| repaired(&check.object).contains(&node.name())) {
+    let repairs = |check: &&Subject| {
+        repaired(&check.object).contains(&node.name()) && !has_given_up(&check.object, node.name())
+    };
+    if let Some(check) = all.iter().find(repairs) {
         let message = format!("NodeHealthCheck {} repairs {} already", check.name(), node.name());
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
@@ -55,6 +52,9 @@ pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, 
         let doubt = match kept {
             KeptBy::Request(holder) if request(check, holder, true).await? => {
                 Some("was asked to pause just now".into())
+            }
+            _ if has_given_up(&check.object, node.name()) => {
+                Some("has tried the node in vain, and what it began may still go on".into())
             }
             KeptBy::Lease => doubt(&check.object, true),
             KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
@@ -73,6 +73,14 @@ fn repaired(check: &Json) -> Vec<&str> {
     let in_flight = status["inFlightRemediations"].as_object().into_iter().flatten();
     let in_flight = in_flight.map(|(node, _)| node.as_str());
     begun.filter_map(|node| node["name"].as_str()).chain(in_flight).collect()
+}
+
+/// Whether all that it has begun on the node has timed out. That stays so until the node is well.
+fn has_given_up(check: &Json, node: &str) -> bool {
+    let mut unhealthy = check["status"]["unhealthyNodes"].as_array().into_iter().flatten();
+    let begun =
+        unhealthy.find(|one| one["name"] == node).and_then(|one| one["remediations"].as_array());
+    begun.is_some_and(|all| !all.is_empty() && all.iter().all(|one| one["timedOut"].is_string()))
 }
 
 fn doubt(check: &Json, is_leased: bool) -> Option<String> {

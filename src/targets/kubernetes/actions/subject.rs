@@ -106,6 +106,13 @@ pub(super) fn annotation<'o>(object: &'o Json, key: &str) -> Option<&'o str> {
     object["metadata"]["annotations"][key].as_str()
 }
 
+/// An object of a namespace, for people.
+pub(super) fn shown(kind: &str, object: &Json) -> String {
+    let [namespace, name] =
+        ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
+    format!("{kind} {namespace}/{name}")
+}
+
 /// Which parts of a list are of which run, as an annotation tells it: JSON, `{"PART": "RUN"}`.
 pub(super) fn owners(object: &Json, key: &str) -> BTreeMap<String, String> {
     let text = annotation(object, key).unwrap_or_default();
