@@ -140,8 +140,33 @@ impl Situation {
             assert!(why.contains("quorate run PLAYBOOK"), "{why}");
         }
         let took = began.elapsed();
-        tell(&format!("{name} | etcd {of_etcd}, API {of_api} | {decided:?} | {took:.0?}"));
+        let verdicts = format!("etcd {of_etcd}, API {of_api}, nodes {}", node_verdicts(quorate));
+        tell(&format!("{name} | {verdicts} | {} | {took:.0?}", self.decisions(quorate)));
     }
+
+    /// Two columns: what was decided and why, and what would be done.
+    fn decisions(&self, quorate: &Quorate) -> String {
+        let decisions = self.decided.iter().map(|(response, _)| {
+            let decision = incidents(quorate, response).pop().unwrap()["decision"].take();
+            format!("{response}: {} {}", decision["reason"], decision["text"])
+        });
+        // no reason has a dash, and each playbook has one
+        let playbooks =
+            self.decided.iter().map(|(_, what)| *what).filter(|what| what.contains('-'));
+        let playbooks = playbooks.collect::<Vec<_>>().join(", ");
+        let actions = if playbooks.is_empty() { "nothing" } else { &playbooks };
+        format!("{} | would run {actions}", decisions.collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// How many nodes have each verdict.
+fn node_verdicts(quorate: &Quorate) -> String {
+    let (view, mut counts) = (cluster(quorate), BTreeMap::<&str, usize>::new());
+    for node in view["nodes"].as_object().into_iter().flat_map(|all| all.values()) {
+        *counts.entry(node["verdict"].as_str().unwrap()).or_default() += 1;
+    }
+    let counts = counts.iter().map(|(verdict, count)| format!("{count} {verdict}"));
+    counts.collect::<Vec<_>>().join(" + ")
 }
 
 fn check(situations: &[Situation]) {

@@ -1,10 +1,15 @@
 //! Nodes and API servers, on a real control plane that keeps all it has in the etcd beside it.
 
-use serde_json::json;
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
 
 use crate::{
     harness::{GENEROUS, Kubernetes, Layout, Quorate, Setup, Webhook, eventually},
-    story::{CLUSTER, GRACE, await_verdict, cluster},
+    story::{CLUSTER, GRACE, await_verdict, cluster, incidents},
 };
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -15,10 +20,13 @@ pub(crate) fn prompt(setup: Setup) -> Setup {
     setup.edit_rules("responses", |text| text.replace("tolerance: 2m", "tolerance: 0s"))
 }
 
+fn firing(name: &str) -> Webhook {
+    Webhook::firing(name, "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER)
+}
+
 /// An alert fires; the name of a node stands for `KubeNodeNotReady` about it.
 #[track_caller]
 pub(crate) fn alert(quorate: &Quorate, name: &str) {
-    let firing = |name| Webhook::firing(name, "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER);
     let alert = if name.starts_with('n') {
         firing("KubeNodeNotReady").label("node", name)
     } else {
@@ -72,4 +80,56 @@ fn a_silent_node_is_told_from_a_silent_api_server() {
     await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
     kubernetes.set_kubelet("n3", true);
     await_nodes(&quorate, "up", ["ready"; 3]);
+}
+
+/// What exports the nodes' state loses them with the API server, and their alerts resolve although nothing got well.
+/// Rows: C9, E9.
+#[test]
+fn an_alert_that_resolves_while_the_api_is_down_is_no_recovery() {
+    let etcd = Layout::of(1).start();
+    let mut kubernetes = Kubernetes::on(&etcd, &NODES);
+    let quorate = prompt(Setup::of(&etcd, CLUSTER))
+        .set("/clusters/0/mode", json!("observe"))
+        .set("/clusters/0/kubernetes", by_context(&kubernetes))
+        .set("/clusters/0/hosts/h1/control_plane", json!(true))
+        .set("/clusters/0/hosts/h1/provider_id", json!("lab://n1"))
+        .set("/clusters/0/hosts/h3", json!({"transport": "local", "provider_id": "lab://n3"}))
+        .start();
+    await_nodes(&quorate, "up", ["ready"; 3]);
+    kubernetes.set_kubelet("n3", false);
+    await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
+    alert(&quorate, "n3");
+    let newest = || incidents(&quorate, "node-not-ready").pop().unwrap_or_default();
+    let would_repair = || newest()["decision"]["reason"] == "observe";
+    eventually(GENEROUS, "n3 would be repaired", would_repair);
+
+    kubernetes.api_server().kill9();
+    await_nodes(&quorate, "down", ["unknown"; 3]);
+    let resolved = firing("KubeNodeNotReady").label("node", "n3").resolved("2026-11-21T04:00:00Z");
+    assert_eq!(quorate.receive(&resolved).code, 200);
+    let began = Instant::now();
+    eventually(GENEROUS, "two graces pass", || {
+        assert_eq!(newest()["outcome"], Value::Null, "{:#}", newest());
+        began.elapsed() > Duration::from_secs(20)
+    });
+    assert!(!would_repair(), "{:#}", newest());
+
+    kubernetes.api_server().start();
+    await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
+    eventually(GENEROUS, "n3 would be repaired, without a new alert", would_repair);
+    assert_eq!(incidents(&quorate, "node-not-ready").len(), 1);
+}
+
+/// An entry that names a context, in a kubeconfig whose current one leads nowhere.
+fn by_context(kubernetes: &Kubernetes) -> Value {
+    let own = fs::read(kubernetes.kubeconfig()).unwrap();
+    let mut both: Value = serde_yaml::from_slice(&own).unwrap();
+    let server = json!({"name": "other", "cluster": {"server": "https://127.0.0.1:1"}});
+    both["clusters"].as_array_mut().unwrap().push(server);
+    let context = json!({"name": "other", "context": {"cluster": "other", "user": "admin"}});
+    both["contexts"].as_array_mut().unwrap().push(context);
+    both["current-context"] = json!("other");
+    let file = kubernetes.dir().join("both");
+    fs::write(&file, both.to_string()).unwrap();
+    json!({"kubeconfig": file, "context": "lab"})
 }
