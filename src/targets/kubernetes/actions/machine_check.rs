@@ -32,10 +32,21 @@ pub(super) async fn holding_back(machine: &Subject) -> Result<Option<String>, Fa
     let (checks, _) = covering(machine).await?;
     let holds_back = |check: &&Json| {
         says(check, "RemediationAllowed", "False")
+            && has_too_many(check)
             && is_target(check, machine.name())
             && !is_paused(check)
     };
     Ok(checks.iter().find(holds_back).map(name))
+}
+
+/// Whether that is why it holds back, and some are left without ours. It says the same below a range.
+fn has_too_many(check: &Json) -> bool {
+    let (spec, status) = (&check["spec"], &check["status"]);
+    let range = spec["remediation"]["triggerIf"]["unhealthyInRange"].as_str();
+    let range = range.or(spec["unhealthyRange"].as_str());
+    let most = range.and_then(|range| range.split_once('-')?.1.trim_end_matches(']').parse().ok());
+    let healthy = status["currentHealthy"].as_i64().unwrap_or_default();
+    status["expectedMachines"].as_i64().is_none_or(|all| all - healthy > most.unwrap_or(0).max(1))
 }
 
 /// Those that cover a machine which has the mark. Fails where Cluster API is at work on it.
@@ -112,4 +123,29 @@ fn doubt(check: &Json, machine: &str) -> Option<&'static str> {
 
 fn is_target(check: &Json, machine: &str) -> bool {
     check["status"]["targets"].as_array().into_iter().flatten().any(|one| one == machine)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rows: E26.
+    #[test]
+    fn only_one_that_holds_back_for_too_many_could_be_let_loose() {
+        let range = json!({"remediation": {"triggerIf": {"unhealthyInRange": "[3-5]"}}});
+        for (spec, unhealthy, expected) in [
+            (&json!({}), 1, false),
+            (&json!({}), 2, true),
+            (&range, 2, false),
+            (&range, 6, true),
+            (&json!({"unhealthyRange": "[3-5]"}), 2, false),
+        ] {
+            let status = json!({"expectedMachines": 9, "currentHealthy": 9 - unhealthy});
+            let check = json!({"spec": spec, "status": status});
+            assert_eq!(has_too_many(&check), expected, "{check}");
+        }
+        assert!(has_too_many(&json!({})), "one that does not say how many may");
+    }
 }
