@@ -9,7 +9,7 @@ use crate::{
     },
     nodes::prompt,
     roles::{approve, await_node, propose},
-    story::{automatic, await_run, cli, cluster, step},
+    story::{CLUSTER, automatic, await_run, cli, cluster, step},
 };
 
 /// Four machines that are nodes, the first three with a voter and an API server. No label says so.
@@ -67,9 +67,9 @@ impl Bed<'_> {
     }
 
     #[track_caller]
-    fn assert_not_off(&self, node: &str) {
+    fn assert_not_off(&self, node: &str, told: &str) {
         let run = self.replace(node);
-        assert_eq!(step(&run, "is_off"), "failed", "{node} was taken for off");
+        assert!(run["failure"].to_string().contains(told), "{node} was taken for off: {run:#}");
         assert_eq!(run["outcome"], "failed", "its pods were evicted, and that is not undone");
         let spec = self.kubernetes.get(&format!("/api/v1/nodes/{node}"))["spec"].to_string();
         assert!(
@@ -100,12 +100,23 @@ fn only_a_machine_of_which_nothing_answers_loses_its_volumes() {
         bed.machines.shell().write_file(4, later, "[Service]\nRestart=always\nRestartSec=1h\n");
         bed.machines.shell().run(4, "systemctl daemon-reload");
         bed.lose(4);
-        bed.assert_not_off("n4");
+        bed.assert_not_off("n4", "answers quorate");
+
+        // nothing of it answers but its kernel
+        let addresses = json!([{"type": "InternalIP", "address": bed.machines.hosts().address(4)}]);
+        let status = json!({"status": {"addresses": addresses}});
+        bed.kubernetes.patch("/api/v1/nodes/n4/status", &status);
+        let no_sshd = "systemd-run -q sh -c 'sleep 1; systemctl stop ssh; pkill sshd'";
+        bed.machines.shell().run(4, no_sshd);
+        eventually(GENEROUS, "its agent is missed", || {
+            bed.quorate.cli(&["doctor", CLUSTER]).stdout.contains("start sshd there")
+        });
+        bed.assert_not_off("n4", "something answers at its address");
 
         // nobody gets in, and its voter and its API server answer
         bed.lose(3);
         bed.machines.hosts().refuse_port(3, "22");
-        bed.assert_not_off("n3");
+        bed.assert_not_off("n3", "answers quorate");
         assert!(bed.hook.seen().is_empty());
 
         bed.machines.power_cut(4);
