@@ -73,6 +73,11 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     tenants["metadata"] =
         json!({"name": "kured", "annotations": {"weave.works/kured-node-lock": "mine"}});
     kubernetes.make(&SETS.replace("kube-system", "default"), &tenants);
+    let deep = (0..200).fold(json!({}), |inner, _| json!({"f:a": inner}));
+    let fields = json!([{"manager": "m", "operation": "Update", "apiVersion": "apps/v1", "fieldsType": "FieldsV1", "fieldsV1": deep}]);
+    let tenants = format!("{}/kured", SETS.replace("kube-system", "default"));
+    kubernetes.patch(&tenants, &json!({"metadata": {"managedFields": fields}}));
+    assert!(kubernetes.get(&tenants).is_null(), "no usual parser reads it now");
     assert!(ours.changes(pause, &n1), "a tenant's daemon set is no kured");
     assert_eq!(notes(above, &first)["cluster.x-k8s.io/skip-remediation"], "");
     kubernetes.delete("/api/v1/nodes/n1");

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{GENEROUS, Kubernetes, Layout, Quorate, Setup, Webhook, eventually},
-    story::{CLUSTER, GRACE, await_verdict, cluster, incidents},
+    story::{CLUSTER, GRACE, automatic, await_verdict, cli, cluster, incidents},
 };
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -132,4 +132,48 @@ fn by_context(kubernetes: &Kubernetes) -> Value {
     let file = kubernetes.dir().join("both");
     fs::write(&file, both.to_string()).unwrap();
     json!({"kubeconfig": file, "context": "lab"})
+}
+
+/// A kubelet may write on its node and on its lease whatever the API server takes.
+/// Rows: C15, C(l), E9.
+#[test]
+fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_shell_or_terminal() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &NODES);
+    let proof = kubernetes.dir().join("was-run");
+    let command = format!("$(touch {0}); `touch {0}`\n\u{1b}[2JERROR forged", proof.display());
+    let words = format!("{command}{}", "x".repeat(200_000));
+    let name = "0--help.rm-rf";
+    let ready = json!({"type": "Ready", "status": "False", "reason": words, "message": words});
+    let status =
+        json!({"conditions": [ready], "addresses": [{"type": "Hostname", "address": words}]});
+    let labels = json!({"topology.kubernetes.io/zone": "a--force", "kubernetes.io/hostname": "rm"});
+    let metadata = json!({"name": name, "labels": labels});
+    let node = json!({"metadata": metadata, "spec": {"providerID": command}, "status": status});
+    kubernetes.make("/api/v1/nodes", &node);
+    let spec =
+        json!({"renewTime": "9999-12-31T23:59:59.000000Z", "leaseDurationSeconds": i32::MAX});
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    kubernetes.make(leases, &json!({"metadata": {"name": name}, "spec": spec}));
+    let quorate = prompt(automatic(&etcd))
+        .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
+        .start();
+
+    kubernetes.set_kubelet("n3", false);
+    alert(&quorate, "n3");
+    assert_eq!(quorate.receive(&firing("KubeNodeNotReady").label("node", name)).code, 200);
+    eventually(GENEROUS, "leases are read", || {
+        cluster(&quorate)["nodes"]["n1"]["lease_fresh"] == true
+    });
+    await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
+    let mut told = cli(&quorate, &["clusters", CLUSTER]);
+    for incident in incidents(&quorate, "node-not-ready") {
+        told += &cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
+    }
+    assert!(told.contains(name), "{told}");
+    for text in [told, quorate.log(), cluster(&quorate).to_string()] {
+        assert!(text.len() < 100_000, "{} bytes", text.len());
+        assert!(!text.contains('\u{1b}') && !text.contains("\nERROR forged"), "{text}");
+    }
+    assert!(!proof.exists());
 }

@@ -67,7 +67,7 @@ pub type Nodes = SharedMap<NodeName, Arc<Node>>;
 pub struct Lease {
     /// The node.
     pub node: NodeName,
-    /// When it was renewed last, in microseconds by the node's own clock: compared with nothing but itself.
+    /// A digest of when it was renewed last, by the node's own clock: compared with nothing but itself.
     pub renewed: i64,
     /// For how long a renewal counts.
     pub lasts: Duration,

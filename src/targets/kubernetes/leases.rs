@@ -1,8 +1,10 @@
 //! The leases that kubelets renew.
 
-use std::time::Duration;
+use std::{
+    hash::{DefaultHasher, Hash as _, Hasher as _},
+    time::Duration,
+};
 
-use jiff::Timestamp;
 use kube::Client;
 use serde::Deserialize;
 
@@ -26,11 +28,12 @@ struct Meta {
     name: String,
 }
 
+/// Each kubelet writes its own. Whatever the API server takes is read: one that is not would hide all the others.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Spec {
-    renew_time: Option<Timestamp>,
-    lease_duration_seconds: Option<u64>,
+    renew_time: Option<String>,
+    lease_duration_seconds: Option<i64>,
 }
 
 /// All of them, as they are now.
@@ -40,8 +43,11 @@ pub(super) async fn list(client: &Client, limit: Duration) -> Result<Vec<Lease>,
         let Some(Spec { renew_time: Some(at), lease_duration_seconds }) = object.spec else {
             return;
         };
-        let lasts = Duration::from_secs(lease_duration_seconds.unwrap_or(LASTS));
-        let (node, renewed) = (object.metadata.name.into(), at.as_microsecond());
+        let lasts = lease_duration_seconds.and_then(|seconds| u64::try_from(seconds).ok());
+        let lasts = Duration::from_secs(lasts.unwrap_or(LASTS));
+        let mut digest = DefaultHasher::new();
+        at.hash(&mut digest);
+        let (node, renewed) = (object.metadata.name.into(), digest.finish().cast_signed());
         leases.push(Lease { node, renewed, lasts });
     };
     api::list(client, PATH, PAGE, limit, take).await?;

@@ -14,8 +14,10 @@ use crate::domain::{
     },
 };
 
-/// Characters of a condition's message that are kept: some kubelets list every volume.
-const MESSAGE_MAX: usize = 300;
+/// Characters of a text that are kept. Some kubelets list every volume, and any may write a megabyte on its node.
+const TEXT_MAX: usize = 300;
+/// Likewise addresses: a machine in a cloud has a few dozen.
+const ADDRESSES_MAX: usize = 256;
 const CONTROL_PLANE: [&str; 2] =
     ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 const ZONE: [&str; 2] = ["topology.kubernetes.io/zone", "failure-domain.beta.kubernetes.io/zone"];
@@ -111,9 +113,9 @@ impl Object {
             control_plane: label(CONTROL_PLANE).is_some(),
             zone: label(ZONE).map(|zone| zone.as_str().into()),
             machine: status.node_info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),
-            provider_id: spec.provider_id.filter(|id| !id.is_empty()).map(Arc::from),
-            addresses: addresses.map(|one| one.address.into()).collect(),
-            marks: marks.map(|(key, value)| (key.into(), value.into())).collect(),
+            provider_id: spec.provider_id.filter(|id| !id.is_empty()).map(|id| kept(&id)),
+            addresses: addresses.take(ADDRESSES_MAX).map(|one| kept(&one.address)).collect(),
+            marks: marks.map(|(key, value)| (key.into(), kept(&value))).collect(),
         };
         (metadata.name.into(), Arc::new(node))
     }
@@ -121,14 +123,17 @@ impl Object {
 
 impl RawCondition {
     fn into_condition(self) -> Condition {
-        let message: String = self.message.chars().take(MESSAGE_MAX).collect();
         let holds = match self.status.as_str() {
             "True" => Some(true),
             "False" => Some(false),
             _ => None,
         };
-        Condition { holds, reason: self.reason.into(), message: message.into() }
+        Condition { holds, reason: kept(&self.reason), message: kept(&self.message) }
     }
+}
+
+fn kept(text: &str) -> Arc<str> {
+    text.char_indices().nth(TEXT_MAX).map_or(text, |(end, _)| &text[..end]).into()
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ use crate::{
 
 /// Longest name of an object that there may be.
 const NAME_MAX: usize = 253;
+/// Far below all that is read of an object, and half of what the parser takes.
+const DEPTH_MAX: usize = 64;
 /// Tries to change an object that others change at the same time: kubelets and controllers do so now and then,
 /// and nobody does it all the time.
 pub(super) const TRIES: usize = 8;
@@ -91,6 +93,30 @@ fn refusal(error: kube::Error, what: &str) -> Refusal {
     };
     let message = format!("{what}: the API server answers {}: {}", status.code, status.message);
     Refusal { failure: Failure::new(kind, message), status: Some(status) }
+}
+
+/// The same JSON with `null` for what lies too deep. The API server takes any depth in `managedFields`, and a parser
+/// does not: one tenant's object would make a list over all namespaces unreadable.
+fn shallow(json: &str) -> Vec<u8> {
+    let (mut kept, mut depth) = (Vec::with_capacity(json.len()), 0_usize);
+    let (mut is_text, mut is_escaped) = (false, false);
+    for byte in json.bytes() {
+        if !is_text && matches!(byte, b'{' | b'[') {
+            depth += 1;
+            if depth == DEPTH_MAX + 1 {
+                kept.extend(b"null");
+            }
+        }
+        if depth <= DEPTH_MAX {
+            kept.push(byte);
+        }
+        if !is_text && matches!(byte, b'}' | b']') {
+            depth = depth.saturating_sub(1);
+        }
+        is_text ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    kept
 }
 
 /// A name as part of a path: what could lead elsewhere is none.
@@ -164,7 +190,8 @@ impl Server {
         let text = timeout(self.limit, self.client.request_text(request)).await;
         let text = text.map_err(|_| Refusal::of(&late(self.limit), &what))?;
         let text = text.map_err(|error| refusal(error, &what))?;
-        serde_json::from_str(&text).map_err(|error| {
+        let read = serde_json::from_str(&text).or_else(|_| serde_json::from_slice(&shallow(&text)));
+        read.map_err(|error| {
             let message = format!("{what}: the answer cannot be read: {error}");
             Refusal::ours(Failure::new(ErrorKind::Other, message))
         })
@@ -251,6 +278,14 @@ impl Server {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_lies_too_deep_is_left_out_and_all_beside_it_is_read() {
+        let deep = format!(r#"{}"]\"}}"{}"#, r#"{"[\\":["#.repeat(500), "]}".repeat(500));
+        let text = format!(r#"{{"a": "{{\\", "deep": {deep}, "z": ["\"["]}}"#);
+        let read: Json = serde_json::from_slice(&shallow(&text)).unwrap();
+        assert_eq!((&read["a"], &read["z"]), (&json!("{\\"), &json!(["\"["])));
+    }
 
     /// Rows: C15, C(l). What an alert or an API says is a name only where it can lead nowhere else.
     #[test]

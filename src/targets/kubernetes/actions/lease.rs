@@ -55,7 +55,8 @@ fn spec(hold: &Hold) -> Json {
 fn held_by_another<'l>(lease: &'l Json, hold: &Hold) -> Option<&'l str> {
     let spec = &lease["spec"];
     let holder = spec["holderIdentity"].as_str().filter(|holder| !holder.is_empty())?;
-    let renewed: Timestamp = spec["renewTime"].as_str()?.parse().ok()?;
+    // what the API server takes and we cannot read lies at the end of time
+    let renewed = spec["renewTime"].as_str()?.parse().unwrap_or(Timestamp::MAX);
     let ends = renewed.as_second() + spec["leaseDurationSeconds"].as_i64()?;
     (holder != hold.holder && ends > hold.now.as_second()).then_some(holder)
 }
