@@ -104,9 +104,11 @@ impl Draft {
         self.write(Record::FollowUpReported(report));
     }
 
-    /// Has them taken off, where that can be done now. An open run may rely on one that it found in place.
+    /// Has them taken off, where that can be done now. An open run may rely on one that it found in place, unless
+    /// it has done nothing but ask.
     pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
-        let may = self.cell.state.open_run().is_none()
+        let only_asks = |run: &Run| run.is_asking() && !run.has_changed(Changes::is_of_cluster);
+        let may = self.cell.state.open_run().is_none_or(only_asks)
             && self.cell.inventory().mode != Mode::Observe
             && guards::pause_text(&self.cell, self.now).is_none();
         let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };

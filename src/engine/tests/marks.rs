@@ -54,3 +54,22 @@ async fn the_manifest_of_the_only_api_server_is_put_back_though_none_answers() {
     assert!(bed.patient.serves("h-m1"));
     assert_eq!(bed.runs().await.len(), 1);
 }
+
+/// Rows: E26.
+#[tokio::test(start_paused = true)]
+async fn a_question_about_another_node_keeps_no_mark_in_place() {
+    let back = "kubernetes.resume_healers";
+    let patient = three().nodes(["n1", "n2", "n3", "n4", "n5"]);
+    let patient = patient.fail("kubernetes.cordon", 1, ErrorKind::Denied);
+    let bed =
+        Bed::seen(patient.fail_from(back, 1, ErrorKind::Denied), Setup::new(Mode::Auto)).await;
+    run_with(&bed, "node-drain", &[("node", "n4")], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.until(600, "the run ends, and what it left is told", is_told).await;
+    run_with(&bed, "node-drain", &[("node", "n5")], &[]).await.unwrap();
+    let asks = async |bed: &Bed| bed.runs().await[1].is_asking();
+    bed.until(60, "it asks", asks).await;
+    bed.patient.heal(back);
+    bed.until(60, "nothing is left", async |bed| !is_told(bed).await).await;
+    assert!(asks(&bed).await && bed.patient.restraints().is_empty());
+}
