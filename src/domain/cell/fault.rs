@@ -11,7 +11,7 @@ use super::{
     variables::{add_look, response_bindings, signals},
 };
 use crate::domain::{
-    api_server::verdict as api_server,
+    api_server::verdict::{self as api_server, Standing},
     base::{
         id::{MemberName, NodeName},
         time::Time,
@@ -306,7 +306,10 @@ impl FaultDomain for Api {
         let Some(NodesObservation { servers, nodes, .. }) = cell.nodes_seen() else {
             return unseen(cell);
         };
-        let down = servers.servers.iter().filter(|one| one.standing.is_ready() != Some(true));
+        let is_up = |standing| {
+            matches!(standing, Standing::Ready | Standing::Unreached | Standing::Refuses)
+        };
+        let down = servers.servers.iter().filter(|one| !is_up(one.standing));
         let down = down.filter_map(|one| one.host.as_ref());
         let kept = down.filter(|host| nodes.as_ref().is_some_and(|all| all.keeps_away(host)));
         let kept = kept.map(|host| {

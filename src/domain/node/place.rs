@@ -105,6 +105,26 @@ mod tests {
     }
 
     #[test]
+    fn the_provider_s_id_counts_after_the_machine_and_before_the_address() {
+        let node = super::super::evidence::Node {
+            machine: Some(Uuid::from_u128(1)),
+            provider_id: Some("lab://n1".into()),
+            addresses: vec!["10.0.0.1".into()],
+            ..ready()
+        };
+        let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
+        let names = ["machine", "provider", "address"].map(HostName::from);
+        let hosts = [
+            (&names[0], Some(Uuid::from_u128(1)), None, None),
+            (&names[1], None, None, Some("lab://n1")),
+            (&names[2], None, Some("10.0.0.1"), None),
+        ];
+        for (first, name) in names.iter().enumerate() {
+            assert_eq!(hosts_of(&nodes, hosts[first..].iter().copied()).get("n1"), Some(name));
+        }
+    }
+
+    #[test]
     fn an_address_that_two_nodes_have_joins_neither() {
         let node = || {
             Arc::new(super::super::evidence::Node {

@@ -186,7 +186,7 @@ async fn give_back_of(cluster: &Cluster, members: &[&Member], run: RunId) -> boo
         let found = at(cluster, member, Work::GiveBack(run)).await;
         // of a host that is silent enough is said elsewhere
         if let Some(failure) = found.as_ref().err().filter(|failure| !failure.may_pass()) {
-            tracing::warn!(cluster = %cluster.name, member = %member.name, %run, "a claim cannot be taken back: {failure}");
+            tracing::warn!(cluster = %cluster.name, member = %member.name, run.id = %run, "a claim cannot be taken back: {failure}");
         }
         matches!(found, Ok(Found::Given(true)))
     });
