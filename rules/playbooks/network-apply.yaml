@@ -1,7 +1,7 @@
 # The daemon set of the pod network, or its config map, is gone or was spoilt: no restart helps. It is put back from a
 # manifest that you keep where quorate runs, and pin by its digest. Nothing is ever fetched.
 #
-#   dry run - ASK, with the diff - pause Argo CD and Flux - apply that diff and no other - the nodes are ready again
+#   dry run - ASK, with the diff - pause health checks, Argo CD and Flux - apply that diff and no other - the nodes are ready again
 #
 # What was applied stays, also where it does not help; the diff in the run has the old values. Pods read a changed config
 # map when they are made anew: where their daemon set stays as it is, `network-restart` does that.
@@ -16,6 +16,7 @@ spec:
     file: {type: string, required: true}        # a daemon set and its config maps, each with its namespace
     sha256: {type: string, required: true}
     conflicts: {type: string, default: refuse}  # overwrite: also fields that somebody else has set otherwise
+    despite: {type: list, default: []}  # healers that you answer for: cluster-api, medik8s
   timeout: 1h
   steps:
     - name: needed
@@ -40,6 +41,9 @@ spec:
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
         message: The nodes came back meanwhile, or others work on them by now. Nothing was applied.
+    - name: checks              # they hold back while many nodes are ill, and would replace the last ones to come back
+      kubernetes.pause_health_checks: {despite: "${params.despite}"}
+      finally: [{kubernetes.resume_health_checks: {}}]
     - name: kept_away           # those of now: who is cordoned later has not got well by that
       foreach:
         in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
@@ -82,3 +86,10 @@ spec:
           The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
           are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
           when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason …` does that.
+    - name: last_ones           # who is not back by then is theirs
+      when: 'size(steps.checks.output.paused) > 0'
+      on_error: continue
+      wait:
+        until: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
+        timeout: 10m
+        poll: 5s

@@ -1,7 +1,7 @@
 # Many nodes are not ready at once while the API answers: what they share is their network. Its daemon sets are
 # restarted as they stand there; nothing is fetched and no manifest applied.
 #
-#   find - ASK - restart the plugin - kube-proxy, where that did not help - the nodes are ready again
+#   find - ASK - pause health checks - restart the plugin - kube-proxy, where that did not help - the nodes are ready again
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -11,6 +11,7 @@ spec:
   destroys: nothing
   params:
     also: {type: list, default: []}     # daemon sets of a network that quorate does not know by name
+    despite: {type: list, default: []}  # healers that you answer for: cluster-api, medik8s
   timeout: 1h
   steps:
     - name: needed
@@ -29,6 +30,9 @@ spec:
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
         message: The nodes came back meanwhile, or others work on them by now. Nothing was restarted.
+    - name: checks              # they hold back while many nodes are ill, and would replace the last ones to come back
+      kubernetes.pause_health_checks: {despite: "${params.despite}"}
+      finally: [{kubernetes.resume_health_checks: {}}]
     - name: kept_away           # those of now: who is cordoned later has not got well by that
       foreach:
         in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
@@ -83,3 +87,10 @@ spec:
         message: >-
           The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still
           not ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.
+    - name: last_ones           # who is not back by then is theirs
+      when: 'size(steps.checks.output.paused) > 0'
+      on_error: continue
+      wait:
+        until: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
+        timeout: 10m
+        poll: 5s

@@ -4,8 +4,8 @@
 #   ASK - pause other healers - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
 #
 # With `hook` a request is put there, with the node's name and uid, and the node's machine is not deleted by quorate.
-# Where the node is silent and keeps pods, its volumes are taken from it only where its machine is proven off: by its
-# cloud, or by whoever says in `off` how that was seen. Otherwise they wait until the machine is gone.
+# Where the node is silent and keeps pods, its volumes are taken from it only where somebody says in `off` how its machine
+# was seen to be off, and nothing answers there. Otherwise they wait until the machine is gone.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -37,7 +37,7 @@ spec:
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
     - name: can
       expect:
-        that: 'has(params.hook) || steps.healers.output.has_machine'
+        that: 'has(params.hook) || "cluster-api" in steps.healers.output.paused'
         message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}

@@ -1,6 +1,6 @@
 //! Health checks of Cluster API and medik8s on real API servers, as a part of the test in `healers`.
 //!
-//! Their controllers do not run: the test writes the status that those would.
+//! Their controllers do not run: the test writes the status that those would. That of Cluster API does in `breaker`.
 
 use std::thread;
 
@@ -27,22 +27,21 @@ pub(crate) fn node_check(kubernetes: &Kubernetes, name: &str, spec: &Value) -> S
     format!("{all}/{name}")
 }
 
-/// Makes a `MachineHealthCheck` that has looked at these machines; its path.
+/// Makes a `MachineHealthCheck` that has no status yet; its path.
 #[track_caller]
-pub(crate) fn machine_check(
-    above: &Kubernetes,
-    name: &str,
-    labels: &Value,
-    targets: &[&str],
-) -> String {
+pub(crate) fn machine_check(above: &Kubernetes, name: &str, labels: &Value) -> String {
     let version = "cluster.x-k8s.io/v1beta2";
     let all = format!("/apis/{version}/namespaces/default/machinehealthchecks");
     let spec = json!({"clusterName": "lab", "selector": {"matchLabels": labels}});
     let check = json!({"apiVersion": version, "kind": "MachineHealthCheck", "metadata": {"name": name}, "spec": spec});
     above.make(&all, &check);
-    let path = format!("{all}/{name}");
-    set_status(above, &path, &json!({"observedGeneration": 1, "targets": targets}));
-    path
+    format!("{all}/{name}")
+}
+
+/// It says that it has seen its pause, or that it has none.
+#[track_caller]
+pub(crate) fn set_paused(above: &Kubernetes, check: &str, status: &str) {
+    set_status(above, check, &conditions("Paused", status));
 }
 
 /// Who has asked a `NodeHealthCheck` to pause.
@@ -81,13 +80,13 @@ impl<'k> Covered<'k> {
         let machine = machine(kubernetes, above, "n4");
         above.patch(&machine, &json!({"metadata": {"labels": own}}));
         node_check(kubernetes, "planes", &json!({"selector": {"matchLabels": other}}));
-        machine_check(above, "planes", &other, &["n4"]);
-        let elsewhere = machine_check(above, "elsewhere", &own, &["n4"]);
+        machine_check(above, "planes", &other);
+        let elsewhere = machine_check(above, "elsewhere", &own);
         above.patch(&elsewhere, &json!({"spec": {"clusterName": "another"}}));
         let of_nodes =
             node_check(kubernetes, "workers", &json!({"selector": {"matchLabels": own}}));
         set_status(kubernetes, &of_nodes, &json!({"phase": "Enabled"}));
-        let of_machines = machine_check(above, "workers", &own, &["n4"]);
+        let of_machines = machine_check(above, "workers", &own);
         let ours = Hands::managed(kubernetes, Some(above));
         Self { kubernetes, above, ours, machine, of_nodes, of_machines }
     }
@@ -95,21 +94,18 @@ impl<'k> Covered<'k> {
     #[track_caller]
     fn assert_nothing_is_left(&self) {
         assert!(!notes(self.kubernetes, NODE).to_string().contains("quorate"));
-        assert_eq!(notes(self.above, &self.machine), Value::Null);
+        assert_eq!(notes(self.above, &self.of_machines), Value::Null);
         assert_eq!(requests(self.kubernetes, &self.of_nodes), Value::Null);
     }
 
     fn those_that_do_not_answer_keep_the_run_away(&self) {
-        let Self { kubernetes, above, ours, .. } = self;
+        let Self { kubernetes, ours, .. } = self;
         let new = node_check(kubernetes, "new", &json!({}));
-        let edited = machine_check(above, "edited", &json!({}), &[]);
-        above.patch(&edited, &json!({"spec": {"checks": {"nodeStartupTimeoutSeconds": 60}}}));
         let refused = ours.try_(PAUSE, &N4).unwrap_err().message;
         for told in [
             "NodeHealthCheck workers is in the phase \"Enabled\" (`despite: [medik8s]`)",
             "NodeHealthCheck new tells no phase",
-            "MachineHealthCheck default/workers still has the machine among its targets (`despite: [cluster-api]`)",
-            "MachineHealthCheck default/edited has no status",
+            "MachineHealthCheck default/workers has not seen its pause (`despite: [cluster-api]`)",
         ] {
             assert!(refused.contains(told), "{told} is not told: {refused}");
         }
@@ -119,18 +115,17 @@ impl<'k> Covered<'k> {
         assert_eq!(paused, json!(["cluster-autoscaler", "cluster-api"]));
         assert!(ours.changes(RESUME, &N4));
         kubernetes.delete(&new);
-        above.delete(&edited);
     }
 
-    /// The machine's check has asked for another one in the moment before it saw the mark.
+    /// The machine's check has asked for another one in the moment before it saw its pause.
     fn what_one_began_before_it_answered_is_seen(&self) {
         let Self { above, ours, machine, of_machines, .. } = self;
         thread::scope(|scope| {
             let args = [N4[0], ("despite", "medik8s")];
             let pause = scope.spawn(move || ours.try_(PAUSE, &args));
-            eventually(GENEROUS, "it is marked", || !notes(above, machine).is_null());
+            eventually(GENEROUS, "it is marked", || !notes(above, of_machines).is_null());
             set_status(above, machine, &conditions("OwnerRemediated", "False"));
-            set_status(above, of_machines, &json!({"targets": null}));
+            set_paused(above, of_machines, "True");
             let refused = pause.join().unwrap().unwrap_err().message;
             assert!(
                 refused.contains("another one (MachineHealthCheck default/workers)"),
@@ -145,22 +140,29 @@ impl<'k> Covered<'k> {
         above.patch(of_machines, &remediation(json!({"templateRef": template})));
         assert_refused(ours, PAUSE, &N4, "has another controller repair it");
         above.patch(of_machines, &remediation(Value::Null));
-        set_status(above, of_machines, &json!({"observedGeneration": 3, "targets": ["n4"]}));
+        set_paused(above, of_machines, "False");
     }
 
-    /// It counts only the machines that it looks at: with one unhealthy one less it would replace the others.
-    fn a_check_that_holds_back_is_not_let_loose(&self) {
-        let Self { above, ours, machine, of_machines, .. } = self;
-        set_status(above, of_machines, &conditions("RemediationAllowed", "False"));
-        let version = || above.get(machine)["metadata"]["resourceVersion"].clone();
-        let untouched = version();
-        assert_refused(ours, PAUSE, &[N4[0], ("despite", "medik8s")], "too many are unhealthy");
-        let despite = [N4[0], ("despite", "medik8s,cluster-api")];
-        let output = ours.try_(PAUSE, &despite).unwrap().output.to_json();
-        assert_eq!(output["paused"], json!(["cluster-autoscaler"]));
-        assert_eq!((&output["has_machine"], version()), (&json!(true), untouched));
-        assert!(ours.changes(RESUME, &N4));
-        set_status(above, of_machines, &conditions("RemediationAllowed", "True"));
+    /// Those of the cluster, whichever nodes they cover.
+    fn all_are_paused_for_what_the_nodes_share(&self) {
+        let Self { kubernetes, above, ours, of_machines, of_nodes, .. } = self;
+        let (pause, resume) = ("kubernetes.pause_health_checks", "kubernetes.resume_health_checks");
+        let [planes, elsewhere] =
+            ["planes", "elsewhere"].map(|one| of_machines.replace("workers", one));
+        let all_nodes = [of_nodes.clone(), of_nodes.replace("workers", "planes")];
+        assert_refused(&Hands::on(kubernetes), pause, &[], "kubernetes.management");
+        for (of_machines, of_nodes) in [of_machines, &planes].into_iter().zip(&all_nodes) {
+            set_paused(above, of_machines, "True");
+            set_status(kubernetes, of_nodes, &json!({"phase": "Paused"}));
+        }
+        let paused = ours.try_(pause, &[]).unwrap().output.to_json();
+        assert_eq!(paused["paused"].as_array().map(Vec::len), Some(4), "{paused}");
+        assert!(!notes(above, &planes).is_null() && notes(above, &elsewhere).is_null());
+        assert!(all_nodes.iter().all(|check| !requests(kubernetes, check).is_null()));
+        assert!(ours.changes(resume, &[]) && notes(above, &planes).is_null());
+        self.assert_nothing_is_left();
+        set_paused(above, of_machines, "False");
+        set_status(kubernetes, of_nodes, &json!({"phase": "Enabled"}));
     }
 
     /// What they leave behind stays for as long as the node is ill, or longer.
@@ -172,9 +174,10 @@ impl<'k> Covered<'k> {
         set_status(kubernetes, of_nodes, &status);
         let mut cannot = conditions("OwnerRemediated", "False");
         cannot["conditions"][0]["reason"] = json!("CannotBeRemediated");
+        cannot["conditions"][0]["message"] = json!("etcd would lose its quorum");
         set_status(above, machine, &cannot);
         let refused = ours.try_(PAUSE, &N4).unwrap_err().message;
-        for told in ["has tried the node in vain", "says that it cannot replace it"] {
+        for told in ["has tried the node in vain", "etcd would lose its quorum"] {
             assert!(refused.contains(told), "{told} is not told: {refused}");
         }
         paused_despite(ours, "n4", "medik8s,cluster-api");
@@ -195,7 +198,7 @@ impl<'k> Covered<'k> {
             let pause = scope.spawn(|| ours.try_(PAUSE, &N4));
             eventually(GENEROUS, "it is asked", || !requests(kubernetes, of_nodes).is_null());
             set_status(kubernetes, of_nodes, &json!({"phase": "Paused"}));
-            set_status(above, of_machines, &json!({"targets": null}));
+            set_paused(above, of_machines, "True");
             pause.join().unwrap().unwrap().output.to_json()["paused"].clone()
         });
         let checks = ["NodeHealthCheck workers", "MachineHealthCheck default/workers"];
@@ -212,10 +215,8 @@ impl<'k> Covered<'k> {
 
     /// With a lease to take it goes on with its other nodes. Nobody can answer for a repair that it has begun.
     fn one_at_work_on_the_node_keeps_the_run_away(&self) {
-        let Self { kubernetes, above, ours, of_nodes, of_machines, .. } = self;
+        let Self { kubernetes, ours, of_nodes, .. } = self;
         kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
-        let paused = conditions("Paused", "True")["conditions"].clone();
-        set_status(above, of_machines, &json!({"targets": ["n4"], "conditions": paused}));
         let repairs = |node: &str| json!({"name": node, "remediations": [{"started": "2026-01-02T03:04:05Z"}]});
         let despite = [N4[0], ("despite", "medik8s")];
         for status in [
@@ -244,7 +245,7 @@ pub(crate) fn are_read_paused_and_heard(kubernetes: &Kubernetes, above: &Kuberne
     let covered = Covered::make(kubernetes, above);
     covered.those_that_do_not_answer_keep_the_run_away();
     covered.what_one_began_before_it_answered_is_seen();
-    covered.a_check_that_holds_back_is_not_let_loose();
+    covered.all_are_paused_for_what_the_nodes_share();
     covered.those_that_have_given_up_can_be_answered_for();
     covered.the_run_goes_on_once_both_have_answered();
     covered.one_at_work_on_the_node_keeps_the_run_away();

@@ -265,6 +265,10 @@ fn what_a_dead_kubelet_keeps_is_told_and_not_forced(kubernetes: &Kubernetes) {
     assert!(ours.changes("kubernetes.taint", &off));
     eventually(GENEROUS, "its pods are gone", || !uids().iter().any(|uid| old.contains(uid)));
     assert!(ours.changes("kubernetes.untaint", &out));
+    let shut_down =
+        [out[0], ("key", "node.cloudprovider.kubernetes.io/shutdown"), ("effect", "NoSchedule")];
+    assert!(Hands::on(kubernetes).changes("kubernetes.taint", &shut_down));
+    assert!(ours.changes("kubernetes.taint", &out), "its cloud's word needs no person's");
 }
 
 /// Rows: E23. A kubelet that is started again registers a new node under the old name.

@@ -246,10 +246,17 @@ fn of_a_kubelet_that_is_restarted() {
             await_node(&quorate, &format!("n{n}"), "unreachable");
         };
         lose(3);
-        // the API server lets no such name or label in; these a kubelet may choose freely
+        // the API server lets no such name or label in; the rest a kubelet may choose freely
         let (mark, n3) = (quorate.path("reached"), "/api/v1/nodes/n3");
         let hostile = format!("-oProxyCommand=$(mkdir -p {})", mark.display());
-        kubernetes.patch(n3, &json!({"spec": {"providerID": hostile}}));
+        for metadata in [json!({"name": hostile}), json!({"name": "n9", "labels": {"a": hostile}})]
+        {
+            assert_eq!(kubernetes.offer("/api/v1/nodes", &json!({"metadata": metadata})), 422);
+        }
+        let labels =
+            json!({"topology.kubernetes.io/zone": "reboot", "kubernetes.io/hostname": "a--force"});
+        kubernetes
+            .patch(n3, &json!({"metadata": {"labels": labels}, "spec": {"providerID": hostile}}));
         let addresses =
             ["Hostname", "InternalIP"].map(|kind| json!({"type": kind, "address": hostile}));
         kubernetes.patch(&format!("{n3}/status"), &json!({"status": {"addresses": addresses}}));

@@ -78,10 +78,12 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     let tenants = format!("{}/kured", SETS.replace("kube-system", "default"));
     kubernetes.patch(&tenants, &json!({"metadata": {"managedFields": fields}}));
     assert!(kubernetes.get(&tenants).is_null(), "no usual parser reads it now");
+    let check = checks::machine_check(above, "all", &json!({}));
+    checks::set_paused(above, &check, "True");
     assert!(ours.changes(pause, &n1), "a tenant's daemon set is no kured");
-    assert_eq!(notes(above, &first)["cluster.x-k8s.io/skip-remediation"], "");
+    assert_eq!(notes(above, &check)["cluster.x-k8s.io/paused"], "");
     kubernetes.delete("/api/v1/nodes/n1");
-    assert!(ours.changes(resume, &n1) && notes(above, &first).is_null(), "also without its node");
+    assert!(ours.changes(resume, &n1) && notes(above, &check).is_null(), "also without its node");
 
     let delete = [n2[0], ("what", "machine")];
     claim(kubernetes, "n2", "n1");
@@ -94,7 +96,8 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     });
     above.patch(&format!("{second}/status"), &json!({"status": {"conditions": [asked]}}));
     assert_refused(&ours, pause, &n2, "its health check has asked");
-    assert!(notes(above, &second).is_null());
+    assert!(notes(above, &check).is_null());
+    above.delete(&check);
     let may_go = json!({"cluster-autoscaler.kubernetes.io/scale-down-disabled": "false"});
     kubernetes.patch("/api/v1/nodes/n2", &json!({"metadata": {"annotations": may_go}}));
     assert_refused(&ours, pause, &n2, "cannot be paused");

@@ -11,6 +11,7 @@ mod agents;
 mod ahead;
 mod answers;
 mod approval;
+mod breaker;
 mod by_hand;
 mod chain;
 mod checks;

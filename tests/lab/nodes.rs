@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{GENEROUS, Kubernetes, Layout, Quorate, Setup, Webhook, eventually},
+    roles::await_node,
     story::{CLUSTER, GRACE, automatic, await_verdict, cli, cluster, incidents},
 };
 
@@ -134,22 +135,22 @@ fn by_context(kubernetes: &Kubernetes) -> Value {
     json!({"kubeconfig": file, "context": "lab"})
 }
 
-/// A kubelet may write on its node and on its lease whatever the API server takes.
+/// A kubelet may write on its node and on its lease whatever the API server takes. That none of it reaches a shell
+/// is shown where there is one, in `figures`.
 /// Rows: C15, C(l), E9.
 #[test]
-fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_shell_or_terminal() {
+fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_terminal() {
     let etcd = Layout::of(1).start();
-    let kubernetes = Kubernetes::on(&etcd, &NODES);
-    let proof = kubernetes.dir().join("was-run");
-    let command = format!("$(touch {0}); `touch {0}`\n\u{1b}[2JERROR forged", proof.display());
-    let words = format!("{command}{}", "x".repeat(200_000));
+    let mut kubernetes = Kubernetes::on(&etcd, &NODES);
+    kubernetes.controllers().kill9(); // they would put their own words in the place of the kubelet's
+    let words = format!("$(touch x)\n\u{1b}[2J\nERROR forged{}", "x".repeat(200_000));
     let name = "0--help.rm-rf";
-    let ready = json!({"type": "Ready", "status": "False", "reason": words, "message": words});
-    let status =
-        json!({"conditions": [ready], "addresses": [{"type": "Hostname", "address": words}]});
     let labels = json!({"topology.kubernetes.io/zone": "a--force", "kubernetes.io/hostname": "rm"});
-    let metadata = json!({"name": name, "labels": labels});
-    let node = json!({"metadata": metadata, "spec": {"providerID": command}, "status": status});
+    let status = |status: &str| {
+        let ready = json!({"type": "Ready", "status": status, "reason": words, "message": words});
+        json!({"conditions": [ready], "addresses": [{"type": "Hostname", "address": words}]})
+    };
+    let node = json!({"metadata": {"name": name, "labels": labels}, "status": status("True")});
     kubernetes.make("/api/v1/nodes", &node);
     let spec =
         json!({"renewTime": "9999-12-31T23:59:59.000000Z", "leaseDurationSeconds": i32::MAX});
@@ -159,21 +160,20 @@ fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_shell_or_terminal() {
         .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
         .start();
 
-    kubernetes.set_kubelet("n3", false);
-    alert(&quorate, "n3");
+    await_node(&quorate, name, "ready");
+    kubernetes.patch(&format!("/api/v1/nodes/{name}/status"), &json!({"status": status("False")}));
+    await_node(&quorate, name, "not_ready");
     assert_eq!(quorate.receive(&firing("KubeNodeNotReady").label("node", name)).code, 200);
     eventually(GENEROUS, "leases are read", || {
         cluster(&quorate)["nodes"]["n1"]["lease_fresh"] == true
     });
-    await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
     let mut told = cli(&quorate, &["clusters", CLUSTER]);
     for incident in incidents(&quorate, "node-not-ready") {
         told += &cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
     }
-    assert!(told.contains(name), "{told}");
+    assert!(told.contains(name) && told.contains("$(touch"), "{told}");
     for text in [told, quorate.log(), cluster(&quorate).to_string()] {
         assert!(text.len() < 100_000, "{} bytes", text.len());
         assert!(!text.contains('\u{1b}') && !text.contains("\nERROR forged"), "{text}");
     }
-    assert!(!proof.exists());
 }

@@ -8,14 +8,14 @@ use std::{fs, process::Command};
 use serde_json::{Value, json};
 
 use crate::{
-    checks::{machine_check, node_check, requests},
+    checks::{machine_check, node_check, requests, set_paused},
     drains::{Hands, deploy},
     harness::{
         Etcd, GENEROUS, Kubernetes, Layout, Quorate, Relay, eventually, eventually_some, repository,
     },
     healers::{daemon_set, machine, notes},
     nodes::prompt,
-    story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, runs, step},
+    story::{CLUSTER, alert, automatic, await_run, await_seen, cli, cluster, output, runs, step},
 };
 
 /// quorate under its own account, once it has seen `n1` ready.
@@ -130,7 +130,8 @@ fn half_a_manifest_is_told(kubernetes: &Kubernetes) {
     let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
     let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
     assert!(
-        refused.message.contains("stays so (/api/v1/namespaces/default/configmaps/a)"),
+        refused.message.contains("stays so (/api/v1/namespaces/default/configmaps/a)")
+            && !refused.did_nothing,
         "{refused}"
     );
 }
@@ -157,7 +158,7 @@ fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin:
     let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
     kubernetes.patch(plugin, &json!({"spec": pods("theirs")}));
     let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
-    assert!(refused.message.contains("was not shown"), "{refused}");
+    assert!(refused.message.contains("was not shown") && refused.did_nothing, "{refused}");
 
     kubernetes.set_network("n2", false);
     await_node(quorate, "n2", "not_ready");
@@ -233,6 +234,12 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     let run = await_run(&quorate, &["succeeded"]);
     assert!(run.to_string().contains("NodeHealthCheck all"), "{run:#}");
     assert_eq!(requests(&kubernetes, &check), json!(["a person"]));
+    assert!(!output(&run, "healers")["until"].is_null(), "the journal has the end of its pauses");
+    eventually(GENEROUS, "it is told beside the node", || {
+        let events = kubernetes.get("/apis/events.k8s.io/v1/namespaces/default/events");
+        let mut events = events["items"].as_array().into_iter().flatten();
+        events.any(|one| one["reason"] == "RepairSucceeded" && one["regarding"]["name"] == "n1")
+    });
     kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
 
     kubernetes.set_network("n2", false);
@@ -247,10 +254,15 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     half_a_manifest_is_told(&kubernetes);
 
     let machine = machine(&kubernetes, &kubernetes, "n3");
-    machine_check(&kubernetes, "all", &json!({}), &[]);
+    set_paused(&kubernetes, &machine_check(&kubernetes, "all", &json!({})), "True");
     kubernetes.set_kubelet("n3", false);
     await_node(&quorate, "n3", "unreachable");
-    begin(&kubernetes, &quorate, &["node-replace", "--set=node=n3"], ["patch", "machines", "n3"]);
+    begin(
+        &kubernetes,
+        &quorate,
+        &["node-replace", "--set=node=n3"],
+        ["patch", "machinehealthchecks", "n3"],
+    );
     let run = await_run(&quorate, &["succeeded"]);
     assert!(run.to_string().contains("MachineHealthCheck default/all"), "{run:#}");
     assert!(kubernetes.get(&machine).is_null() && is_clean(&kubernetes, "n2"));
@@ -261,16 +273,18 @@ fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     assert!(!lists.is_empty() && !lists.concat().contains("continue="), "a look is one request");
 }
 
-/// A node that all healers look after, none of which is at work; the paths of its machine and of its check.
+/// A node that all healers look after, none of which is at work; the paths of its two checks.
 fn looked_after(kubernetes: &Kubernetes, node: &str) -> [String; 2] {
     kubernetes.define_healers();
     kubernetes.define_medik8s();
     kubernetes.define_upgrades();
     daemon_set(kubernetes, "kured");
-    machine_check(kubernetes, "all", &json!({}), &[]);
+    machine(kubernetes, kubernetes, node);
+    let of_machines = machine_check(kubernetes, "all", &json!({}));
+    set_paused(kubernetes, &of_machines, "True");
     let check = node_check(kubernetes, "all", &json!({}));
     kubernetes.patch(&format!("{check}/status"), &json!({"status": {"phase": "Paused"}}));
-    [machine(kubernetes, kubernetes, node), check]
+    [of_machines, check]
 }
 
 /// Whichever right is missing for a pause, nothing stays paused and no run is left for a person. Then quorate is
@@ -280,9 +294,10 @@ fn looked_after(kubernetes: &Kubernetes, node: &str) -> [String; 2] {
 fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
-    let [machine, check] = looked_after(&kubernetes, "n1");
+    let [of_machines, check] = looked_after(&kubernetes, "n1");
     let are_paused = || {
-        [notes(&kubernetes, &machine), requests(&kubernetes, &check)].map(|mark| !mark.is_null())
+        [notes(&kubernetes, &of_machines), requests(&kubernetes, &check)]
+            .map(|mark| !mark.is_null())
     };
     deploy(&kubernetes, "web", "n1");
     let mut quorate = watching(&etcd, &kubernetes);
@@ -292,8 +307,8 @@ fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
         ("pods", &["list"]),
         ("daemonsets", &["list", "patch"]),
         ("leases", &["get", "create"]),
-        ("machines", &["get", "patch"]),
-        ("machinehealthchecks", &["list"]),
+        ("machines", &["get"]),
+        ("machinehealthchecks", &["list", "patch"]),
         ("nodehealthchecks", &["list", "patch"]),
         ("plans", &["list"]),
     ] {

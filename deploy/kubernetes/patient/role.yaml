@@ -12,7 +12,7 @@ rules:
   - apiGroups: ['']
     resources: [namespaces]
     verbs: [get]
-  # always, node-drain, node-replace, node-restart-kubelet
+  # always, network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
   - apiGroups: ['']
     resources: [nodes]
     verbs: [get, list, patch, watch]
@@ -24,7 +24,7 @@ rules:
   - apiGroups: ['']
     resources: [pods/eviction]
     verbs: [create]
-  # network-apply, network-restart, node-drain, node-replace
+  # network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
     verbs: [create, get, list, patch]
@@ -32,19 +32,19 @@ rules:
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [kured]
-    verbs: [get, list, patch]
+    verbs: [get, patch]
   # network-apply, network-restart
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
-  # node-drain, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machinehealthchecks]
-    verbs: [list]
-  # node-drain, node-replace, node-restart-kubelet
+    verbs: [get, list, patch]
+  # network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machines]
-    verbs: [delete, get, list, patch]
+    verbs: [delete, get]
   # always, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -61,7 +61,7 @@ rules:
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]
-  # node-drain, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
   - apiGroups: [remediation.medik8s.io]
     resources: [nodehealthchecks]
     verbs: [get, list, patch]

@@ -99,12 +99,12 @@ pub(super) fn apply(world: &mut World, call: &Call) -> Result<Done, Failure> {
     rollout_restart(world).map(|_| done([("at", Value::Time(call.started_at.0))], true))
 }
 
-/// Nothing here is deployed from Git.
-pub(super) fn pause_gitops(world: &World) -> Result<Done, Failure> {
+/// Nothing here is deployed from Git, and there is no health check.
+pub(super) fn pause_nobody(world: &World) -> Result<Done, Failure> {
     api(world).map(|()| done([("paused", Value::list(Vec::new()))], false))
 }
 
-pub(super) fn resume_gitops(world: &World) -> Result<Done, Failure> {
+pub(super) fn resume_nobody(world: &World) -> Result<Done, Failure> {
     api(world).map(|()| done([], false))
 }
 
@@ -126,8 +126,7 @@ pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Fail
         return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
     }
     let paused = Value::list(vec![Value::str("medik8s"), Value::str("cluster-api")]);
-    let until = ("until", Value::Time(call.started_at.0));
-    Ok(done([("paused", paused), ("has_machine", Value::Bool(true)), until], true))
+    Ok(done([("paused", paused), ("until", Value::Time(call.started_at.0))], true))
 }
 
 pub(super) fn resume_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {

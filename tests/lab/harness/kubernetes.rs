@@ -124,6 +124,40 @@ impl Kubernetes {
         self.start(&Tools::kwok(), &args);
     }
 
+    /// Starts the controller of `MachineHealthCheck`s, for its own nodes: they are the cluster `lab` of Cluster API.
+    #[track_caller]
+    pub(crate) fn start_health_checks(&mut self) {
+        let built = Command::new(repository("tests/versions/health-check")).output().unwrap();
+        assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+        let built = PathBuf::from(String::from_utf8(built.stdout).unwrap().trim());
+        self.define_healers();
+        for plural in ["clusters", "machinepools"] {
+            let file = fs::read(built.join(format!("cluster.x-k8s.io_{plural}.yaml"))).unwrap();
+            self.define(&serde_yaml::from_slice(&file).unwrap());
+        }
+        let (version, metadata) = ("cluster.x-k8s.io/v1beta2", json!({"name": "lab"}));
+        let clusters = format!("/apis/{version}/namespaces/default/clusters");
+        let cluster = json!({"apiVersion": version, "kind": "Cluster", "metadata": metadata, "spec": {"paused": false}});
+        self.make(&clusters, &cluster);
+        let conditions = ["ControlPlaneInitialized", "InfrastructureReady"].map(|name| {
+            json!({"type": name, "status": "True", "reason": "Lab", "message": "", "lastTransitionTime": "2026-01-02T03:04:05Z"})
+        });
+        let begun = json!({"infrastructureProvisioned": true, "controlPlaneInitialized": true});
+        let status = json!({"status": {"initialization": begun, "conditions": conditions}});
+        self.patch(&format!("{clusters}/lab/status"), &status);
+        let metadata =
+            json!({"name": "lab-kubeconfig", "labels": {"cluster.x-k8s.io/cluster-name": "lab"}});
+        let way = json!({"value": fs::read_to_string(&self.kubeconfig).unwrap()});
+        self.make(
+            "/api/v1/namespaces/default/secrets",
+            &json!({"metadata": metadata, "stringData": way}),
+        );
+        self.start(
+            &built.join("health-check"),
+            &format!("--kubeconfig={}", self.kubeconfig.display()),
+        );
+    }
+
     /// Starts kube-state-metrics; its URL.
     pub(crate) fn start_state_metrics(&mut self) -> String {
         let port = free_ports(2);
@@ -309,6 +343,11 @@ impl Kubernetes {
     pub(crate) fn make(&self, path: &str, object: &Value) {
         let answer = self.ask(&reqwest::Method::POST, path, Some(object));
         assert_eq!(answer.code, 201, "{}", answer.text);
+    }
+
+    /// The code of the answer to an object that may be refused.
+    pub(crate) fn offer(&self, path: &str, object: &Value) -> u16 {
+        self.ask(&reqwest::Method::POST, path, Some(object)).code
     }
 
     /// Another hand deletes an object.

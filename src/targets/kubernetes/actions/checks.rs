@@ -10,7 +10,10 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
-use crate::domain::rules::action::{ErrorKind, Failure};
+use crate::domain::rules::{
+    action::{Call, ErrorKind, Failure},
+    expr::Value,
+};
 
 /// Cluster API looks at a health check once in 15 s at most: this is two such turns.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(35);
@@ -23,7 +26,15 @@ pub(super) struct Check {
     /// Whose it is, as `despite` calls them.
     pub(super) healer: &'static str,
     /// What it shows instead of keeping away.
-    pub(super) doubt: Option<String>,
+    pub(super) doubt: Option<Doubt>,
+}
+
+/// Why a healer is not known to keep away.
+pub(super) enum Doubt {
+    /// Its next turn may end that.
+    Passing(String),
+    /// It has given up on the node, and says so until that is well.
+    Lasting(String),
 }
 
 /// Whether the selector of a check takes in this object. One that cannot be read may.
@@ -34,16 +45,10 @@ pub(super) fn covers(check: &Json, object: &Json) -> bool {
     selector.is_none_or(|selector| selector.matches(&labels))
 }
 
-/// Whether an object has this condition with this status.
-pub(super) fn says(object: &Json, condition: &str, status: &str) -> bool {
-    conditions(object).any(|one| one["type"] == condition && one["status"] == status)
-}
-
-/// All that it has: in version v1beta1 of Cluster API the newer ones stand apart.
-pub(super) fn conditions(object: &Json) -> impl Iterator<Item = &Json> {
-    let status = &object["status"];
-    let lists = [&status["conditions"], &status["v1beta2"]["conditions"]];
-    lists.into_iter().filter_map(Json::as_array).flatten()
+/// The healers that a person answers for.
+pub(super) fn despite(call: &Call) -> Vec<&str> {
+    let words = call.args.get("despite").and_then(Value::as_list).into_iter().flatten();
+    words.filter_map(Value::as_str).collect()
 }
 
 /// Reads until each keeps away, save those that a person answers for; the names of those that do.
@@ -51,23 +56,24 @@ pub(super) async fn await_all<F: Future<Output = Result<Vec<Check>, Failure>>>(
     despite: &[&str],
     read: impl Fn() -> F,
 ) -> Result<Vec<String>, Failure> {
-    let ends = Instant::now() + ANSWERS_WITHIN;
+    let began = Instant::now();
     loop {
         let checks = read().await?;
-        let doubts = checks.iter().filter(|check| !despite.contains(&check.healer));
-        let doubts = doubts.filter_map(|Check { name, healer, doubt }| {
-            doubt.as_ref().map(|doubt| format!("{name} {doubt} (`despite: [{healer}]`)"))
-        });
-        let doubts: Vec<String> = doubts.collect();
-        if doubts.is_empty() {
+        let open = checks.iter().filter(|check| !despite.contains(&check.healer));
+        let open: Vec<_> = open.filter_map(|check| Some((check, check.doubt.as_ref()?))).collect();
+        if open.is_empty() {
             let paused = checks.into_iter().filter(|check| check.doubt.is_none());
             return Ok(paused.map(|check| check.name).collect());
         }
-        if Instant::now() >= ends {
+        let lasts = open.iter().any(|(_, doubt)| matches!(doubt, Doubt::Lasting(_)));
+        if lasts || began.elapsed() >= ANSWERS_WITHIN {
+            let told = open.iter().map(|(check, Doubt::Passing(why) | Doubt::Lasting(why))| {
+                format!("{} {why} (`despite: [{}]`)", check.name, check.healer)
+            });
             let message = format!(
-                "a health check may repair the node, too, and has not said within {} s that it keeps away; see to its controller, or answer for it: {}",
-                ANSWERS_WITHIN.as_secs(),
-                doubts.join("; ")
+                "after {} s another healer may still repair nodes, too; see to it, or answer for it: {}",
+                began.elapsed().as_secs(),
+                told.collect::<Vec<_>>().join("; ")
             );
             return Err(Failure::new(ErrorKind::Conflict, message));
         }

@@ -11,8 +11,9 @@ use futures::future::try_join4;
 use jiff::Timestamp;
 
 use super::{
-    checks,
-    hold::{Hold, holder},
+    checks::{self, despite},
+    health_checks,
+    hold::{Hold, given_up, holder},
     kured, lease,
     machine::Machine,
     machine_check,
@@ -25,9 +26,7 @@ use crate::{
     domain::{
         node::others::at_work,
         rules::{
-            action::{
-                ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-            },
+            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
             expr::{Type, Value},
         },
     },
@@ -45,8 +44,6 @@ const AUTOSCALER: (&str, &str) = ("cluster-autoscaler.kubernetes.io/scale-down-d
 const KARPENTER: (&str, &str) = ("karpenter.sh/do-not-disrupt", "true");
 /// By this a node is karpenter's.
 const POOL: &str = "karpenter.sh/nodepool";
-/// What keeps the health checks of Cluster API from a machine.
-const MACHINE: (&str, &str) = ("cluster.x-k8s.io/skip-remediation", "");
 /// Healers that a person may answer for.
 const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s", "system-upgrade"];
 
@@ -56,22 +53,18 @@ pub(super) struct Pause(ActionSpec);
 
 impl Pause {
     pub(super) fn new() -> Self {
-        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away, holds back, or has given up; `system-upgrade`, where a plan is stuck at the node.";
+        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away, or has given up; `system-upgrade`, where a plan is stuck at the node.";
         let despite = optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), despite);
         Self(ActionSpec {
             args: vec![node(), uid(), despite],
-            output: Type::record([
-                ("paused", Type::list(Type::Str)),
-                ("has_machine", Type::Bool),
-                ("until", Type::Time),
-            ]),
+            output: Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]),
             undo: Some("kubernetes.resume_healers"),
             verbs: VERBS,
             ..ActionSpec::new(
                 "kubernetes.pause_healers",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them, or an upgrade, is at work. `has_machine`: whether one of Cluster API was found.",
+                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them, or an upgrade, is at work.",
             )
         })
     }
@@ -79,36 +72,18 @@ impl Pause {
 
 const VERBS: &[Verbs] = &[
     Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] },
-    Verbs {
-        group: "apps",
-        resource: "daemonsets",
-        name: Some("kured"),
-        verbs: &["get", "list", "patch"],
-    },
-    Verbs {
-        group: "cluster.x-k8s.io",
-        resource: "machinehealthchecks",
-        name: None,
-        verbs: &["list"],
-    },
-    Verbs {
-        group: "cluster.x-k8s.io",
-        resource: "machines",
-        name: None,
-        verbs: &["get", "list", "patch"],
-    },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    // who may change any daemon set is root on every node: another name is added to the role by hand
+    Verbs { group: "apps", resource: "daemonsets", name: Some("kured"), verbs: &["get", "patch"] },
+    machine_check::VERBS[0],
+    machine_check::VERBS[1],
     Verbs {
         group: "coordination.k8s.io",
         resource: "leases",
         name: None,
         verbs: &["get", "create", "patch", "delete"],
     },
-    Verbs {
-        group: "remediation.medik8s.io",
-        resource: "nodehealthchecks",
-        name: None,
-        verbs: &["get", "list", "patch"],
-    },
+    node_check::VERBS,
     Verbs { group: "upgrade.cattle.io", resource: "plans", name: None, verbs: &["list"] },
 ];
 
@@ -123,7 +98,7 @@ impl Action for Pause {
         Box::pin(async move {
             let node = Subject::of(on).await?;
             let (sets, checks) = (kured::sets(&node.server), node_check::all(&node.server));
-            try_join4(sets, checks, lease::read(&node), Machine::of(on.cluster, &node)).await?;
+            try_join4(sets, checks, lease::read(&node), machine_check::all(on.cluster)).await?;
             Ok(nothing())
         })
     }
@@ -141,18 +116,14 @@ impl Action for Pause {
                 }
                 Err(failure) => Err(failure),
             };
-            let Paused { names, has_machine } = match paused {
-                Ok(paused) => paused,
-                Err(failure) => return Err(given_up(on, failure).await),
+            let paused = match paused {
+                Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+                Err(failure) => return Err(given_up(failure, resume(on).await)),
             };
             let until =
                 hold.now.saturating_add(jiff::SignedDuration::try_from(LASTS).unwrap_or_default());
             let until = until.map_or(0, Timestamp::as_millisecond);
-            let output = [
-                ("paused", Value::list(names.into_iter().map(Value::str).collect())),
-                ("has_machine", Value::Bool(has_machine)),
-                ("until", Value::Time(until)),
-            ];
+            let output = [("paused", paused), ("until", Value::Time(until))];
             Ok(Done { output: Value::map(output), changed: true })
         })
     }
@@ -161,18 +132,6 @@ impl Action for Pause {
         let node = word(on.call, "node", "<node>");
         vec![format!("pause the healers of {node:?} [until this run ends]")]
     }
-}
-
-/// Takes back what was paused until a failure.
-async fn given_up(on: On<'_>, failure: Failure) -> Failure {
-    let Err(left) = resume(on).await else { return failure };
-    let message = format!("{failure}. What was paused until then may be so still: {left}");
-    Failure { message, ..failure }
-}
-
-fn despite(call: &Call) -> Vec<&str> {
-    let words = call.args.get("despite").and_then(Value::as_list).into_iter().flatten();
-    words.filter_map(Value::as_str).collect()
 }
 
 fn refused(message: impl Into<String>) -> Failure {
@@ -186,15 +145,8 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
 }
 
-/// What a pause came to.
-struct Paused {
-    /// The healers, and then their health checks that cover the node.
-    names: Vec<String>,
-    has_machine: bool,
-}
-
-/// Pauses all there are.
-async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Paused, Failure> {
+/// Pauses all there are; who they are, and then their health checks that cover the node.
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
     must_be_idle(subject)?;
     let (run, despite) = (&on.call.run.to_string(), despite(on.call));
     if !despite.contains(&"system-upgrade")
@@ -229,67 +181,32 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Paused, Fai
     }
     mark(subject, &marks, run).await?;
     paused.push("cluster-autoscaler");
-    let machine = match Machine::of(on.cluster, subject).await? {
-        Machine::Found(machine) => {
-            paused.extend(mark_machine(&machine, run, &despite).await?.then_some("cluster-api"));
-            Some(machine)
-        }
-        Machine::Elsewhere if !despite.contains(&"cluster-api") => {
-            return Err(refused(
-                "Cluster API manages the node from another cluster: name that as `kubernetes.management`, or pause its health check there and say so by `despite: [cluster-api]`",
-            ));
-        }
-        Machine::Elsewhere | Machine::None => None,
-    };
+    let machine = Machine::of(on.cluster, subject).await?.within_reach(&despite)?;
+    paused.extend(machine.as_ref().map(|_| "cluster-api"));
     let read = || async {
         let mut checks = node_check::ask(subject, kept).await?;
         if let Some(machine) = &machine {
-            checks.extend(machine_check::ask(machine).await?);
+            checks.extend(machine_check::ask(machine, run).await?);
         }
         Ok(checks)
     };
     let checks = checks::await_all(&despite, read).await?;
-    let names = paused.into_iter().map(str::to_owned).chain(checks).collect();
-    Ok(Paused { names, has_machine: machine.is_some() })
-}
-
-/// Keeps Cluster API from a machine, unless that would turn it on others; whether it is kept away.
-async fn mark_machine(machine: &Subject, run: &str, despite: &[&str]) -> Result<bool, Failure> {
-    match machine_check::holding_back(machine).await? {
-        None => mark(machine, &[MACHINE], run).await.map(|_| true),
-        Some(_) if despite.contains(&"cluster-api") => Ok(false),
-        Some(check) => Err(refused(format!(
-            "{check} replaces no machine while too many are unhealthy. Kept from this one it would count one less, \
-             and might replace the others: pause it, or go on with it unpaused by `despite: [cluster-api]`"
-        ))),
-    }
+    Ok(paused.into_iter().map(str::to_owned).chain(checks).collect())
 }
 
 /// Takes back all that this run paused. One that fails keeps no other from it.
 async fn resume(on: On<'_>) -> Result<bool, Failure> {
     let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
+    let mut all = vec![health_checks::resume(on).await];
     let (server, _) = find(on.cluster, "/version").await?;
-    let mut all = vec![
-        kured::give_back(&server, &holder).await,
-        node_check::give_back(&server, &holder).await,
-    ];
-    let mut machine = None;
+    all.push(kured::give_back(&server, &holder).await);
     // with a node goes what stood on it and its lease, and nothing else
     match Subject::if_there(on).await {
         Ok(Some(node)) => {
             all.extend([unmark(&node, &run).await, lease::give_back(&node, &holder).await]);
-            machine = Machine::of(on.cluster, &node).await.ok();
         }
         Ok(None) => {}
         Err(failure) => all.push(Err(failure)),
-    }
-    let machines = match machine {
-        Some(Machine::Found(machine)) => vec![machine],
-        Some(Machine::Elsewhere | Machine::None) => Vec::new(),
-        None => Machine::all(on.cluster).await?,
-    };
-    for machine in machines {
-        all.push(unmark(&machine, &run).await);
     }
     all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }

@@ -6,13 +6,16 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use super::{hold::Hold, subject::annotation};
+use super::{
+    hold::Hold,
+    subject::{Subject, annotation, shown},
+};
 use crate::{
     domain::rules::action::{ErrorKind, Failure},
-    targets::kubernetes::objects::{Server, name},
+    targets::kubernetes::objects::Server,
 };
 
-const SETS: &str = "/apis/apps/v1/daemonsets?fieldSelector=metadata.name%3Dkured";
+const GROUP: &str = "/apis/apps/v1";
 const LOCK: &str = "weave.works/kured-node-lock";
 
 /// One lock. One that lasts no time lasts for ever.
@@ -42,41 +45,52 @@ impl Lock {
     }
 }
 
-/// Every kured there is. A tenant may call a daemon set so, and cannot give it the node's processes.
-pub(super) async fn sets(server: &Server) -> Result<Vec<(String, Json)>, Failure> {
-    let is_real = |set: &Json| {
-        set["spec"]["template"]["spec"]["hostPID"] == true
-            || set["metadata"]["namespace"] == "kube-system"
-    };
-    let sets = server.list(SETS).await?.into_iter().filter(is_real);
-    let sets = sets.map(|set| {
-        let namespace = name(set["metadata"]["namespace"].as_str().unwrap_or_default())?;
-        Ok((format!("/apis/apps/v1/namespaces/{namespace}/daemonsets/kured"), set))
-    });
-    sets.collect()
+/// Every daemon set there is.
+pub(super) async fn sets(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let all = server.list(&format!("{GROUP}/daemonsets")).await?.into_iter();
+    all.map(|set| Subject::listed(server, GROUP, "daemonsets", set)).collect()
+}
+
+/// Whether it is a kured, under whichever name a chart gave it. A tenant may call a daemon set so, and ask for the
+/// node's processes in it: no pod of that one is let in.
+fn is_kured(set: &Json) -> bool {
+    let is_called_so = set["metadata"]["name"] == "kured"
+        || words(set).any(|word| word.ends_with("/kured"))
+        || annotation(set, LOCK).is_some();
+    let has_hosts = set["spec"]["template"]["spec"]["hostPID"] == true
+        && set["status"]["currentNumberScheduled"].as_i64() > Some(0);
+    is_called_so && (has_hosts || set["metadata"]["namespace"] == "kube-system")
+}
+
+/// The commands of its containers.
+fn words(set: &Json) -> impl Iterator<Item = &str> {
+    let containers = set["spec"]["template"]["spec"]["containers"].as_array().into_iter().flatten();
+    let words = containers.flat_map(|one| ["command", "args"].map(|key| one[key].as_array()));
+    words.flatten().flatten().filter_map(Json::as_str)
 }
 
 /// How many nodes it may reboot at once: then its lock has another form.
 fn slots(set: &Json) -> usize {
-    let containers = set["spec"]["template"]["spec"]["containers"].as_array().into_iter().flatten();
-    let words = containers.flat_map(|one| ["command", "args"].map(|key| one[key].as_array()));
-    let mut words = words.flatten().flatten().filter_map(Json::as_str);
-    let said = words.find_map(|word| word.strip_prefix("--concurrency="));
-    said.and_then(|count| count.parse().ok()).unwrap_or(1)
+    let mut said =
+        words(set).flat_map(|word| word.split('=')).skip_while(|word| *word != "--concurrency");
+    said.nth(1).and_then(|count| count.parse().ok()).unwrap_or(1)
 }
 
 /// Takes all of it for this run; whether there is any kured.
 pub(super) async fn take(server: &Server, hold: &Hold) -> Result<bool, Failure> {
-    let sets = sets(server).await?;
-    for (path, set) in &sets {
-        let take = |set: &Json| taken(set, hold).map(Some).map_err(|holder| busy(&holder));
-        server.change(path, set.clone(), take).await?;
+    let mut sets = sets(server).await?;
+    sets.retain(|set| is_kured(&set.object));
+    for Subject { path, object, .. } in &sets {
+        let take = |set: &Json| taken(set, hold).map(Some).map_err(|holder| busy(set, &holder));
+        server.change(path, object.clone(), take).await?;
     }
     Ok(!sets.is_empty())
 }
 
-fn busy(holder: &str) -> Failure {
-    Failure::new(ErrorKind::Conflict, format!("kured reboots a node: {holder} holds its lock"))
+fn busy(set: &Json, holder: &str) -> Failure {
+    let message =
+        format!("kured reboots a node: {holder} holds its lock, on {}", shown("DaemonSet", set));
+    Failure::new(ErrorKind::Conflict, message)
 }
 
 /// The set with the lock taken; the error names who has it.
@@ -105,13 +119,13 @@ fn taken(set: &Json, hold: &Hold) -> Result<Json, String> {
 /// Gives it back where it is this run's.
 pub(super) async fn give_back(server: &Server, holder: &str) -> Result<bool, Failure> {
     let mut changed = false;
-    for (path, set) in sets(server).await? {
+    for Subject { path, object, .. } in sets(server).await? {
         let own = format!("{holder:?}");
         let free = |set: &Json| {
             let is_ours = annotation(set, LOCK).is_some_and(|text| text.contains(&own));
             Ok(is_ours.then(|| json!({"metadata": {"annotations": {LOCK: null}}})))
         };
-        changed |= server.change(&path, set, free).await?;
+        changed |= server.change(&path, object, free).await?;
     }
     Ok(changed)
 }
@@ -138,6 +152,24 @@ mod tests {
         let taken = taken(&set(lock, args), &hold);
         let taken = taken.map(|patch| read(annotation(&patch, LOCK).unwrap()));
         assert_eq!(taken, expect.map(read).map_err(str::to_owned));
+    }
+
+    /// Row: E26.
+    #[test]
+    fn kured_is_known_by_what_it_runs_and_where() {
+        let chart = |namespace: &str, pods: u8| {
+            let spec = json!({"hostPID": true, "containers": [{"command": ["/usr/bin/kured"], "args": ["--concurrency", "3"]}]});
+            json!({
+                "metadata": {"name": "ops-kured", "namespace": namespace},
+                "spec": {"template": {"spec": spec}}, "status": {"currentNumberScheduled": pods},
+            })
+        };
+        assert!(is_kured(&chart("kube-system", 0)) && is_kured(&chart("ops", 3)));
+        assert!(!is_kured(&chart("tenant", 0)));
+        assert!(!is_kured(
+            &json!({"metadata": {"name": "kube-proxy", "namespace": "kube-system"}})
+        ));
+        assert_eq!(slots(&chart("ops", 3)), 3);
     }
 
     /// Row: E26. In both forms that it has, and as kured itself reads them.

@@ -35,7 +35,10 @@ pub(super) async fn take(subject: &Subject, hold: &Hold) -> Result<bool, Failure
     let there = subject.server.get(&path(subject)).await?;
     let take = |lease: &Json| match held_by_another(lease, hold) {
         Some(holder) => {
-            let message = format!("{holder} works on {}, by its lease {name}", subject.name());
+            let message = format!(
+                "{holder} works on {}, by its lease {name} in medik8s-leases: wait for it, or delete that where nobody does",
+                subject.name()
+            );
             Err(Failure::new(ErrorKind::Conflict, message))
         }
         None => Ok(Some(json!({"spec": spec(hold)}))),

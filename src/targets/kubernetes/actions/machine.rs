@@ -8,13 +8,17 @@ use crate::{
         inventory::Cluster,
         rules::action::{ErrorKind, Failure},
     },
-    targets::kubernetes::objects::{Server, find_above, name},
+    targets::kubernetes::objects::{Server, find, find_above, name},
 };
 
 const GROUP: &str = "/apis/cluster.x-k8s.io";
 /// What it notes on a node.
 const MACHINE: &str = "cluster.x-k8s.io/machine";
 const NAMESPACE: &str = "cluster.x-k8s.io/cluster-namespace";
+/// More than the control planes, which may have no machines while the workers do.
+const SOME_NODES: &str = "/api/v1/nodes?limit=50";
+/// Nodes that are asked for their machine: that of one may be gone, or not be its own.
+const TRIES: usize = 5;
 
 /// Where a node's machine is.
 pub(super) enum Machine {
@@ -60,10 +64,31 @@ impl Machine {
         Ok(Self::Found(Subject { server, path, object }))
     }
 
-    /// All there are: a node that is gone names its machine no more.
-    pub(super) async fn all(cluster: &Cluster) -> Result<Vec<Subject>, Failure> {
-        let Some((server, group)) = group(cluster).await? else { return Ok(Vec::new()) };
-        let all = server.list(&format!("{group}/machines")).await?.into_iter();
-        all.map(|object| Subject::listed(&server, &group, "machines", object)).collect()
+    /// That of any node: all are of one cluster of Cluster API, and name it.
+    pub(super) async fn of_any(cluster: &Cluster) -> Result<Self, Failure> {
+        let (server, nodes) = find(cluster, SOME_NODES).await?;
+        let nodes = nodes["items"].as_array().into_iter().flatten();
+        let mut found = Ok(Self::None);
+        for object in nodes.filter(|node| annotation(node, MACHINE).is_some()).take(TRIES) {
+            let node =
+                Subject { server: server.clone(), path: String::new(), object: object.clone() };
+            found = Self::of(cluster, &node).await;
+            if matches!(found, Ok(Self::Found(_))) {
+                break;
+            }
+        }
+        found
+    }
+
+    /// The machine, where its health checks can be paused or a person answers for them.
+    pub(super) fn within_reach(self, despite: &[&str]) -> Result<Option<Subject>, Failure> {
+        match self {
+            Self::Found(machine) => Ok(Some(machine)),
+            Self::Elsewhere if !despite.contains(&"cluster-api") => Err(Failure::new(
+                ErrorKind::Conflict,
+                "Cluster API manages the nodes from another cluster: name that as `kubernetes.management`, or pause its health checks there and say so by `despite: [cluster-api]`",
+            )),
+            Self::Elsewhere | Self::None => Ok(None),
+        }
     }
 }

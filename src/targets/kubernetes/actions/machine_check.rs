@@ -1,82 +1,119 @@
 //! The `MachineHealthCheck`s of Cluster API.
 //!
-//! They are only read: a mark on the machine keeps them from that one, and each shows that it has seen the mark
-//! by no longer listing the machine among its targets. What one found until then is still acted on.
+//! Each is paused as a whole, and says when it has seen that. What it found until then is still acted on.
+//!
+//! The annotation `skip-remediation` would keep it from one machine only, and is not used: a check does not count such
+//! a machine, so one that holds back because too many are unhealthy would go on to replace the others.
 
 use serde_json::Value as Json;
 
 use super::{
-    checks::{Check, conditions, covers, says},
+    checks::{Check, Doubt, covers},
+    marks::{mark, unmark},
     subject::{Subject, annotation, shown},
 };
-use crate::domain::rules::action::{ErrorKind, Failure};
+use crate::{
+    domain::{
+        inventory::Cluster,
+        rules::action::{ErrorKind, Failure, Verbs},
+    },
+    targets::kubernetes::objects::{Server, find_above},
+};
 
-/// Those that cover a machine, and the machine as it is after them: a check writes on its machines first, and its
-/// own status last.
-async fn covering(machine: &Subject) -> Result<(Vec<Json>, Json), Failure> {
-    let (namespace, _) = machine.path.rsplit_once("/machines/").expect("it is that of a machine");
-    let mut checks = match machine.server.list(&format!("{namespace}/machinehealthchecks")).await {
-        Err(refusal) if refusal.is_absent() => Vec::new(),
-        checks => checks?,
-    };
+const PAUSED: (&str, &str) = ("cluster.x-k8s.io/paused", "");
+/// What it takes to pause them and to read a machine.
+pub(super) const VERBS: [Verbs; 2] = [
+    Verbs {
+        group: GROUP,
+        resource: "machinehealthchecks",
+        name: None,
+        verbs: &["get", "list", "patch"],
+    },
+    Verbs { group: GROUP, resource: "machines", name: None, verbs: &["get"] },
+];
+const GROUP: &str = "cluster.x-k8s.io";
+const HEALER: &str = "cluster-api";
+
+async fn all_of(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let (group, all) = server.list_custom(GROUP, "machinehealthchecks").await?;
+    let subject = |object| Subject::listed(server, &group, "machinehealthchecks", object);
+    all.into_iter().map(subject).collect()
+}
+
+/// All there are, of whichever cluster: a node that is gone, or came anew, names its own no more.
+pub(super) async fn all(cluster: &Cluster) -> Result<Vec<Subject>, Failure> {
+    all_of(&find_above(cluster, "/version").await?.0).await
+}
+
+/// Pauses those of a machine's cluster that are such; each as it is then.
+async fn pause(
+    machine: &Subject,
+    run: &str,
+    such: impl Fn(&Json) -> bool,
+) -> Result<Vec<Json>, Failure> {
+    let cluster =
+        |of: &Json| [&of["metadata"]["namespace"], &of["spec"]["clusterName"]].map(Json::clone);
+    let mut paused = Vec::new();
+    for check in all_of(&machine.server).await? {
+        if cluster(&check.object) == cluster(&machine.object) && such(&check.object) {
+            paused.push(mark(&check, &[PAUSED], run).await?);
+        }
+    }
+    Ok(paused)
+}
+
+/// Pauses all those of a machine's cluster.
+pub(super) async fn ask_all(machine: &Subject, run: &str) -> Result<Vec<Check>, Failure> {
+    Ok(pause(machine, run, |_| true).await?.iter().map(told).collect())
+}
+
+/// Pauses those that cover a machine. Fails where Cluster API is at work on it.
+pub(super) async fn ask(machine: &Subject, run: &str) -> Result<Vec<Check>, Failure> {
+    let checks = pause(machine, run, |check| covers(check, &machine.object)).await?;
+    // after them: a check writes on its machines first, and its own status last
     let now = machine.server.get(&machine.path).await?;
-    checks.retain(|check| {
-        check["spec"]["clusterName"] == now["spec"]["clusterName"] && covers(check, &now)
-    });
-    Ok((checks, now))
-}
-
-/// One that counts the machine, and replaces none because too many are unhealthy. It does not count one with the
-/// mark, and might then replace all the others.
-pub(super) async fn holding_back(machine: &Subject) -> Result<Option<String>, Failure> {
-    let (checks, _) = covering(machine).await?;
-    let holds_back = |check: &&Json| {
-        says(check, "RemediationAllowed", "False")
-            && has_too_many(check)
-            && is_target(check, machine.name())
-            && !is_paused(check)
-    };
-    Ok(checks.iter().find(holds_back).map(name))
-}
-
-/// Whether that is why it holds back, and some are left without ours. It says the same below a range.
-fn has_too_many(check: &Json) -> bool {
-    let (spec, status) = (&check["spec"], &check["status"]);
-    let range = spec["remediation"]["triggerIf"]["unhealthyInRange"].as_str();
-    let range = range.or(spec["unhealthyRange"].as_str());
-    let most = range.and_then(|range| range.split_once('-')?.1.trim_end_matches(']').parse().ok());
-    let healthy = status["currentHealthy"].as_i64().unwrap_or_default();
-    status["expectedMachines"].as_i64().is_none_or(|all| all - healthy > most.unwrap_or(0).max(1))
-}
-
-/// Those that cover a machine which has the mark. Fails where Cluster API is at work on it.
-pub(super) async fn ask(machine: &Subject) -> Result<Vec<Check>, Failure> {
-    let (checks, now) = covering(machine).await?;
     if let Some(why) = is_remediated(&now, &checks) {
         let names: Vec<String> = checks.iter().map(name).collect();
         let by = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         let message = format!("Cluster API works on the node's machine: {why}{by}");
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
-    let told = |name, doubt: Option<&str>| Check {
-        name,
-        healer: "cluster-api",
-        doubt: doubt.map(str::to_owned),
-    };
-    let owner = (is_asked_for(&now) && has_given_up(&now)).then(|| {
-        let doubt = "says that it cannot replace it, and will once it can";
-        told(format!("the owner of {}", shown("Machine", &now)), Some(doubt))
+    let owner = refusal_of_owner(&now).map(|why| Check {
+        name: format!("the owner of {}", shown("Machine", &now)),
+        healer: HEALER,
+        doubt: Some(Doubt::Lasting(format!("was asked to replace it, and says {why:?}"))),
     });
-    let checks = checks.iter().map(|check| told(name(check), doubt(check, machine.name())));
-    Ok(checks.chain(owner).collect())
+    Ok(checks.iter().map(told).chain(owner).collect())
+}
+
+/// Takes back this run's pauses. One that fails keeps no other from it.
+pub(super) async fn give_back(cluster: &Cluster, run: &str) -> Result<bool, Failure> {
+    let mut results = Vec::new();
+    for check in all(cluster).await? {
+        results.push(unmark(&check, run).await);
+    }
+    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }
 
 fn name(check: &Json) -> String {
     shown("MachineHealthCheck", check)
 }
 
-fn is_paused(object: &Json) -> bool {
-    says(object, "Paused", "True") || annotation(object, "cluster.x-k8s.io/paused").is_some()
+fn told(check: &Json) -> Check {
+    let doubt =
+        (!says(check, "Paused", "True")).then(|| Doubt::Passing("has not seen its pause".into()));
+    Check { name: name(check), healer: HEALER, doubt }
+}
+
+/// All that an object has: in version v1beta1 the newer ones stand apart.
+fn conditions(object: &Json) -> impl Iterator<Item = &Json> {
+    let status = &object["status"];
+    let lists = [&status["conditions"], &status["v1beta2"]["conditions"]];
+    lists.into_iter().filter_map(Json::as_array).flatten()
+}
+
+fn says(object: &Json, condition: &str, status: &str) -> bool {
+    conditions(object).any(|one| one["type"] == condition && one["status"] == status)
 }
 
 /// Whether its owner was asked for another one. The request may outlast the illness, and is void then.
@@ -84,10 +121,11 @@ fn is_asked_for(machine: &Json) -> bool {
     says(machine, "OwnerRemediated", "False") && !says(machine, "HealthCheckSucceeded", "True")
 }
 
-/// As the owner of the only control plane does.
-fn has_given_up(machine: &Json) -> bool {
-    conditions(machine)
-        .any(|one| one["type"] == "OwnerRemediated" && one["reason"] == "CannotBeRemediated")
+/// Why its owner does not replace it, in its own words: it may be the only control plane, or etcd may need it.
+fn refusal_of_owner(machine: &Json) -> Option<&str> {
+    let refusal = conditions(machine)
+        .find(|one| one["type"] == "OwnerRemediated" && one["reason"] == "CannotBeRemediated")?;
+    is_asked_for(machine).then(|| refusal["message"].as_str().unwrap_or_default())
 }
 
 /// Why a machine is being repaired or taken away.
@@ -95,10 +133,10 @@ fn is_remediated(machine: &Json, checks: &[Json]) -> Option<&'static str> {
     if machine["metadata"]["deletionTimestamp"].is_string() {
         return Some("it is being deleted");
     }
-    if is_paused(machine) {
+    if says(machine, "Paused", "True") || annotation(machine, PAUSED.0).is_some() {
         return Some("somebody has paused it, as for a move of its cluster");
     }
-    if is_asked_for(machine) && !has_given_up(machine) {
+    if is_asked_for(machine) && refusal_of_owner(machine).is_none() {
         return Some("its health check has asked for another one");
     }
     // `ExternallyRemediated` does not tell: v1beta1 lacks it, and nobody has to take it back afterwards
@@ -108,44 +146,4 @@ fn is_remediated(machine: &Json, checks: &[Json]) -> Option<&'static str> {
     };
     (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on))
         .then_some("it has failed a health check that has another controller repair it")
-}
-
-fn doubt(check: &Json, machine: &str) -> Option<&'static str> {
-    // its targets stand still meanwhile, and it finds the mark when it goes on
-    if is_paused(check) {
-        return None;
-    }
-    if check["status"]["observedGeneration"] != check["metadata"]["generation"] {
-        return Some("has no status for what it is now");
-    }
-    is_target(check, machine).then_some("still has the machine among its targets")
-}
-
-fn is_target(check: &Json, machine: &str) -> bool {
-    check["status"]["targets"].as_array().into_iter().flatten().any(|one| one == machine)
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// Rows: E26.
-    #[test]
-    fn only_one_that_holds_back_for_too_many_could_be_let_loose() {
-        let range = json!({"remediation": {"triggerIf": {"unhealthyInRange": "[3-5]"}}});
-        for (spec, unhealthy, expected) in [
-            (&json!({}), 1, false),
-            (&json!({}), 2, true),
-            (&range, 2, false),
-            (&range, 6, true),
-            (&json!({"unhealthyRange": "[3-5]"}), 2, false),
-        ] {
-            let status = json!({"expectedMachines": 9, "currentHealthy": 9 - unhealthy});
-            let check = json!({"spec": spec, "status": status});
-            assert_eq!(has_too_many(&check), expected, "{check}");
-        }
-        assert!(has_too_many(&json!({})), "one that does not say how many may");
-    }
 }

@@ -9,6 +9,7 @@ mod delete;
 mod drain;
 mod gitops;
 mod healers;
+mod health_checks;
 mod hold;
 mod kured;
 mod lease;
@@ -41,6 +42,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(delete::Delete::new()),
         Box::new(healers::Pause::new()),
         Box::new(healers::Resume::new()),
+        Box::new(health_checks::Pause::new()),
+        Box::new(health_checks::Resume::new()),
         Box::new(gitops::Pause::new()),
         Box::new(gitops::Resume::new()),
     ]

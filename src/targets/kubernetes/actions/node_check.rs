@@ -6,12 +6,20 @@
 use serde_json::{Value as Json, json};
 
 use super::{
-    checks::{Check, covers},
+    checks::{Check, Doubt, covers},
     subject::Subject,
 };
 use crate::{
-    domain::rules::action::{ErrorKind, Failure},
+    domain::rules::action::{ErrorKind, Failure, Verbs},
     targets::kubernetes::objects::{Server, name},
+};
+
+/// What it takes to pause them.
+pub(super) const VERBS: Verbs = Verbs {
+    group: "remediation.medik8s.io",
+    resource: "nodehealthchecks",
+    name: None,
+    verbs: &["get", "list", "patch"],
 };
 
 /// What keeps them from the node.
@@ -27,7 +35,7 @@ pub(super) enum KeptBy<'h> {
 
 /// All there are.
 pub(super) async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
-    let (group, all) = server.list_custom("remediation.medik8s.io", "nodehealthchecks").await?;
+    let (group, all) = server.list_custom(VERBS.group, VERBS.resource).await?;
     let all = all.into_iter().map(|object| {
         let own = name(object["metadata"]["name"].as_str().unwrap_or_default())?;
         let path = format!("{group}/nodehealthchecks/{own}");
@@ -49,20 +57,35 @@ pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, 
     }
     let mut checks = Vec::new();
     for check in all.iter().filter(|check| covers(&check.object, &node.object)) {
-        let doubt = match kept {
-            KeptBy::Request(holder) if request(check, holder, true).await? => {
-                Some("was asked to pause just now".into())
-            }
-            _ if has_given_up(&check.object, node.name()) => {
-                Some("has tried the node in vain, and what it began may still go on".into())
-            }
-            KeptBy::Lease => doubt(&check.object, true),
-            KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
-        };
-        let name = format!("NodeHealthCheck {}", check.name());
-        checks.push(Check { name, healer: "medik8s", doubt });
+        let mut told = keep_away(check, kept).await?;
+        if has_given_up(&check.object, node.name()) {
+            let why = "has tried the node in vain, and what it began may still go on";
+            told.doubt = Some(Doubt::Lasting(why.into()));
+        }
+        checks.push(told);
     }
     Ok(checks)
+}
+
+/// All there are, likewise. What they have begun goes on.
+pub(super) async fn ask_all(server: &Server, kept: KeptBy<'_>) -> Result<Vec<Check>, Failure> {
+    let mut checks = Vec::new();
+    for check in all(server).await? {
+        checks.push(keep_away(&check, kept).await?);
+    }
+    Ok(checks)
+}
+
+async fn keep_away(check: &Subject, kept: KeptBy<'_>) -> Result<Check, Failure> {
+    let doubt = match kept {
+        KeptBy::Request(holder) if request(check, holder, true).await? => {
+            Some("was asked to pause just now".into())
+        }
+        KeptBy::Lease => doubt(&check.object, true),
+        KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
+    };
+    let name = format!("NodeHealthCheck {}", check.name());
+    Ok(Check { name, healer: "medik8s", doubt: doubt.map(Doubt::Passing) })
 }
 
 /// The nodes for which it has begun a repair; its older versions list them in the second place.
