@@ -54,7 +54,7 @@ fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opti
         },
         (Some(_), _, true) | (None, Some(_), true) | (None, _, false) => {
             let message = "one of `kubeconfig` and `in_cluster: true` was expected here";
-            let help = "write `{kubeconfig: FILE}`, and `context: NAME` where it is not the current one; \
+            let help = "write `{kubeconfig: FILE}`, and `context: NAME` where it has several; \
                         `{in_cluster: true}` is for a quorate that runs in a pod of this cluster";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
             return None;

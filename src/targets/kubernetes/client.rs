@@ -60,6 +60,10 @@ pub(crate) fn config(way: &Kubernetes) -> Result<Config, String> {
         Kubernetes::InCluster => Config::incluster().map_err(|error| chain(&error))?,
         Kubernetes::Kubeconfig { file, context } => {
             let read = Kubeconfig::read_from(file).map_err(|error| chain(&error))?;
+            // `kubectl config use-context` would turn a repair on another cluster
+            if context.is_none() && read.contexts.len() > 1 {
+                return Err("it has several contexts, and which is the current one may change: name one by `context`".into());
+            }
             let options = KubeConfigOptions { context: context.clone(), ..Default::default() };
             let config = Config::from_custom_kubeconfig(read, &options);
             futures::executor::block_on(config).map_err(|error| chain(&error))?
@@ -184,4 +188,26 @@ pub(super) fn reading<T>(answer: Result<T, Silence>, began: Instant, now: Now<'_
 pub(super) fn late(limit: Duration) -> Silence {
     let detail = format!("no answer within {}", format_duration(limit));
     Silence { cause: Cause::Timeout, detail }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn of_several_contexts_one_has_to_be_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("kubeconfig");
+        let both = "current-context: a\n\
+            clusters: [{name: a, cluster: {server: 'http://a'}}, {name: b, cluster: {server: 'http://b'}}]\n\
+            contexts: [{name: a, context: {cluster: a}}, {name: b, context: {cluster: b}}]\n";
+        std::fs::write(&file, both).unwrap();
+        let host = |context: Option<&str>| {
+            let way =
+                Kubernetes::Kubeconfig { file: file.clone(), context: context.map(str::to_owned) };
+            config(&way).map(|config| config.cluster_url.to_string())
+        };
+        assert_eq!(host(Some("b")), Ok("http://b/".into()));
+        assert!(host(None).unwrap_err().contains("name one by `context`"));
+    }
 }
