@@ -17,7 +17,7 @@ use crate::{
 fn mk_call(action: &str, args: &[(&str, Value)]) -> Call {
     let args: BTreeMap<String, Value> =
         args.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-    Call { action: action.into(), args, run: RunId(uuid::Uuid::from_u128(77)), started_at: Time(5) }
+    Call::new(action, args, RunId(uuid::Uuid::from_u128(77)), Time(5))
 }
 
 fn soon() -> Deadline {

@@ -64,7 +64,7 @@ impl HostsTarget {
         // where nothing may delay it, the claims were read with what allows it
         let (changes, _) = spec.effect(|name| call.text(name));
         if changes.is_of_cluster() && !deadline.is_urgent() {
-            claims::must_not_be_anothers(&self.cluster, call.run).await?;
+            claims::must_not_be_anothers(&self.cluster, call).await?;
         }
         let done = carry::act(&self.cluster, call, before, deadline).await?;
         if spec.releases && done.changed {

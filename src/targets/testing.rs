@@ -55,7 +55,7 @@ pub(crate) fn no_tools() -> Tools {
 /// A call of one fixed run.
 pub(crate) fn mk_call(action: &str, args: &[(&str, Value)]) -> Call {
     let args = args.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-    Call { action: action.into(), args, run: RunId(uuid::Uuid::from_u128(77)), started_at: Time(0) }
+    Call::new(action, args, RunId(uuid::Uuid::from_u128(77)), Time(0))
 }
 
 /// Does it, without deadline or lock.

@@ -52,7 +52,7 @@ impl Hands {
             ((*name).to_owned(), value)
         });
         let args: BTreeMap<String, Value> = args.collect();
-        Call { action: action.into(), args, run: self.run, started_at: Time(1_767_323_045_000) }
+        Call::new(action, args, self.run, Time(1_767_323_045_000))
     }
 
     fn try_for(&self, limit: Duration, call: &Call) -> Result<Done, Failure> {

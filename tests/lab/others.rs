@@ -1,6 +1,6 @@
 //! Somebody else at work on the same cluster: another quorate, or a person with etcdctl.
 
-use std::fs;
+use std::{fs, path::PathBuf, process::Command};
 
 use serde_json::{Value, json};
 
@@ -20,6 +20,57 @@ fn second(etcd: &Etcd) -> Setup {
     let setup = automatic(etcd);
     let backups = setup.dir().join("backups");
     setup.set("/clusters/0/etcd/backups/dir", json!(backups))
+}
+
+/// The claim of a run that is over, as a host keeps it that was silent when the run ended.
+fn left_claim(quorate: &Quorate) -> String {
+    cli(quorate, &["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "a try"]);
+    let run = await_run(quorate, &["failed", "succeeded"]);
+    json!({"run": run["id"], "by": "quorate", "since": "2026-01-02T03:04:05.000Z"}).to_string()
+}
+
+/// It stands beside a member's data, and cannot be taken away as long as this does.
+struct Stuck(PathBuf);
+
+impl Stuck {
+    fn at(etcd: &Etcd, member: &str, claim: &str) -> Self {
+        let dir = etcd.member(member).data.join(".quorate");
+        fs::create_dir_all(&dir).unwrap();
+        let stuck = Self(dir.join("claim"));
+        fs::write(&stuck.0, claim).unwrap();
+        assert!(
+            Command::new("mount").arg("--bind").args([&stuck.0; 2]).status().unwrap().success()
+        );
+        stuck
+    }
+}
+
+impl Drop for Stuck {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg(&self.0).status());
+    }
+}
+
+/// Once it parked a rebuild past its point of no return, and on a disk that took no writes it held all repairs back.
+/// Needs root, to mount.
+/// Rows: E21.
+#[test]
+fn a_claim_that_a_finished_run_left_holds_no_later_one_back_even_where_it_cannot_be_removed() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let soon = |text: &str| {
+        text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 1s")
+    };
+    let quorate = automatic(&etcd).edit_rules("responses", soon).start();
+    await_seen(&quorate, revision);
+    let _stuck = Stuck::at(&etcd, "m3", &left_claim(&quorate));
+    etcd.destroy("m2");
+    etcd.kill9("m3");
+    fs::remove_dir_all(etcd.member("m3").data.join("member")).unwrap();
+    alert(&quorate);
+    eventually(GENEROUS, "another run begins", || runs(&quorate).len() > 1);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-rebuild-hosts");
+    assert_rebuilt(&etcd, &quorate, 100);
 }
 
 /// How many runs went past the point where they could be taken back.

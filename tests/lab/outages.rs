@@ -37,7 +37,7 @@ fn a_host_that_is_out_of_reach_for_a_moment_is_waited_for() {
     let args = [("member", "m1"), ("to", "old")];
     let args = args.map(|(name, value)| (name.to_owned(), Value::str(value))).into();
     let run = RunId(uuid::Uuid::now_v7());
-    let call = Call { action: "etcd.data_out".into(), args, run, started_at: Time(0) };
+    let call = Call::new("etcd.data_out", args, run, Time(0));
     let before = wait_for(target(Arc::new(cluster)).before(&call)).unwrap();
     assert!(before.get("data").is_some(), "{before:?}");
 }

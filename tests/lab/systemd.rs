@@ -66,7 +66,7 @@ impl Bench {
         let mut args: BTreeMap<String, Value> =
             args.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
         args.insert("member".into(), Value::str("m1"));
-        Call { action: action.into(), args, run: self.run, started_at: Time(0) }
+        Call::new(action, args, self.run, Time(0))
     }
 
     fn try_by(&self, by: ArgsBy, action: &str, args: &[(&str, Value)]) -> Result<Done, Failure> {

@@ -38,7 +38,7 @@ impl Bench {
     fn call(&self, action: &str, args: &[(&str, Value)]) -> Call {
         let args: BTreeMap<String, Value> =
             args.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-        Call { action: action.into(), args, run: self.run, started_at: Time(0) }
+        Call::new(action, args, self.run, Time(0))
     }
 
     /// Reads before, acts; what is probed on resume must then be found done.

@@ -65,12 +65,12 @@ impl Draft {
             return;
         }
         let cluster_id = Value::str(follow_up.cluster_id.to_string());
-        let call = Call {
+        let call = Call::new(
             action,
-            args: BTreeMap::from([("cluster_id".to_owned(), cluster_id)]),
-            run: follow_up.run,
-            started_at: self.now,
-        };
+            BTreeMap::from([("cluster_id".to_owned(), cluster_id)]),
+            follow_up.run,
+            self.now,
+        );
         self.effects.push(Effect::Prove(follow_up, call));
     }
 

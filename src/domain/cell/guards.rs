@@ -113,15 +113,7 @@ fn at_work(cell: &Cell) -> Option<Conflict> {
         .state
         .open_run()
         .map(|run| format!("repair already in progress: `quorate runs {}` shows it", run.id));
-    let text = own.or_else(|| Some(cell.claimed_by_another(cell.look()?)?.to_string()));
-    // a run would fail at it, and use up an attempt
-    let text = text.or_else(|| {
-        let run = cell.left_claims(cell.look()?).next()?.run;
-        Some(format!(
-            "{run} is over, and its claim still stands (.quorate/claim in a member's data directory): it is being \
-             taken back. Where that fails the log says why; it counts for an hour at most, or until you remove it"
-        ))
-    })?;
+    let text = own.or_else(|| Some(cell.claimed_by_another(cell.look()?)?.to_string()))?;
     Some(Conflict { text, needs_person: false })
 }
 

@@ -51,7 +51,7 @@ impl Cell {
         let args = entry.call.args.iter();
         let args = args.map(|(name, arg)| Some((name.clone(), arg.fill(&bindings).ok()?)));
         let args = args.collect::<Option<BTreeMap<_, _>>>()?;
-        Some(Call { action: entry.call.action.clone(), args, run: run.id, started_at: now })
+        Some(Call::new(entry.call.action.clone(), args, run.id, now))
     }
 
     /// All such calls that a run has not made, for its last step first.

@@ -1,10 +1,17 @@
 //! Whoever else is at work on the cluster: quorates with stores of their own, known by the claims of
 //! their runs, and people, known by what they change.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{Cell, Draft, effect::Effect};
-use crate::domain::etcd::{claim::Claim, evidence::ListedMember, observation::Observation};
+use crate::domain::{
+    base::id::RunId,
+    etcd::{claim::Claim, evidence::ListedMember, observation::Observation},
+    run::state::Run,
+};
+
+/// A claim counts for an hour, by the clock of its host: a machine that is back may be behind by hours.
+const LATELY: Duration = Duration::from_hours(24);
 
 impl Cell {
     /// The claim of a run that is not ours, in a look at the cluster.
@@ -14,16 +21,21 @@ impl Cell {
         look.evidence.claims.iter().find(is_another)
     }
 
-    /// The claims that runs of ours have left behind: their hosts were silent when they ended. An action
-    /// cannot tell one from another quorate's.
-    pub(super) fn left_claims<'l>(
-        &'l self,
-        look: &'l Observation,
-    ) -> impl Iterator<Item = &'l Claim> {
+    /// The claims that runs of ours have left behind: their hosts were silent when they ended. Another
+    /// quorate cannot tell that they bind nobody.
+    fn left_claims<'l>(&'l self, look: &'l Observation) -> impl Iterator<Item = &'l Claim> {
         look.evidence.claims.iter().filter(|claim| {
             let finished = self.state.runs.get(&claim.run).and_then(|run| run.finished.as_ref());
             claim.is_in_force() && finished.is_some_and(|(.., at)| *at < look.evidence.at)
         })
+    }
+
+    /// Runs of ours whose claims may show while this one is at work.
+    pub(super) fn finished_lately(&self, run: &Run) -> Vec<RunId> {
+        let is_late = |other: &&Run| {
+            other.finished.as_ref().is_some_and(|(.., at)| run.started_at.since(*at) < LATELY)
+        };
+        self.state.runs.values().filter(is_late).map(|other| other.id).collect()
     }
 
     /// The voters that were added and never started, and what to do about them. No run adds a voter: it

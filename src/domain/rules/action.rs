@@ -253,9 +253,27 @@ pub struct Call {
     pub run: RunId,
     /// When its step's first `Started` was journalled; a probe compares start times with it.
     pub started_at: Time,
+    /// Runs of the same store that ended lately. A claim that one of them left on a silent host binds nobody.
+    #[serde(skip)]
+    pub finished: Vec<RunId>,
 }
 
 impl Call {
+    /// One that knows of no other run.
+    pub fn new(
+        action: impl Into<String>,
+        args: BTreeMap<String, Value>,
+        run: RunId,
+        started_at: Time,
+    ) -> Self {
+        Self { action: action.into(), args, run, started_at, finished: Vec::new() }
+    }
+
+    /// Whether a claim of this run keeps the call from the cluster.
+    pub fn yields_to(&self, run: RunId) -> bool {
+        run != self.run && !self.finished.contains(&run)
+    }
+
     /// The member it is about, where it is about one.
     pub fn member(&self) -> Option<MemberName> {
         self.text("member").map(MemberName::from)

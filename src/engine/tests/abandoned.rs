@@ -50,12 +50,12 @@ fn view(bed: &Bed, run: &Run) -> RunView {
 
 pub(super) async fn act(patient: &FakeTarget, action: &str, args: &[(&str, Value)]) -> Value {
     let args = args.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
-    let call = Call {
-        action: action.into(),
-        args: args.collect::<BTreeMap<_, _>>(),
-        run: crate::domain::base::id::RunId(uuid::Uuid::nil()),
-        started_at: Time(0),
-    };
+    let call = Call::new(
+        action,
+        args.collect::<BTreeMap<_, _>>(),
+        crate::domain::base::id::RunId(uuid::Uuid::nil()),
+        Time(0),
+    );
     let before = patient.before(&call).await.unwrap();
     let deadline = Deadline::after(Duration::from_mins(1));
     patient

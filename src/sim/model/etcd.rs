@@ -181,7 +181,7 @@ fn restored(call: &Call, data: &Data) -> Done {
 
 pub(super) fn claim(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let in_force = world.claim_at(call.started_at).filter(Claim::is_in_force);
-    if let Some(other) = in_force.filter(|claim| claim.run != call.run) {
+    if let Some(other) = in_force.filter(|claim| call.yields_to(claim.run)) {
         return Err(refused(ErrorKind::Conflict, &other.to_string()));
     }
     let (since, by) = (call.started_at, "the model".to_owned());

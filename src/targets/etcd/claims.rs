@@ -20,7 +20,7 @@ use crate::{
         },
         etcd::claim::Claim,
         inventory::{Cluster, Member},
-        rules::action::{ErrorKind, Failure},
+        rules::action::{Call, ErrorKind, Failure},
     },
     targets::{
         effect,
@@ -126,20 +126,21 @@ pub(crate) async fn read(cluster: &Cluster) -> Vec<Claim> {
 }
 
 /// Fails where the cluster is another run's.
-pub(crate) async fn must_not_be_anothers(cluster: &Cluster, run: RunId) -> Result<(), Failure> {
+pub(crate) async fn must_not_be_anothers(cluster: &Cluster, call: &Call) -> Result<(), Failure> {
     let others = read(cluster).await.into_iter();
-    let mut others = others.filter(|claim| claim.run != run && claim.is_in_force());
+    let mut others = others.filter(|claim| call.yields_to(claim.run) && claim.is_in_force());
     others.next().map_or(Ok(()), |claim| Err(claim::taken_by(&claim)))
 }
 
 /// Claims every member that has data; whether any claim stands now. Everybody goes in the order of
 /// the peer URLs, so that of several runs that begin at once one gets through.
-pub(crate) async fn take(cluster: &Cluster, run: RunId) -> Result<bool, Failure> {
+pub(crate) async fn take(cluster: &Cluster, call: &Call) -> Result<bool, Failure> {
+    let run = call.run;
     let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
     members.sort_by(|one, other| one.peer.cmp(&other.peer));
     let (mut new, mut silent, mut stands, mut untold) = (Vec::new(), Vec::new(), false, None);
     for member in members {
-        match at(cluster, member, Work::Take(claim_of(run))).await {
+        match take_at(cluster, member, call).await {
             Ok(Found::Taken(Taken::Anew)) => new.push(member),
             Ok(Found::Taken(Taken::Before)) => stands = true,
             Ok(_) => {}
@@ -159,6 +160,23 @@ pub(crate) async fn take(cluster: &Cluster, run: RunId) -> Result<bool, Failure>
     match untold {
         Some(failure) if new.is_empty() && !stands => Err(failure),
         Some(_) | None => Ok(stands || !new.is_empty()),
+    }
+}
+
+/// Claims one member, also where a run of ours that is over has left its own.
+async fn take_at(cluster: &Cluster, member: &Member, call: &Call) -> Result<Found, Failure> {
+    let take = || at(cluster, member, Work::Take(claim_of(call.run)));
+    let refusal = match take().await {
+        Err(failure) if failure.kind == ErrorKind::Conflict => failure,
+        taken => return taken,
+    };
+    match at(cluster, member, Work::Read).await {
+        Ok(Found::Claim(Some(found))) if !call.yields_to(found.run) => {
+            at(cluster, member, Work::GiveBack(found.run)).await?;
+            take().await
+        }
+        Ok(Found::Claim(None)) => take().await,
+        Ok(_) | Err(_) => Err(refusal),
     }
 }
 
@@ -182,13 +200,6 @@ pub(crate) async fn give_back(cluster: &Cluster, run: RunId) -> bool {
 }
 
 async fn give_back_of(cluster: &Cluster, members: &[&Member], run: RunId) -> bool {
-    let given = members.iter().map(async |member| {
-        let found = at(cluster, member, Work::GiveBack(run)).await;
-        // of a host that is silent enough is said elsewhere
-        if let Some(failure) = found.as_ref().err().filter(|failure| !failure.may_pass()) {
-            tracing::warn!(cluster = %cluster.name, member = %member.name, run.id = %run, "a claim cannot be taken back: {failure}");
-        }
-        matches!(found, Ok(Found::Given(true)))
-    });
-    join_all(given).await.contains(&true)
+    let given = members.iter().map(|member| at(cluster, member, Work::GiveBack(run)));
+    join_all(given).await.into_iter().flatten().any(|found| matches!(found, Found::Given(true)))
 }

@@ -102,7 +102,7 @@ pub(in crate::domain::cell) fn start_commands(run: &Run, cell: &Cell, member: &s
     }
     let args = BTreeMap::from([("member".to_owned(), Value::str(member))]);
     let (action, run) = (action.action.clone(), run.id);
-    cell.setup.commands.commands(&Call { action, args, run, started_at: Time(0) })
+    cell.setup.commands.commands(&Call::new(action, args, run, Time(0)))
 }
 
 /// The commands of one entry of `undo` or `finally`: as it was started, else as it would be.
@@ -125,7 +125,7 @@ pub(in crate::domain::cell) fn entry_commands(
         listing.args(&entry.call, &Shown::new())
     };
     let action = entry.call.action.clone();
-    cell.setup.commands.commands(&Call { action, args, run: run.id, started_at: Time(0) })
+    cell.setup.commands.commands(&Call::new(action, args, run.id, Time(0)))
 }
 
 /// What a run's expressions see in a scope, by the last look.
@@ -286,7 +286,7 @@ impl<'a> Listing<'a> {
         let when =
             when.map_or(String::new(), |when| format!(" (when {})", one_line(when.source())));
         self.note(path, &format!("{}{when}", call.action));
-        let call = Call { action: call.action.clone(), args, run: self.id, started_at: Time(0) };
+        let call = Call::new(call.action.clone(), args, self.id, Time(0));
         self.out.extend(self.cell.setup.commands.commands(&call));
     }
 

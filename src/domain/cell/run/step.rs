@@ -406,7 +406,8 @@ impl Draft {
     ) -> Call {
         let started = row.filter(|row| row.started).map(|row| row.started_at);
         let started_at = started.unwrap_or(self.now);
-        let mut call = Call { action: action.action.clone(), args, run: run.id, started_at };
+        let mut call = Call::new(action.action.clone(), args, run.id, started_at);
+        call.finished = self.cell.finished_lately(run);
         if action.traits.releases || action.traits.changes == Changes::Nothing {
             self.add_flag(&mut call);
         }

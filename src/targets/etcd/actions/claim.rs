@@ -38,7 +38,7 @@ impl Action for Claim {
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
-        Box::pin(async move { Ok(done(claims::take(on.cluster, on.call.run).await?)) })
+        Box::pin(async move { Ok(done(claims::take(on.cluster, on.call).await?)) })
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
