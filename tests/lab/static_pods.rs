@@ -90,7 +90,12 @@ fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
         restart_kubelet(shell, 2, LOSE_DATA);
         orphan(shell, 3, LOSE_DATA);
         alert(&quorate);
-        let run = await_run(&quorate, &["succeeded"]);
+        let mut run = await_run(&quorate, &["succeeded", "cancelled"]);
+        if run["state"] == "cancelled" {
+            // a kubelet started its member in the moment of the fence: that is another hand, and all is given back
+            assert!(run["failure"].to_string().contains("up again"), "{}", run["failure"]);
+            run = await_next(&quorate, 1);
+        }
         assert_eq!(run["playbook"], "etcd-rebuild-hosts");
         assert_rebuilt(&etcd, &quorate, 100);
         assert_new_cluster(&etcd, &before);
