@@ -75,6 +75,15 @@ spec:
         for: 10s
         timeout: 10m
         poll: 5s
+    - name: last_ones           # also where it fails: who is not back by then is the health checks', cordoned or not
+      when: 'steps.checks.output.any'
+      on_error: continue
+      wait:
+        until: >-
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
+            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.apply.output.at)))
+        timeout: 10m
+        poll: 5s
     - name: ready               # a node that fell silent is not one that got well
       expect:
         that: >-
@@ -86,10 +95,3 @@ spec:
           The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
           are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
           when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason …` does that.
-    - name: last_ones           # who is not back by then is theirs
-      when: 'size(steps.checks.output.paused) > 0'
-      on_error: continue
-      wait:
-        until: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
-        timeout: 10m
-        poll: 5s

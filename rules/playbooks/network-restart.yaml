@@ -74,6 +74,15 @@ spec:
                     for: 10s
                     timeout: 10m
                     poll: 5s
+    - name: last_ones           # also where it fails: who is not back by then is the health checks', cordoned or not
+      when: 'steps.checks.output.any'
+      on_error: continue
+      wait:
+        until: >-
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
+            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.begun.output.at)))
+        timeout: 10m
+        poll: 5s
     - name: not_worse
       expect:
         that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)'
@@ -87,10 +96,3 @@ spec:
         message: >-
           The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still
           not ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.
-    - name: last_ones           # who is not back by then is theirs
-      when: 'size(steps.checks.output.paused) > 0'
-      on_error: continue
-      wait:
-        until: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
-        timeout: 10m
-        poll: 5s

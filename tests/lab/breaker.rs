@@ -93,9 +93,10 @@ fn a_health_check_that_holds_back_condemns_no_machine_for_what_a_run_does() {
     assert!(ours.changes("kubernetes.resume_healers", &n1));
     bed.await_healthy(3);
 
-    // the nodes come back one after the other
+    // the nodes come back one after the other, the last of them one that a person has cordoned
+    kubernetes.patch("/api/v1/nodes/n2", &json!({"spec": {"unschedulable": true}}));
     kubernetes.allow(&Kubernetes::role_for(&["network-restart"]));
-    await_node(&quorate, "n2", "not_ready");
+    await_node(&quorate, "n2", "excluded");
     order(&quorate, &["network-restart"]);
     eventually(GENEROUS, "it is restarted", || {
         kubernetes.get(&plugin)["metadata"]["generation"] == 2

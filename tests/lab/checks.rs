@@ -162,7 +162,33 @@ impl<'k> Covered<'k> {
         assert!(ours.changes(resume, &[]) && notes(above, &planes).is_null());
         self.assert_nothing_is_left();
         set_paused(above, of_machines, "False");
-        set_status(kubernetes, of_nodes, &json!({"phase": "Enabled"}));
+        for check in &all_nodes {
+            set_status(kubernetes, check, &json!({"phase": "Enabled"}));
+        }
+    }
+
+    /// Cluster API's webhook stands behind the network that is down.
+    fn one_that_cannot_be_paused_can_be_answered_for(&self) {
+        let Self { above, ours, of_machines, .. } = self;
+        let hooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+        let rule = json!({"apiGroups": ["cluster.x-k8s.io"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["machinehealthchecks"]});
+        let hook = json!({
+            "name": "checks.lab.example", "rules": [rule], "clientConfig": {"url": "https://127.0.0.1:1"},
+            "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        });
+        above.make(hooks, &json!({"metadata": {"name": "down"}, "webhooks": [hook]}));
+        eventually(GENEROUS, "it is in force", || !above.takes_changes(of_machines));
+        let pause = "kubernetes.pause_health_checks";
+        let refused = ours.try_(pause, &[("despite", "medik8s")]).unwrap_err().message;
+        assert!(
+            refused.contains("webhook") && refused.contains("`despite: [cluster-api]`"),
+            "{refused}"
+        );
+        let output = ours.try_(pause, &[("despite", "medik8s,cluster-api")]).unwrap().output;
+        assert_eq!(output.to_json(), json!({"paused": [], "any": true}));
+        self.assert_nothing_is_left();
+        above.delete(&format!("{hooks}/down"));
+        eventually(GENEROUS, "it is gone", || above.takes_changes(of_machines));
     }
 
     /// What they leave behind stays for as long as the node is ill, or longer.
@@ -246,6 +272,7 @@ pub(crate) fn are_read_paused_and_heard(kubernetes: &Kubernetes, above: &Kuberne
     covered.those_that_do_not_answer_keep_the_run_away();
     covered.what_one_began_before_it_answered_is_seen();
     covered.all_are_paused_for_what_the_nodes_share();
+    covered.one_that_cannot_be_paused_can_be_answered_for();
     covered.those_that_have_given_up_can_be_answered_for();
     covered.the_run_goes_on_once_both_have_answered();
     covered.one_at_work_on_the_node_keeps_the_run_away();

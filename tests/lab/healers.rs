@@ -81,7 +81,7 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     let check = checks::machine_check(above, "all", &json!({}));
     checks::set_paused(above, &check, "True");
     assert!(ours.changes(pause, &n1), "a tenant's daemon set is no kured");
-    assert_eq!(notes(above, &check)["cluster.x-k8s.io/paused"], "");
+    a_person_s_pause_of_a_check_stays(&ours, above, &check);
     kubernetes.delete("/api/v1/nodes/n1");
     assert!(ours.changes(resume, &n1) && notes(above, &check).is_null(), "also without its node");
 
@@ -103,6 +103,21 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
     assert_refused(&ours, pause, &n2, "cannot be paused");
     assert!(ours.changes("kubernetes.delete", &delete));
     assert!(above.get(&second).is_null() && !above.get(&first).is_null());
+}
+
+/// The run that has paused it for `n1` ends, and begins again.
+fn a_person_s_pause_of_a_check_stays(ours: &Hands, above: &Kubernetes, check: &str) {
+    let (key, n1) = ("cluster.x-k8s.io/paused", [("node", "n1")]);
+    let note =
+        |value: Value| above.patch(check, &json!({"metadata": {"annotations": {key: value}}}));
+    assert!(notes(above, check)[key].as_str().unwrap().starts_with("quorate/run_"));
+    note(json!(""));
+    assert!(ours.changes("kubernetes.resume_healers", &n1));
+    assert_eq!(notes(above, check), json!({key: ""}), "it was made theirs meanwhile");
+    let paused = ours.try_("kubernetes.pause_healers", &n1).unwrap().output.to_json();
+    assert!(paused.to_string().contains("default/all (by somebody else"), "{paused}");
+    note(Value::Null);
+    assert!(ours.changes("kubernetes.pause_healers", &n1) && !notes(above, check).is_null());
 }
 
 /// That of `n2`: by its own annotation, or by the condition that a pause of its cluster gives it.
@@ -223,11 +238,20 @@ fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes
 #[test]
 fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
     let etcds = [(); 2].map(|()| Layout::of(1).start());
-    let [kubernetes, above] = etcds.each_ref().map(Kubernetes::bare);
+    let [kubernetes, mut above] = etcds.each_ref().map(Kubernetes::bare);
     above.define_healers();
     machines_are_paused_and_deleted_where_they_are(&kubernetes, &above);
     what_deploys_a_workload_is_paused(&kubernetes, &above);
     karpenter_is_answered_for_and_kept_from_disrupting(&kubernetes);
     a_node_that_is_being_upgraded_is_left_alone(&kubernetes);
     checks::are_read_paused_and_heard(&kubernetes, &above);
+
+    above.api_server().kill9();
+    let ours = Hands::managed(&kubernetes, Some(&above));
+    assert_refused(
+        &ours,
+        "kubernetes.pause_health_checks",
+        &[],
+        "the management cluster cannot be asked",
+    );
 }

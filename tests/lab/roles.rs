@@ -335,6 +335,13 @@ fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
     kubernetes.delete(&budget);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(are_paused(), [false; 2]);
+
+    // of a run in 2024, whose store was lost
+    let left =
+        json!({"cluster.x-k8s.io/paused": "quorate/run_01900000-0000-7000-8000-000000000000"});
+    kubernetes.patch(&of_machines, &json!({"metadata": {"annotations": left}}));
+    let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+    assert!(told.contains("MachineHealthCheck default/all is still paused"), "{told}");
 }
 
 /// A budget that lets none of the two pods of a deployment go; its path.

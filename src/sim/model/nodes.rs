@@ -99,8 +99,14 @@ pub(super) fn apply(world: &mut World, call: &Call) -> Result<Done, Failure> {
     rollout_restart(world).map(|_| done([("at", Value::Time(call.started_at.0))], true))
 }
 
-/// Nothing here is deployed from Git, and there is no health check.
-pub(super) fn pause_nobody(world: &World) -> Result<Done, Failure> {
+/// There is none.
+pub(super) fn pause_health_checks(world: &World) -> Result<Done, Failure> {
+    api(world)
+        .map(|()| done([("paused", Value::list(Vec::new())), ("any", Value::Bool(false))], false))
+}
+
+/// Nothing here is deployed from Git.
+pub(super) fn pause_gitops(world: &World) -> Result<Done, Failure> {
     api(world).map(|()| done([("paused", Value::list(Vec::new()))], false))
 }
 

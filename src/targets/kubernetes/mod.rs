@@ -64,7 +64,10 @@ pub(crate) async fn examine(cluster: &Cluster) -> Option<Finding> {
     let nodes = objects::find(cluster, "/api/v1/nodes?limit=1");
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?limit=1";
     let found = match try_join(nodes, objects::find(cluster, leases)).await {
-        Ok(_) => Ok("its nodes and their leases can be read".to_owned()),
+        Ok(_) => {
+            let well = || Ok("its nodes and their leases can be read".to_owned());
+            actions::overdue(cluster).await.map_or_else(well, Err)
+        }
         Err(refusal) => Err(format!(
             "{}: try its kubeconfig with kubectl; `quorate rbac` prints the role that it needs",
             refusal.failure

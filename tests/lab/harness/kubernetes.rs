@@ -350,6 +350,12 @@ impl Kubernetes {
         self.ask(&reqwest::Method::POST, path, Some(object)).code
     }
 
+    /// Whether a change of this object would be let in.
+    pub(crate) fn takes_changes(&self, path: &str) -> bool {
+        let change = json!({"metadata": {"labels": {"tried": "yes"}}});
+        self.ask(&reqwest::Method::PATCH, &format!("{path}?dryRun=All"), Some(&change)).code == 200
+    }
+
     /// Another hand deletes an object.
     #[track_caller]
     pub(crate) fn delete(&self, path: &str) {

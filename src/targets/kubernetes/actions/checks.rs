@@ -33,7 +33,7 @@ pub(super) struct Check {
 pub(super) enum Doubt {
     /// Its next turn may end that.
     Passing(String),
-    /// It has given up on the node, and says so until that is well.
+    /// No wait ends that: it has given up on the node, or cannot be paused.
     Lasting(String),
 }
 

@@ -5,15 +5,13 @@
 //! themselves; the others are marks that stay until they are taken back, and so are only taken by a step that
 //! takes them back whatever happens.
 
-use std::time::Duration;
-
 use futures::future::try_join4;
 use jiff::Timestamp;
 
 use super::{
     checks::{self, despite},
     health_checks,
-    hold::{Hold, given_up, holder},
+    hold::{Hold, LASTS, given_up, holder},
     kured, lease,
     machine::Machine,
     machine_check,
@@ -36,8 +34,6 @@ use crate::{
     },
 };
 
-/// Longer than any repair of a node: after that even what nobody took back is over.
-const LASTS: Duration = Duration::from_hours(3);
 /// What keeps the cluster autoscaler from taking a node away.
 const AUTOSCALER: (&str, &str) = ("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true");
 /// The same for karpenter, save for its own repair.
@@ -186,7 +182,7 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>
     let read = || async {
         let mut checks = node_check::ask(subject, kept).await?;
         if let Some(machine) = &machine {
-            checks.extend(machine_check::ask(machine, run).await?);
+            checks.extend(machine_check::ask(machine, on.call.run).await?);
         }
         Ok(checks)
     };

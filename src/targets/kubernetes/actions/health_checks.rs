@@ -41,14 +41,14 @@ impl Pause {
         let help = "Healers that you answer for, where their checks cannot be reached or do not say that they pause.";
         Self(ActionSpec {
             args: vec![optional("despite", healers, help)],
-            output: Type::record([("paused", Type::list(Type::Str))]),
+            output: Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]),
             undo: Some("kubernetes.resume_health_checks"),
             verbs: VERBS,
             ..ActionSpec::new(
                 "kubernetes.pause_health_checks",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits until each says so. What they have begun goes on.",
+                "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits until each says so. What they have begun goes on. `any`: whether there is one, also one that a person answers for.",
             )
         })
     }
@@ -83,22 +83,22 @@ impl Action for Pause {
 }
 
 async fn pause(on: On<'_>) -> Result<Done, Failure> {
-    let (run, holder, despite) = (on.call.run.to_string(), holder(on.call.run), despite(on.call));
+    let (holder, despite) = (holder(on.call.run), despite(on.call));
     let (server, _) = find(on.cluster, "/version").await?;
     let machine = Machine::of_any(on.cluster).await?.within_reach(&despite)?;
     let kept = if despite.contains(&"medik8s") { KeptBy::Person } else { KeptBy::Request(&holder) };
     let read = || async {
         let mut checks = node_check::ask_all(&server, kept).await?;
         if let Some(machine) = &machine {
-            checks.extend(machine_check::ask_all(machine, &run).await?);
+            checks.extend(machine_check::ask_all(machine, on.call.run).await?);
         }
         Ok(checks)
     };
+    let found = read().await?.len();
     let paused = checks::await_all(&despite, read).await?;
-    // one that a person answers for has its mark, too
-    let changed = !paused.is_empty() || machine.is_some();
     let paused = Value::list(paused.into_iter().map(Value::str).collect());
-    Ok(Done { output: Value::map([("paused", paused)]), changed })
+    let output = Value::map([("paused", paused), ("any", Value::Bool(found > 0))]);
+    Ok(Done { output, changed: found > 0 })
 }
 
 /// Takes back this run's pauses of both kinds. One that fails does not keep the other from it.

@@ -1,10 +1,13 @@
 //! A run that keeps other healers from a node.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 
 use crate::domain::{base::id::RunId, rules::action::Failure};
+
+/// Longer than any repair of a node: after that even what nobody took back is over.
+pub(super) const LASTS: Duration = Duration::from_hours(3);
 
 /// Who holds it, and for how long.
 #[derive(Clone, Debug)]
@@ -17,6 +20,13 @@ pub(super) struct Hold {
 /// As others read it; nodes are never called so.
 pub(super) fn holder(run: RunId) -> String {
     format!("quorate/{run}")
+}
+
+/// When the run began that is this holder: its id tells.
+pub(super) fn began(holder: &str) -> Option<SystemTime> {
+    let run = RunId::parse(holder.strip_prefix("quorate/")?)?;
+    let (seconds, _) = run.0.get_timestamp()?.to_unix();
+    UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
 /// A failure to pause, after what was paused until then was taken back, or not.

@@ -9,18 +9,19 @@ use serde_json::Value as Json;
 
 use super::{
     checks::{Check, Doubt, covers},
-    marks::{mark, unmark},
+    hold::{LASTS, began, holder},
+    marks::{PAUSED, mark, unmark},
     subject::{Subject, annotation, shown},
 };
 use crate::{
     domain::{
+        base::id::RunId,
         inventory::Cluster,
         rules::action::{ErrorKind, Failure, Verbs},
     },
     targets::kubernetes::objects::{Server, find_above},
 };
 
-const PAUSED: (&str, &str) = ("cluster.x-k8s.io/paused", "");
 /// What it takes to pause them and to read a machine.
 pub(super) const VERBS: [Verbs; 2] = [
     Verbs {
@@ -42,34 +43,74 @@ async fn all_of(server: &Server) -> Result<Vec<Subject>, Failure> {
 
 /// All there are, of whichever cluster: a node that is gone, or came anew, names its own no more.
 pub(super) async fn all(cluster: &Cluster) -> Result<Vec<Subject>, Failure> {
-    all_of(&find_above(cluster, "/version").await?.0).await
+    let found = find_above(cluster, "/version").await.map_err(|refusal| match cluster.management {
+        Some(_) => {
+            let message = format!(
+                "the management cluster cannot be asked, so nobody knows what its health checks do: {}. Where it is \
+                 gone for long, take `kubernetes.management` out and say `despite: [cluster-api]`",
+                refusal.failure
+            );
+            Failure { message, ..refusal.failure }
+        }
+        None => refusal.failure,
+    });
+    all_of(&found?.0).await
 }
 
-/// Pauses those of a machine's cluster that are such; each as it is then.
-async fn pause(
-    machine: &Subject,
-    run: &str,
-    such: impl Fn(&Json) -> bool,
-) -> Result<Vec<Json>, Failure> {
+/// A check that has been paused by a run for longer than any lasts, and what to do. The run's store may be lost.
+pub(crate) async fn overdue(cluster: &Cluster) -> Option<String> {
+    all(cluster).await.ok()?.iter().find_map(|check| {
+        let by = annotation(&check.object, PAUSED)?;
+        (began(by)?.elapsed().ok()? > LASTS).then(|| {
+            format!(
+                "{} is still paused by {by}, and replaces no machine: unless that run is open, take the annotation \
+                 {PAUSED} off",
+                name(check)
+            )
+        })
+    })
+}
+
+/// Those of a machine's cluster.
+async fn beside(machine: &Subject) -> Result<Vec<Subject>, Failure> {
     let cluster =
         |of: &Json| [&of["metadata"]["namespace"], &of["spec"]["clusterName"]].map(Json::clone);
-    let mut paused = Vec::new();
-    for check in all_of(&machine.server).await? {
-        if cluster(&check.object) == cluster(&machine.object) && such(&check.object) {
-            paused.push(mark(&check, &[PAUSED], run).await?);
-        }
+    let mut all = all_of(&machine.server).await?;
+    all.retain(|check| cluster(&check.object) == cluster(&machine.object));
+    Ok(all)
+}
+
+/// Pauses each. That one cannot be is a person's to answer for: Cluster API's webhook has to agree, and may stand
+/// behind the very network that is to be repaired.
+async fn pause(checks: &[Subject], run: RunId) -> Vec<Check> {
+    let (holder, run, mut all) = (holder(run), run.to_string(), Vec::new());
+    for check in checks {
+        let doubt = match mark(check, &[(PAUSED, &holder)], &run).await {
+            Ok(now) if says(&now, "Paused", "True") => None,
+            Ok(_) => Some(Doubt::Passing("has not seen its pause".into())),
+            Err(failure) if failure.may_pass() => {
+                Some(Doubt::Passing(format!("cannot be paused: {failure}")))
+            }
+            Err(failure) => Some(Doubt::Lasting(format!("cannot be paused: {failure}"))),
+        };
+        // whoever did may go on with it at any time, and knows of no run
+        let theirs = annotation(&check.object, PAUSED).filter(|by| *by != holder);
+        let by = theirs.map(|by| format!(" (by somebody else: {by:?})")).unwrap_or_default();
+        all.push(Check { name: name(check) + &by, healer: HEALER, doubt });
     }
-    Ok(paused)
+    all
 }
 
 /// Pauses all those of a machine's cluster.
-pub(super) async fn ask_all(machine: &Subject, run: &str) -> Result<Vec<Check>, Failure> {
-    Ok(pause(machine, run, |_| true).await?.iter().map(told).collect())
+pub(super) async fn ask_all(machine: &Subject, run: RunId) -> Result<Vec<Check>, Failure> {
+    Ok(pause(&beside(machine).await?, run).await)
 }
 
 /// Pauses those that cover a machine. Fails where Cluster API is at work on it.
-pub(super) async fn ask(machine: &Subject, run: &str) -> Result<Vec<Check>, Failure> {
-    let checks = pause(machine, run, |check| covers(check, &machine.object)).await?;
+pub(super) async fn ask(machine: &Subject, run: RunId) -> Result<Vec<Check>, Failure> {
+    let mut checks = beside(machine).await?;
+    checks.retain(|check| covers(&check.object, &machine.object));
+    let paused = pause(&checks, run).await;
     // after them: a check writes on its machines first, and its own status last
     let now = machine.server.get(&machine.path).await?;
     if let Some(why) = is_remediated(&now, &checks) {
@@ -83,7 +124,7 @@ pub(super) async fn ask(machine: &Subject, run: &str) -> Result<Vec<Check>, Fail
         healer: HEALER,
         doubt: Some(Doubt::Lasting(format!("was asked to replace it, and says {why:?}"))),
     });
-    Ok(checks.iter().map(told).chain(owner).collect())
+    Ok(paused.into_iter().chain(owner).collect())
 }
 
 /// Takes back this run's pauses. One that fails keeps no other from it.
@@ -95,14 +136,8 @@ pub(super) async fn give_back(cluster: &Cluster, run: &str) -> Result<bool, Fail
     results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }
 
-fn name(check: &Json) -> String {
-    shown("MachineHealthCheck", check)
-}
-
-fn told(check: &Json) -> Check {
-    let doubt =
-        (!says(check, "Paused", "True")).then(|| Doubt::Passing("has not seen its pause".into()));
-    Check { name: name(check), healer: HEALER, doubt }
+fn name(check: &Subject) -> String {
+    shown("MachineHealthCheck", &check.object)
 }
 
 /// All that an object has: in version v1beta1 the newer ones stand apart.
@@ -129,19 +164,19 @@ fn refusal_of_owner(machine: &Json) -> Option<&str> {
 }
 
 /// Why a machine is being repaired or taken away.
-fn is_remediated(machine: &Json, checks: &[Json]) -> Option<&'static str> {
+fn is_remediated(machine: &Json, checks: &[Subject]) -> Option<&'static str> {
     if machine["metadata"]["deletionTimestamp"].is_string() {
         return Some("it is being deleted");
     }
-    if says(machine, "Paused", "True") || annotation(machine, PAUSED.0).is_some() {
+    if says(machine, "Paused", "True") || annotation(machine, PAUSED).is_some() {
         return Some("somebody has paused it, as for a move of its cluster");
     }
     if is_asked_for(machine) && refusal_of_owner(machine).is_none() {
         return Some("its health check has asked for another one");
     }
     // `ExternallyRemediated` does not tell: v1beta1 lacks it, and nobody has to take it back afterwards
-    let hands_on = |check: &Json| {
-        let spec = &check["spec"];
+    let hands_on = |check: &Subject| {
+        let spec = &check.object["spec"];
         spec["remediation"]["templateRef"].is_object() || spec["remediationTemplate"].is_object()
     };
     (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on))

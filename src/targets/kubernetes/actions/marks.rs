@@ -11,6 +11,8 @@ use crate::domain::rules::action::{ErrorKind, Failure};
 const OURS: &str = "quorate.dev/paused-by";
 /// The one mark that is a field, not an annotation.
 pub(super) const SUSPEND: (&str, &str) = ("spec.suspend", "true");
+/// Cluster API asks only whether it is there. Its value names the run: whoever writes another one makes it theirs.
+pub(super) const PAUSED: &str = "cluster.x-k8s.io/paused";
 
 fn value<'o>(object: &'o Json, key: &str) -> Option<&'o str> {
     if key == SUSPEND.0 {
@@ -32,8 +34,7 @@ fn patch(marks: &[(&str, Option<&str>)], ours: &BTreeMap<String, String>) -> Opt
     (!marks.is_empty()).then_some(patch)
 }
 
-/// Puts those that are not there, and reads the object back: all are in force on what is returned. Of a mark with
-/// an empty value only that it is there counts.
+/// Puts those that are not there, and reads the object back: all are in force on what is returned.
 pub(super) async fn mark(
     subject: &Subject,
     marks: &[(&str, &str)],
@@ -50,7 +51,7 @@ pub(super) async fn mark(
     server.change(path, object.clone(), put).await?;
     let object = server.get(path).await?;
     for (key, wanted) in marks {
-        if !value(&object, key).is_some_and(|is| wanted.is_empty() || is == *wanted) {
+        if !value(&object, key).is_some_and(|is| *key == PAUSED || is == *wanted) {
             let message =
                 format!("{path} cannot be paused: somebody keeps {key} from being {wanted:?}");
             return Err(Failure::new(ErrorKind::Conflict, message));
@@ -64,7 +65,9 @@ pub(super) async fn unmark(subject: &Subject, run: &str) -> Result<bool, Failure
     let take_off = |object: &Json| {
         let (own, others): (BTreeMap<_, _>, _) =
             owners(object, OURS).into_iter().partition(|(_, owner)| owner == run);
-        let own: Vec<_> = own.keys().map(|key| (key.as_str(), None)).collect();
+        let taken_over =
+            |key: &str| value(object, key).filter(|is| key == PAUSED && !is.ends_with(run));
+        let own: Vec<_> = own.keys().map(|key| (key.as_str(), taken_over(key))).collect();
         Ok(patch(&own, &others))
     };
     subject.server.change(&subject.path, subject.object.clone(), take_off).await

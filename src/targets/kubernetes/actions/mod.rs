@@ -25,6 +25,7 @@ mod taint;
 mod upgrade;
 mod workload;
 
+pub(super) use self::machine_check::overdue;
 use crate::targets::action::Action;
 
 /// All of them.
