@@ -166,6 +166,10 @@ async fn put_in(
             return Err(Failure::new(ErrorKind::Timeout, message));
         }
         tokio::time::sleep(POLL).await;
+        // a kubelet that saw the process end before it saw the manifest go has started another, and may never end it
+        if looked(home, STATUS, Folder::in_use).await? == InUse::Nothing {
+            tell_to_end(member).await?;
+        }
     }
     runtime::forget_crashes(own.name()).await;
     changed(home, move |folder| folder.put_in(copy.as_deref())).await
