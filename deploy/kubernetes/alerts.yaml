@@ -241,6 +241,28 @@ spec:
               was given up, `quorate runs RUN` lists what is left and the commands that end it. This ends by itself once
               all members of the inventory are healthy voters.
 
+        - alert: QuorateBackupOld
+          expr: |
+            time() - quorate_schedule_last_success_timestamp_seconds{playbook="etcd-backup"}
+            > 2 * quorate_schedule_interval_seconds
+          for: 30m
+          labels: {severity: warning}
+          annotations:
+            summary: The last backup of an etcd cluster is older than two turns of its schedule, or there is none.
+            description: >-
+              {{ $labels.cluster }}: `quorate runs` shows the last tries and why they failed. None is made while the cluster is
+              paused or being repaired, or has no quorum.
+
+        - alert: QuorateDrillFailed
+          expr: quorate_schedule_failed{playbook="etcd-drill"} > 0
+          for: 30m
+          labels: {severity: warning}
+          annotations:
+            summary: The rehearsal of a rebuild has failed, and so might a rebuild.
+            description: >-
+              {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
+              the way.
+
         - alert: QuorateDeaf
           expr: |
             time() - quorate_last_alert_timestamp_seconds > 900
@@ -304,3 +326,17 @@ spec:
             summary: The control plane has lost a node.
             description: >-
               The controllers have not heard from {{ $labels.node }} for 5 minutes. Its pods may still run.
+
+        - alert: KubeNodeJoinFailed
+          # not of the mixin: it is younger than all that is looked back on, so it never was ready
+          expr: |
+            time() - kube_node_created{job="kube-state-metrics"} < 3 * 3600
+            unless on (cluster, node)
+            max_over_time(kube_node_status_condition{job="kube-state-metrics", condition="Ready", status="true"}[3h]) == 1
+          for: 20m
+          labels: {severity: warning}
+          annotations:
+            summary: A new node does not become ready.
+            description: >-
+              {{ $labels.node }} has registered, and has not been ready once. Mend it, or have its join taken back:
+              `quorate runs` shows the question.

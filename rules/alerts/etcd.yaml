@@ -242,6 +242,28 @@ groups:
             was given up, `quorate runs RUN` lists what is left and the commands that end it. This ends by itself once
             all members of the inventory are healthy voters.
 
+      - alert: QuorateBackupOld
+        expr: |
+          time() - quorate_schedule_last_success_timestamp_seconds{playbook="etcd-backup"}
+          > 2 * quorate_schedule_interval_seconds
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup of an etcd cluster is older than two turns of its schedule, or there is none.
+          description: >-
+            {{ $labels.cluster }}: `quorate runs` shows the last tries and why they failed. None is made while the cluster is
+            paused or being repaired, or has no quorum.
+
+      - alert: QuorateDrillFailed
+        expr: quorate_schedule_failed{playbook="etcd-drill"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The rehearsal of a rebuild has failed, and so might a rebuild.
+          description: >-
+            {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
+            the way.
+
       - alert: QuorateDeaf
         expr: |
           time() - quorate_last_alert_timestamp_seconds > 900

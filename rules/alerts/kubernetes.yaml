@@ -54,3 +54,17 @@ groups:
           summary: The control plane has lost a node.
           description: >-
             The controllers have not heard from {{ $labels.node }} for 5 minutes. Its pods may still run.
+
+      - alert: KubeNodeJoinFailed
+        # not of the mixin: it is younger than all that is looked back on, so it never was ready
+        expr: |
+          time() - kube_node_created{job="kube-state-metrics"} < 3 * 3600
+          unless on (cluster, node)
+          max_over_time(kube_node_status_condition{job="kube-state-metrics", condition="Ready", status="true"}[3h]) == 1
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: A new node does not become ready.
+          description: >-
+            {{ $labels.node }} has registered, and has not been ready once. Mend it, or have its join taken back:
+            `quorate runs` shows the question.

@@ -28,10 +28,13 @@ spec:
       call:
         playbook: etcd-rebuild-hosts
         with: {force: true, max_lag: "${params.max_lag}"}
+    - name: control_plane
+      when: 'has(api.servers)'
+      call: {playbook: control-plane-restart, with: {}}
     - name: caches
       record:
         note: >-
           The cluster kept its id, and its revision was not raised. If writes were lost, clients that saw them go on
-          believing in them: restart those that watch or cache. With Kubernetes these are the API servers, and then the
-          controllers and kubelets.
+          believing in them: restart those that watch or cache. Of Kubernetes, that was done on the hosts with
+          `control_plane: true`; kubelets and controllers that run elsewhere are left to you.
   verify: 'etcd.verdict in ["healthy", "single"]'

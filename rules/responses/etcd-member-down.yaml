@@ -10,7 +10,7 @@ spec:
   subject: [cluster]
   signals:
     members: '{alertname=~"etcdMembersDown|etcdNoLeader"}'      # etcdNoLeader is said by one member
-  when: 'signals.members.firing > 0'
+  when: 'signals.members.firing > 0 && cluster.etcd.layout != "statefulset"'    # every rung needs a host
   memory: 30m
   stale_after: 8h5m
 

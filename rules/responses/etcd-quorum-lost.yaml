@@ -23,7 +23,7 @@ spec:
   confirm: 'etcd.verdict == "lost"'
 
   # While this is open and not healthy, nobody restarts kubelets or API servers, and no lesser repair of etcd is in its way.
-  inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space]
+  inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, node-join-failed]
   # What Kubernetes has of its nodes is from before: hold on until each lease was seen to move, or to stand still for
   # longer than it lasts. Without Kubernetes there is none.
   quarantine:
@@ -44,9 +44,11 @@ spec:
     - playbook: etcd-start-members
       mode: auto
       when: >-
-        etcd.voters.exists(m, !etcd.members[m].alive
+        cluster.etcd.layout != "statefulset"
+        && etcd.voters.exists(m, !etcd.members[m].alive
           && has(etcd.members[m].data) && etcd.members[m].data == "present"
           && !has(etcd.members[m].permanence))
         && !etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)
     - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"]'}
+    - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset"'}
   approval: {role: approver, timeout: 15m}

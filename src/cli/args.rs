@@ -117,14 +117,19 @@ pub(crate) enum Verb {
     /// Started by the server itself, in place of ssh: leads to the agent in a node's pod.
     #[command(hide = true)]
     Pod(Pod),
+    /// Keeps a pod on a member's volume running, in which agents are started.
+    #[command(hide = true)]
+    Idle,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Pod {
     #[arg(long)]
     pub(crate) namespace: String,
-    #[arg(long)]
-    pub(crate) node: String,
+    #[arg(long, required_unless_present = "volume_of")]
+    pub(crate) node: Option<String>,
+    #[arg(long, conflicts_with = "node")]
+    pub(crate) volume_of: Option<String>,
     /// Without one: what a pod of the cluster is given.
     #[arg(long)]
     pub(crate) kubeconfig: Option<PathBuf>,

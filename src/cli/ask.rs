@@ -58,7 +58,8 @@ pub(super) fn ask(verb: Verb, server: &Server, out: &mut Out) -> Result<(), Fail
         | Verb::Version
         | Verb::Completions { .. }
         | Verb::Child(_)
-        | Verb::Pod(_) => Ok(()),
+        | Verb::Pod(_)
+        | Verb::Idle => Ok(()),
     }
 }
 

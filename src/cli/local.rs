@@ -145,15 +145,32 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
 }
 
 /// `quorate pod`.
-pub(super) fn pod(Pod { namespace, node, kubeconfig, context }: Pod) -> Result<(), Failed> {
+pub(super) fn pod(
+    Pod { namespace, node, volume_of, kubeconfig, context }: Pod,
+) -> Result<(), Failed> {
+    let of_node = targets::AgentInPod::OfNode(node.as_deref().unwrap_or_default());
+    let meant = volume_of.as_deref().map_or(of_node, targets::AgentInPod::OnVolumeOf);
     let way =
         kubeconfig.map_or(Kubernetes::InCluster, |file| Kubernetes::Kubeconfig { file, context });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
     let (from, to) = pipes()?;
-    let ended = runtime.block_on(targets::relay_to_pod(way, (&namespace, &node), from, to));
+    let ended = runtime.block_on(targets::relay_to_pod(way, (&namespace, meant), from, to));
     runtime.shutdown_background(); // a read of the standard input may never end
     ended.map_err(|failure| Failed::No(failure.message))
+}
+
+/// `quorate idle`: the first process of a container ends by no signal that it does not ask for.
+pub(super) fn idle() -> Result<(), Failed> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let ended = runtime.and_then(|runtime| {
+        runtime.block_on(async {
+            use tokio::signal::unix::{SignalKind, signal};
+            signal(SignalKind::terminate())?.recv().await;
+            Ok(())
+        })
+    });
+    ended.map_err(|error| Failed::No(error.to_string()))
 }
 
 /// Standard input and output, without buffers.

@@ -98,6 +98,7 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         Verb::Store(StoreVerb::Export(folder)) => store::export(&folder.path, out),
         Verb::Agent(agent) => local::agent(&agent),
         Verb::Pod(pod) => local::pod(pod),
+        Verb::Idle => local::idle(),
         Verb::Version => {
             out.line(format!("quorate {} ({})", crate::app::VERSION, crate::app::REVISION));
             Ok(())

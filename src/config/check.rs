@@ -8,7 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Loaded, field::real, inventory, load::load_asking, names::Names, pace, rules_files};
+use super::{
+    Loaded, field::real, inventory, load::load_asking, names::Names, pace, rules_files, schedule,
+};
 use crate::domain::rules::{
     self, Rules,
     action::Catalogue,
@@ -79,13 +81,13 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
     }
     let ByContent { mut rules, configs, clusters, alerts } = by_content;
     let (mut loaded, mut named, mut part_of) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let mut timeouts = Vec::new();
+    let mut valid = Vec::new();
     for (name, text) in &configs {
         let folder = Path::new(name).parent().unwrap_or(Path::new(""));
         let Loaded { config, found, files } = load_asking(name, text, folder, asked);
         if let Some(config) = config {
             named.extend(config.rules);
-            timeouts.push((name, text, config.poll.timeout));
+            valid.push((name, text, config.poll.timeout, config.clusters));
         }
         part_of.extend(files.iter().map(|(name, _)| real(Path::new(name))));
         loaded.push((real(Path::new(name)), found, files));
@@ -106,9 +108,13 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
     rules.extend(more.into_iter().filter(|(name, _)| !known.contains(&real(Path::new(name)))));
     let (all, problems) = rules::load(&rules, catalogue);
     found.extend(problems);
-    for (name, text, timeout) in timeouts {
+    for (name, text, timeout, clusters) in valid {
         if !part_of.contains(&real(Path::new(name))) {
             found.extend(pace::check(name, text, timeout, &all));
+            let others = checked.files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+            let files: Vec<_> =
+                [(name.as_str(), text.as_str())].into_iter().chain(others).collect();
+            found.extend(schedule::check(&clusters, &all, &files));
         }
     }
     found.sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));

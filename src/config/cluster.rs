@@ -10,13 +10,13 @@ use super::{
     etcd,
     field::{Folder, host_of, unsigned, url},
     hosts::{self, Ssh},
-    kubernetes, services,
+    kubernetes, schedule, services,
     shared::Shared,
 };
 use crate::domain::{
     alert::labels::Matchers,
-    base::id::ClusterName,
-    inventory::{Cluster, Endpoint, LossBudget, Mode},
+    base::id::{ClusterName, HostName},
+    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
     rules::{
         codes,
         response::parse::matchers,
@@ -45,23 +45,9 @@ pub(super) fn read(
         None => Matchers::parse("{}").ok(),
     };
     let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
-    let ssh = fields.get("ssh").map(|node| Ssh::read(node, shared.folder, sink));
-    let ssh = ssh.unwrap_or_default();
-    let agent = fields.get("agent").and_then(|node| word(node, &["installed", "push"], sink));
-    let push = agent == Some("push");
-    let section = fields.get("kubernetes").map(|node| kubernetes::read(node, shared.folder, sink));
-    let kubernetes::Section { way: kubernetes, management, services: common } =
-        section.unwrap_or_default();
-    let ways = hosts::Ways { ssh, push, kubernetes: kubernetes.as_ref() };
-    let hosts_at = fields.need("hosts", sink);
-    let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
-    let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
-    if let Some(common) = &common {
-        services::spread(&mut hosts, common);
-    }
-    if let (Some(node), Some(etcd)) = (hosts_at, &etcd) {
-        services::check(&hosts, &etcd.members, &head(sink.text(), &node.span), sink);
-    }
+    let Systems { etcd, hosts, kubernetes, hosting, management } =
+        systems(node, &mut fields, shared, sink);
+    let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
     let prometheus = fields.get("prometheus").and_then(|node| endpoint(node, shared.folder, sink));
     let manager = fields.get("alertmanager").and_then(|node| endpoint(node, shared.folder, sink));
     let words = Mode::ALL.map(Mode::label);
@@ -91,12 +77,14 @@ pub(super) fn read(
         etcd: etcd.as_ref()?.clone(),
         hosts: hosts.into_iter().collect(),
         kubernetes,
+        hosting,
         management,
         prometheus,
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
         mode: mode.unwrap_or(Mode::Propose),
         loss_budget: budget,
+        schedule: schedule.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
     };
     // Not where a target was written and is wrong: one mistake is one problem.
@@ -108,6 +96,48 @@ pub(super) fn read(
         sink.add_help(&codes::NO_CONTROL_TARGET, &named.span, message, help);
     }
     Some((cluster, named.span.clone()))
+}
+
+/// What a cluster is made of, and the ways there.
+struct Systems {
+    etcd: Option<Etcd>,
+    hosts: BTreeMap<HostName, Host>,
+    kubernetes: Option<Kubernetes>,
+    hosting: Option<Kubernetes>,
+    management: Option<Kubernetes>,
+}
+
+fn systems(
+    node: &Node,
+    fields: &mut Fields<'_>,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Systems {
+    let layout = node.get("etcd").and_then(|etcd| etcd.get("layout")?.as_str());
+    let has_pods = layout == Some("statefulset");
+    let ssh = fields.get("ssh").map(|node| Ssh::read(node, shared.folder, sink));
+    let agent = fields.get("agent").and_then(|node| word(node, &["installed", "push"], sink));
+    let section = if has_pods { fields.need("kubernetes", sink) } else { fields.get("kubernetes") };
+    let section = section.map(|node| kubernetes::read(node, shared.folder, sink));
+    let kubernetes::Section { way, management, services: common } = section.unwrap_or_default();
+    let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
+    let ways = hosts::Ways { ssh, push, kubernetes: way.as_ref() };
+    let hosts_at = if has_pods { None } else { fields.need("hosts", sink) };
+    let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
+    let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
+    if let Some(common) = &common {
+        services::spread(&mut hosts, common);
+    }
+    if let (Some(node), Some(etcd)) = (hosts_at, &etcd) {
+        services::check(&hosts, &etcd.members, &head(sink.text(), &node.span), sink);
+    }
+    if let (Some(etcd), Some(way)) = (&etcd, &way)
+        && let Some(set) = etcd.stateful_set()
+    {
+        hosts = hosts::of_pods(etcd, set, way);
+    }
+    let (kubernetes, hosting) = if has_pods { (None, way) } else { (way, None) };
+    Systems { etcd, hosts, kubernetes, hosting, management }
 }
 
 /// Whether a target exists that does not run on the cluster's hosts.

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use super::{
@@ -10,6 +11,7 @@ use super::{
     here,
     service::service,
     shared::Shared,
+    stateful_set,
     whereabouts::lie,
 };
 use crate::domain::{
@@ -20,13 +22,16 @@ use crate::domain::{
         vocabulary::LAYOUTS,
         yaml::{
             Node,
-            read::{Fields, Sink, count, head, int, list, suggest, text, word},
+            read::{Fields, Sink, count, duration, head, int, list, suggest, text, word},
         },
     },
 };
 
 /// Revisions per second: no etcd writes more than the upper bound.
 const RATE: std::ops::RangeInclusive<i64> = 1..=1_000_000;
+/// How long a backup may be kept: an hour at least, ten years at most.
+const AGE: std::ops::RangeInclusive<Duration> =
+    Duration::from_hours(1)..=Duration::from_hours(24 * 3650);
 /// Risks that can be accepted by name.
 const ALLOW: &[&str] = &["restore_without_bump", "force_new_cluster_below_fix"];
 
@@ -71,8 +76,7 @@ pub(super) fn read(
     let tls = fields.get("tls").and_then(|node| tls(node, shared, sink));
     let auth = fields.get("auth").and_then(|node| auth(node, shared.folder, sink));
     let common = PerMember::read(&mut fields);
-    let tools = fields.get("tools").map_or_else(default_tools, |node| tools(node, sink));
-    let backups = fields.get("backups").map_or_else(default_backups, |node| backups(node, sink));
+    let (tools_at, backups_at) = (fields.get("tools"), fields.get("backups"));
     let rate = fields.get("write_rate_max").and_then(|node| int(node, &RATE, sink));
     if let Some(node) = fields.get("scratch_ports") {
         let message = "copies of a member's data listen on no port: they are asked over a socket";
@@ -83,7 +87,7 @@ pub(super) fn read(
     let allow =
         allow.iter().filter_map(|item| word(item, ALLOW, sink)).map(str::to_owned).collect();
 
-    let layout = layout.and_then(|node| Some((node, supported(node, sink)?)));
+    let layout = layout.and_then(|node| Some((node, word(node, LAYOUTS, sink)?)));
     let listed = listed?;
     let items = list(listed, sink)?;
     if items.is_empty() {
@@ -91,23 +95,43 @@ pub(super) fn read(
     }
     let read = items.iter().filter_map(|item| {
         let member = member(item, common, hosts, sink)?;
-        let machine = hosts.get(&member.host).map_or(&Transport::Local, |host| &host.transport);
+        let machine = match &member.service {
+            Service::StatefulSet(_) => Transport::Pod(vec![member.name.to_string()]),
+            Service::Command(_) | Service::Systemd(_) | Service::StaticPod(_) => {
+                hosts.get(&member.host)?.transport.clone()
+            }
+        };
         Some((item, machine, member))
     });
-    let read: Vec<_> = read.collect();
-    let here = read.iter().filter(|(_, machine, _)| **machine == Transport::Local);
+    let members = placed(read.collect(), shared, sink);
+    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
+    if let Some((node, layout)) = layout {
+        laid_out(&members, node, layout, sink);
+    }
+    stateful_set::check(&members, listed, sink);
+    let (tools, backups) = (tools(tools_at, &members, sink), backups(backups_at, &members, sink));
+    Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
+}
+
+/// The members, none of which may be where another one is, or the store.
+fn placed(
+    read: Vec<(&Node, Transport, Member)>,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Vec<Member> {
+    let here = read.iter().filter(|(_, machine, _)| *machine == Transport::Local);
     let dirs: Vec<&Path> = here.flat_map(|(_, _, member)| member.dirs()).collect();
     let lies: BTreeMap<PathBuf, PathBuf> =
         dirs.iter().map(|dir| dir.to_path_buf()).zip(lie(dirs.iter().copied())).collect();
     let (mut members, mut places) = (Vec::new(), Vec::new());
     for (item, machine, member) in read {
-        let is_here = *machine == Transport::Local;
+        let is_here = machine == Transport::Local;
         let lies = |path: &Path| match lies.get(path) {
             Some(place) if is_here => place.clone(),
             Some(_) | None => path.to_owned(),
         };
         let place = lies(&member.data_dir);
-        unique((&member, (machine, &place)), &members, &places, item, sink);
+        unique((&member, (&machine, &place)), &members, &places, item, sink);
         if is_here {
             here::stands_here(&member, item, shared.names, sink);
         }
@@ -120,29 +144,14 @@ pub(super) fn read(
         members.push(member);
         places.push((machine, place));
     }
-    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
-    if let Some((node, layout)) = layout {
-        laid_out(&members, node, layout, sink);
-    }
-    Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
-}
-
-fn supported(node: &Node, sink: &mut Sink<'_>) -> Option<&'static str> {
-    let layout = word(node, LAYOUTS, sink)?;
-    if layout == "statefulset" {
-        let message = format!("layout `{layout}` is not supported yet");
-        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, "write `hosts` or `static_pods`");
-        return None;
-    }
-    Some(layout)
+    members
 }
 
 /// Playbooks go by the layout, so it has to be true of every member.
 fn laid_out(members: &[Member], node: &Node, layout: &str, sink: &mut Sink<'_>) {
-    let is_pod = |member: &Member| matches!(member.service, Service::StaticPod(_));
-    if let Some(other) = members.iter().find(|one| is_pod(one) != (layout == "static_pods")) {
+    if let Some(other) = members.iter().find(|one| one.service.layout() != layout) {
         let message = format!("the service of {} is not one of layout `{layout}`", other.name);
-        let help = "`layout: static_pods` goes with `service: {static_pod: FILE}`, for all members or none";
+        let help = "`layout: static_pods` goes with `service: {static_pod: FILE}`, and `layout: statefulset` with `service: {statefulset: {…}}`, for all members or none";
         sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, help);
     }
 }
@@ -158,13 +167,16 @@ fn member(
     let client = fields.need("client", sink).and_then(|node| url(node, true, sink));
     let peer = fields.need("peer", sink).and_then(|node| url(node, true, sink));
     let metrics = fields.get("metrics").map(|node| url(node, true, sink));
-    let host = fields.need("host", sink);
     let own = PerMember::read(&mut fields).or(common);
+    // a pod is its own host
+    let is_pod = own.service.is_some_and(|service| service.get("statefulset").is_some());
+    let host = if is_pod { None } else { fields.need("host", sink) };
     let span = fields.span.clone();
     fields.finish(sink);
     let named = named?;
     let member_name = text(named, sink).filter(|got| name(got, &named.span, sink))?;
     let host = host.and_then(|node| known_host(node, hosts, sink));
+    let host = if is_pod { Some(HostName::from(member_name)) } else { host };
     for (key, node) in [("data_dir", own.data_dir), ("service", own.service)] {
         if node.is_none() {
             let at = head(sink.text(), &span);
@@ -211,19 +223,19 @@ fn known_host(
 fn unique(
     (member, (machine, place)): (&Member, (&Transport, &Path)),
     before: &[Member],
-    places: &[(&Transport, PathBuf)],
+    places: &[(Transport, PathBuf)],
     node: &Node,
     sink: &mut Sink<'_>,
 ) {
-    let same = |a: &Member, (on, lies): &(&Transport, PathBuf)| {
+    let same = |a: &Member, (on, lies): &(Transport, PathBuf)| {
         [
             (a.name == member.name, "name"),
             (a.client == member.client, "client"),
             (a.peer == member.peer, "peer"),
             (a.metrics.is_some() && a.metrics == member.metrics, "metrics"),
             // local hosts are all names for this machine
-            (*on == machine && nested(lies, place), "data_dir"),
-            (*on == machine && a.service == member.service && is_named(member), "service"),
+            (on == machine && nested(lies, place), "data_dir"),
+            (on == machine && a.service == member.service && is_named(member), "service"),
         ]
     };
     for (other, lies) in before.iter().zip(places) {
@@ -271,14 +283,16 @@ fn auth(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Auth> {
     Some(Auth { username: username?.to_owned(), password_file: file? })
 }
 
-/// Where Debian and most packages put the tools.
-fn default_tools() -> Tools {
-    Tools { etcdutl: PathBuf::from("/usr/bin/etcdutl"), etcd: PathBuf::from("/usr/bin/etcd") }
+/// The first member, where they are pods of a stateful set.
+fn first_pod(members: &[Member]) -> Option<&Member> {
+    members.first().filter(|member| matches!(member.service, Service::StatefulSet(_)))
 }
 
-fn tools(node: &Node, sink: &mut Sink<'_>) -> Tools {
-    let mut tools = default_tools();
-    let Some(mut fields) = Fields::of(node, sink) else { return tools };
+/// Unless they are named they are where packages put them, or etcd's own image.
+fn tools(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Tools {
+    let dir = Path::new(if first_pod(members).is_some() { "/usr/local/bin" } else { "/usr/bin" });
+    let mut tools = Tools { etcdutl: dir.join("etcdutl"), etcd: dir.join("etcd") };
+    let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return tools };
     let etcdutl = fields.get("etcdutl").and_then(|node| host_path(node, "", sink));
     let etcd = fields.get("etcd").and_then(|node| host_path(node, "", sink));
     fields.finish(sink);
@@ -287,24 +301,17 @@ fn tools(node: &Node, sink: &mut Sink<'_>) -> Tools {
     tools
 }
 
-/// Twice the data: one copy and one restored directory.
-fn default_backups() -> Backups {
-    Backups { dir: PathBuf::from("/var/backups/etcd"), min_free_factor: 2.0 }
-}
-
-fn backups(node: &Node, sink: &mut Sink<'_>) -> Backups {
-    let mut backups = default_backups();
-    let Some(mut fields) = Fields::of(node, sink) else { return backups };
+/// A pod has nothing that lasts but its volume.
+fn backups(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Backups {
+    let on_volume = first_pod(members).map(|member| member.data_dir.join(".quorate/copies"));
+    let mut backups = Backups::at(on_volume.unwrap_or_else(|| "/var/backups/etcd".into()));
+    let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return backups };
     let dir = fields.get("dir").and_then(|node| host_path(node, "", sink));
     let min_free = fields.get("min_free").and_then(|node| factor(node, sink));
-    if let Some(node) = fields.get("keep")
-        && count(node, &(1..=1000), sink).is_some()
-    {
-        let message = "`keep` has no effect yet: the copies of every repair stay";
-        let help = "remove old folders of `dir` by hand, once their losses are acknowledged";
-        sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, help);
-    }
+    let keep = fields.get("keep").and_then(|node| count(node, &(1..=1000), sink));
+    backups.max_age = fields.get("max_age").and_then(|node| duration(node, &AGE, sink));
     fields.finish(sink);
+    backups.keep = keep.map_or(backups.keep, |keep| keep as usize);
     backups.dir = dir.unwrap_or(backups.dir);
     backups.min_free_factor = min_free.unwrap_or(backups.min_free_factor);
     backups

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::domain::{
     base::id::HostName,
-    inventory::{Host, Kubernetes, Transport},
+    inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport},
     rules::{
         codes,
         yaml::{
@@ -180,7 +180,7 @@ fn pod(
     let inner = outer.need("pod", sink);
     outer.finish(sink);
     let mut fields = Fields::of(inner?, sink)?;
-    let mut argv = vec!["/proc/self/exe".to_owned(), "pod".to_owned()];
+    let mut argv = Vec::new();
     for (key, usual) in [("namespace", AGENTS), ("node", host)] {
         let given = fields.get(key).and_then(|node| text(node, sink));
         argv.push(format!("--{key}={}", given.unwrap_or(usual)));
@@ -190,11 +190,18 @@ fn pod(
         let message = "a host that is reached by a pod needs `kubernetes` in its cluster's entry";
         sink.add(&codes::MISSING_KEY, &transport.span, message);
     }
-    if let Kubernetes::Kubeconfig { file, context } = way? {
+    Some(into_pod(way?, argv))
+}
+
+/// The command that leads into the pod which these words name.
+fn into_pod(way: &Kubernetes, words: Vec<String>) -> Vec<String> {
+    let mut argv = vec!["/proc/self/exe".to_owned(), "pod".to_owned()];
+    argv.extend(words);
+    if let Kubernetes::Kubeconfig { file, context } = way {
         argv.push(format!("--kubeconfig={}", file.display()));
         argv.extend(context.iter().map(|context| format!("--context={context}")));
     }
-    Some(argv)
+    argv
 }
 
 fn address<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
@@ -223,6 +230,20 @@ fn argv(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
         return None;
     }
     Some(words)
+}
+
+/// A host for each member of a stateful set: the pod that a run puts on its volume.
+pub(super) fn of_pods(
+    etcd: &Etcd,
+    set: &StatefulSet,
+    way: &Kubernetes,
+) -> BTreeMap<HostName, Host> {
+    let host = |member: &Member| {
+        let words =
+            vec![format!("--namespace={}", set.namespace), format!("--volume-of={}", member.name)];
+        (member.host.clone(), Host::by(Transport::Pod(into_pod(way, words))))
+    };
+    etcd.members.iter().map(host).collect()
 }
 
 #[cfg(test)]

@@ -28,10 +28,12 @@ mod names;
 mod open;
 mod pace;
 mod reload;
+mod schedule;
 mod service;
 mod services;
 mod shared;
 mod sources;
+mod stateful_set;
 mod whereabouts;
 
 pub use agent::agent;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Checked, Config, files, load, pace, rules_files};
+use super::{Checked, Config, files, load, pace, rules_files, schedule};
 use crate::domain::rules::{self, Rules, action::Catalogue, has_errors};
 
 /// Configuration and rules that were read together.
@@ -50,6 +50,11 @@ pub fn open(file: Option<&Path>, folder: &Path, catalogue: &Catalogue) -> Opened
     if let Some(name) = file.map(|path| path.display().to_string()) {
         let slow = pace::check(&name, checked.text(&name), config.poll.timeout, &rules);
         checked.found.extend(slow);
+        let others = checked.files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+        let files: Vec<_> =
+            [(name.as_str(), checked.text(&name))].into_iter().chain(others).collect();
+        let unfit = schedule::check(&config.clusters, &rules, &files);
+        checked.found.extend(unfit);
     }
     checked.files.extend(texts);
     let valid = (!has_errors(&checked.found)).then_some((config, rules));

@@ -165,12 +165,14 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         etcd,
         hosts,
         kubernetes,
+        hosting,
         management,
         prometheus,
         alertmanager,
         control_targets,
         mode,
         loss_budget,
+        schedule,
         probe_timeout,
     } = cluster;
     vec![
@@ -178,12 +180,13 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("labels", format!("{labels:?}")),
         ("etcd", format!("{etcd:?}")),
         ("hosts", format!("{hosts:?}")),
-        ("kubernetes", format!("{kubernetes:?} {management:?}")),
+        ("kubernetes", format!("{kubernetes:?} {hosting:?} {management:?}")),
         ("prometheus", format!("{prometheus:?}")),
         ("alertmanager", format!("{alertmanager:?}")),
         ("control_targets", format!("{control_targets:?}")),
         ("mode", format!("{mode:?}")),
         ("loss_budget", format!("{loss_budget:?}")),
+        ("schedule", format!("{schedule:?}")),
         ("watch.timeout", format!("{probe_timeout:?}")),
     ]
 }

@@ -1,6 +1,9 @@
 //! Who starts and stops a member's process, and how a start gets other arguments.
 
-use super::field::{filled, host_path};
+use super::{
+    field::{filled, host_path},
+    stateful_set,
+};
 use crate::domain::{
     inventory::{ArgsBy, Commands, Service, Unit},
     rules::{
@@ -22,20 +25,25 @@ pub(super) fn service(
     let mut fields = Fields::of(node, sink)?;
     let systemd = fields.get("systemd");
     let pod = fields.get("static_pod");
-    let command = match systemd.or(pod) {
+    let set = fields.get("statefulset");
+    let command = match systemd.or(pod).or(set) {
         Some(_) => fields.get("command"),
         None => fields.need("command", sink),
     };
     fields.finish(sink);
-    if let Some(second) = [systemd, pod, command].into_iter().flatten().nth(1) {
-        let message = "a member has one service: `systemd`, `static_pod` or `command`";
+    if let Some(second) = [systemd, pod, set, command].into_iter().flatten().nth(1) {
+        let message =
+            "a member has one service: `systemd`, `static_pod`, `statefulset` or `command`";
         sink.add(&codes::MISSING_KEY, &head(sink.text(), &second.span), message);
     }
+    if let Some(args) = args.filter(|_| pod.or(set).is_some()) {
+        let message = "a pod gets other arguments by a copy of its manifest, or by its template";
+        sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "leave `args` out");
+    }
+    if let Some(node) = set {
+        return stateful_set::read(node, sink).map(|set| Service::StatefulSet(Box::new(set)));
+    }
     if let Some(node) = pod {
-        if let Some(args) = args {
-            let message = "a static pod gets other arguments by a copy of its manifest";
-            sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "leave `args` out");
-        }
         return host_path(node, member, sink).map(Service::StaticPod);
     }
     if let Some(node) = systemd {

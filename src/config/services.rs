@@ -16,6 +16,13 @@ use crate::domain::{
     },
 };
 
+/// The services of a control plane, and what kubeadm calls their manifests.
+const OF_PLANES: [(&str, &str); 3] = [
+    (API_SERVER, "kube-apiserver"),
+    ("controller_manager", "kube-controller-manager"),
+    ("scheduler", "kube-scheduler"),
+];
+
 /// By the names that playbooks use.
 pub(super) type Services = BTreeMap<String, HostService>;
 
@@ -39,9 +46,10 @@ pub(super) fn read(node: &Node, sink: &mut Sink<'_>) -> Services {
 /// As kubeadm and the packages have them.
 fn usual(host: &Host) -> Services {
     let unit = |name: &str| HostService::Unit(name.to_owned());
-    let manifest = HostService::Pod("/etc/kubernetes/manifests/kube-apiserver.yaml".into());
+    let pod = |name| HostService::Pod(format!("/etc/kubernetes/manifests/{name}.yaml").into());
     let node = [(KUBELET, unit("kubelet.service")), (RUNTIME, unit("containerd.service"))];
-    let plane = host.control_plane.then_some((API_SERVER, manifest));
+    let plane = OF_PLANES.map(|(name, file)| (name, pod(file)));
+    let plane = plane.into_iter().filter(|_| host.control_plane);
     node.into_iter().chain(plane).map(|(name, service)| (name.to_owned(), service)).collect()
 }
 
@@ -51,7 +59,8 @@ pub(super) fn spread(hosts: &mut BTreeMap<HostName, Host>, common: &Services) {
     for host in hosts.values_mut() {
         let mut all = usual(host);
         let own = std::mem::take(&mut host.services);
-        let is_here = |name: &String| host.control_plane || name != API_SERVER;
+        let is_here =
+            |name: &String| host.control_plane || OF_PLANES.iter().all(|(own, _)| own != name);
         let common = common.iter().filter(|(name, _)| is_here(name));
         all.extend(common.map(|(name, service)| (name.clone(), service.clone())));
         all.extend(own);
@@ -68,7 +77,7 @@ pub(super) fn check(
 ) {
     for member in members {
         let (own, called) = match &member.service {
-            Service::Command(_) => continue,
+            Service::Command(_) | Service::StatefulSet(_) => continue,
             Service::Systemd(unit) => (HostService::Unit(unit.name.clone()), unit.name.clone()),
             Service::StaticPod(file) => {
                 (HostService::Pod(file.clone()), file.display().to_string())

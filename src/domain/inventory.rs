@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     alert::labels::Matchers,
     base::{
-        id::{ClusterName, HostName, MemberName},
+        id::{ClusterName, HostName, MemberName, PlaybookName},
         small::SmallMap,
     },
 };
@@ -75,6 +75,8 @@ pub struct Cluster {
     pub hosts: SmallMap<HostName, Host>,
     /// How its Kubernetes is asked, where it holds one.
     pub kubernetes: Option<Kubernetes>,
+    /// The Kubernetes that runs its members as pods. Its nodes and API servers are not this cluster's to repair.
+    pub hosting: Option<Kubernetes>,
     /// The cluster from which Cluster API and Argo CD manage it, where that is another one.
     pub management: Option<Kubernetes>,
     /// Its Prometheus.
@@ -87,6 +89,8 @@ pub struct Cluster {
     pub mode: Mode,
     /// What `auto` may lose unasked; `None`: nothing, a person is asked.
     pub loss_budget: Option<LossBudget>,
+    /// What is run from time to time, with the time between two runs.
+    pub schedule: Vec<(PlaybookName, Duration)>,
     /// Limit of one probe.
     pub probe_timeout: Duration,
 }
@@ -136,8 +140,15 @@ pub struct Etcd {
 impl Etcd {
     /// The word for it in YAML and expressions.
     pub fn layout(&self) -> &'static str {
-        let is_pod = |member: &Member| matches!(member.service, Service::StaticPod(_));
-        if self.members.iter().any(is_pod) { "static_pods" } else { "hosts" }
+        self.members.first().map_or("hosts", |member| member.service.layout())
+    }
+
+    /// The stateful set whose pods the members are.
+    pub fn stateful_set(&self) -> Option<&StatefulSet> {
+        match &self.members.first()?.service {
+            Service::StatefulSet(set) => Some(set),
+            Service::Command(_) | Service::Systemd(_) | Service::StaticPod(_) => None,
+        }
     }
 }
 
@@ -179,15 +190,48 @@ pub enum Service {
     Systemd(Unit),
     /// A static pod of the host's kubelet, by its manifest.
     StaticPod(PathBuf),
+    /// A pod of a stateful set, which is called as the member.
+    StatefulSet(Box<StatefulSet>),
+}
+
+/// A stateful set of etcd.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct StatefulSet {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+    /// The container that runs etcd; without a name the first one.
+    pub container: Option<String>,
+    /// The image of quorate: its program is taken from there into the pods that work on volumes.
+    pub agent_image: String,
+}
+
+impl StatefulSet {
+    /// The ordinal of a pod, by its name.
+    pub fn ordinal(&self, pod: &str) -> Option<u32> {
+        let number = pod.strip_prefix(&self.name)?.strip_prefix('-')?;
+        number.parse().ok().filter(|ordinal: &u32| ordinal.to_string() == number)
+    }
 }
 
 impl Service {
+    /// The layout that it belongs to.
+    pub fn layout(&self) -> &'static str {
+        match self {
+            Self::Command(_) | Self::Systemd(_) => "hosts",
+            Self::StaticPod(_) => "static_pods",
+            Self::StatefulSet(_) => "statefulset",
+        }
+    }
+
     /// How it is asked whether the process runs.
     pub fn asked(&self) -> Vec<String> {
         match self {
             Self::Command(commands) => commands.status.clone(),
             Self::Systemd(unit) => vec![unit.name.clone()],
             Self::StaticPod(manifest) => vec![manifest.display().to_string()],
+            Self::StatefulSet(set) => vec![set.namespace.clone(), set.name.clone()],
         }
     }
 }
@@ -267,6 +311,17 @@ pub struct Backups {
     pub dir: PathBuf,
     /// Free space a repair needs there, as a multiple of the data's size.
     pub min_free_factor: f64,
+    /// How many backups of a member stay.
+    pub keep: usize,
+    /// A backup that is older goes, unless it is the newest.
+    pub max_age: Option<Duration>,
+}
+
+impl Backups {
+    /// In this directory, with room for one copy and one restored directory, and a week of daily backups.
+    pub fn at(dir: impl Into<PathBuf>) -> Self {
+        Self { dir: dir.into(), min_free_factor: 2.0, keep: 7, max_age: None }
+    }
 }
 
 /// How a host is reached.
@@ -341,16 +396,18 @@ impl Cluster {
                 auth: None,
                 tools: Tools { etcdutl: PathBuf::new(), etcd: PathBuf::new() },
                 write_rate_max: None,
-                backups: Backups { dir: PathBuf::new(), min_free_factor: 1.0 },
+                backups: Backups::at(""),
                 allow: Vec::new(),
             },
             kubernetes: None,
+            hosting: None,
             management: None,
             prometheus: None,
             alertmanager: None,
             control_targets: Vec::new(),
             mode: Mode::Propose,
             loss_budget: None,
+            schedule: Vec::new(),
             probe_timeout: Duration::from_secs(1),
         }
     }

@@ -162,6 +162,7 @@ impl Performer {
             }
             Effect::Unmark(follow_up, calls) => self.unmark(name, target, follow_up, calls, leash),
             Effect::Examine(at_rest) => {
+                self.show(None, cell, &target, leash); // the last time may have come to nothing
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
                 let work = async move {
                     let examine = || tokio::time::timeout(limit, target.examine(at_rest.clone()));

@@ -14,6 +14,7 @@ use crate::{
         cell::{Cell, input::Input},
         incident::{IncidentEvent, IncidentRecord},
         journal::record::Record,
+        rules::playbook::model::Destroys,
         run::{
             event::{Outcome, RunEvent, RunRecord},
             state::Run,
@@ -21,7 +22,7 @@ use crate::{
     },
     targets::{
         Target,
-        notice::{About, Notice},
+        notice::{About, Notice, Recovery},
     },
 };
 
@@ -49,23 +50,72 @@ impl Performer {
         };
         self.spawn(name, leash.looks.clone(), LIMIT, work, |_| Input::Wake);
     }
+
+    /// Has the object that holds the members say how their repair stands, where that is not as `before`.
+    pub(super) fn show(
+        &self,
+        before: Option<&Cell>,
+        cell: &Cell,
+        target: &Arc<dyn Target>,
+        leash: &Leash,
+    ) {
+        if cell.inventory().hosting.is_none() {
+            return;
+        }
+        let (now, version, target) = (recovery(cell), cell.state.next, target.clone());
+        if before.is_some_and(|before| recovery(before) == now) {
+            return;
+        }
+        let work = async move {
+            target.show(version, &now).await;
+            Input::Wake
+        };
+        self.spawn(cell.name(), leash.looks.clone(), LIMIT, work, |_| Input::Wake);
+    }
+}
+
+fn recovery(cell: &Cell) -> Recovery {
+    let state = &cell.state;
+    let last = state.runs.values().rfind(|run| run.plan.destroys == Destroys::Data);
+    let loss = state.losses.values().next_back();
+    let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+    let phase = match last.map(|run| (run, run.finished.as_ref().map(|(outcome, ..)| *outcome))) {
+        Some((run, None)) if run.parked.is_some() => Some("Failed"),
+        Some((run, None)) if loss.is_some_and(|loss| loss.run == run.id) => Some("ScalingOut"),
+        Some((_, None)) => Some("Rebuilding"),
+        Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Parked))) => Some("Failed"),
+        Some(_) | None if is_down && state.open_incidents().next().is_some() => Some("Detecting"),
+        Some(_) | None => loss.map(|_| "Completed"),
+    };
+    let ended = state.ledgers.values().flat_map(|ledger| ledger.total.values()).sum::<u64>();
+    Recovery {
+        phase,
+        run: last.map(|run| run.id),
+        attempts: ended + u64::from(last.is_some_and(|run| run.finished.is_none())),
+        loss: loss.cloned(),
+        is_loss_open: state.open_loss().is_some(),
+    }
 }
 
 /// What of these records people are told.
 pub(super) fn of(cell: &Cell, records: &[Record], at: Time) -> Vec<Notice> {
-    if cell.inventory().kubernetes.is_none() {
+    let is_hosted = cell.inventory().hosting.is_some();
+    if cell.inventory().kubernetes.is_none() && !is_hosted {
         return Vec::new();
     }
+    let on = |node: Option<NodeName>| {
+        if is_hosted { Some(About::Cluster) } else { node.map(About::Node) }
+    };
     let notice = |about, (reason, is_warning), note| Notice { about, reason, note, is_warning, at };
     let told = records.iter().filter_map(|record| match record {
         Record::Run(record) => {
             let run = cell.state.runs.get(&record.run)?;
             let (what, note) = of_run(run, record)?;
-            Some(notice(About::Node(node_of(cell, run)?), what, note))
+            Some(notice(on(node_of(cell, run))?, what, note))
         }
         Record::Incident(record) => {
-            let (on, note) = skipped(cell, record)?;
-            Some(notice(About::Node(on), ("RepairSkipped", false), note))
+            let (node, words) = skipped(cell, record)?;
+            Some(notice(on(node)?, ("RepairSkipped", false), words))
         }
         Record::LossRecorded(loss) if loss.is_open() => {
             let note = format!("{} (`quorate ack {}`)", loss.loss.in_words(), loss.id);
@@ -114,9 +164,9 @@ fn node(labels: &[(String, String)]) -> Option<NodeName> {
     labels.next().map(|(_, node)| node.as_str().into())
 }
 
-fn skipped(cell: &Cell, record: &IncidentRecord) -> Option<(NodeName, String)> {
+fn skipped(cell: &Cell, record: &IncidentRecord) -> Option<(Option<NodeName>, String)> {
     let IncidentEvent::Decided { action, reason, text, .. } = &record.event else { return None };
     let subject = &cell.state.incidents.get(&record.incident)?.subject;
     let reason = reason.as_ref().filter(|_| action == "skip")?;
-    Some((node(&subject.labels)?, format!("{}: {reason}: {text}", subject.response)))
+    Some((node(&subject.labels), format!("{}: {reason}: {text}", subject.response)))
 }

@@ -76,6 +76,10 @@ impl State {
                 ));
             }
             scrape_losses(cell, &mut scrape);
+            scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
+                let last = state.routines.get(playbook).cloned().unwrap_or_default();
+                (name.clone(), playbook.clone(), *every, last)
+            }));
             for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
                 let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
                 scrape.watch_findings.push((name.clone(), label(kind), found as u64));

@@ -406,6 +406,7 @@ impl Engine {
         self.state.feed.records(name, &step.records, at, last_seq);
         self.narrator.tell(&before, &cell, &step.records, &step.notes, at);
         self.performer.notify(name, &target, notices::of(&cell, &step.records, at), &leash);
+        self.performer.show(Some(&before), &cell, &target, &leash);
         if !dropped.is_empty() {
             self.drop_entries(name, dropped);
         }

@@ -206,5 +206,7 @@ fn data_reading(machine: &Machine) -> DataReading {
     let is_mounted = !machine.places.contains_key(UNMOUNTED);
     let disk = if is_mounted { "the disk of the model" } else { "the disk of the system" };
     let disk = FileSystem::Lasting(disk.into());
-    DataReading::seen(state, mark, vec![Volume { mount: "/".into(), file_system: disk }])
+    let volumes = vec![Volume { mount: "/".into(), file_system: disk }];
+    let owner = machine.data.as_ref().map(|data| data.id);
+    DataReading { owner, ..DataReading::seen(state, mark, volumes) }
 }

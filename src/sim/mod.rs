@@ -234,6 +234,11 @@ impl FakeTarget {
         self.world().claim = Some(Claim { run, by, since, silent: Duration::ZERO });
     }
 
+    /// The member's host keeps a backup of what it has now.
+    pub fn back_up(&self, member: &str) {
+        model::back_up(&mut self.world(), member);
+    }
+
     /// No control target answers us, or all do again.
     pub fn set_blind(&self, blind: bool) {
         self.world().blind = blind;

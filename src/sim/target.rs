@@ -224,7 +224,9 @@ impl Target for FakeTarget {
     }
 
     fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.world().unclaim(run) })
+        Box::pin(async move {
+            self.world().unclaim(run);
+        })
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {

@@ -179,8 +179,8 @@ fn first_data(order: &[MemberName], member: &str) -> Option<Data> {
 
 impl World {
     /// Takes the claim back, where it is that of this run.
-    pub(super) fn unclaim(&mut self, run: RunId) {
-        self.claim.take_if(|claim| claim.run == run);
+    pub(super) fn unclaim(&mut self, run: RunId) -> bool {
+        self.claim.take_if(|claim| claim.run == run).is_some()
     }
 
     /// The claim as its host shows it at this time.

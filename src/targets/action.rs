@@ -68,6 +68,11 @@ pub(crate) trait Action: Send + Sync + Debug {
         locks(self.spec())
     }
 
+    /// What it comes to for a member that is a pod and has no volume, unless that is a failure.
+    fn without_volume(&self) -> Option<Done> {
+        None
+    }
+
     /// What is locked on its host as long as it is at work there.
     fn lock(&self, on: On<'_>) -> Result<Option<PathBuf>, Failure> {
         let is_locked = locks(self.spec());

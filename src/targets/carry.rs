@@ -21,12 +21,13 @@ use super::{
         lock,
         remote::{self, Question, Unanswered, ask, connect, elsewhere, send},
     },
+    kubernetes::statefulset::volume,
 };
 use crate::domain::{
     base::id::{HostName, MemberName},
     inventory::Cluster,
     rules::{
-        action::{Call, Done, ErrorKind, Failure, OnResume, Probed},
+        action::{Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
         expr::{Value, stored::exact},
     },
 };
@@ -209,10 +210,29 @@ fn far(on: On<'_>) -> Result<Option<&HostName>, Failure> {
     Ok(elsewhere(on.cluster, host).map(|_| host))
 }
 
+/// Makes the way to a pod's volume again: the pod on it may have been evicted, or the volume was not there when it was
+/// opened. What the call comes to where there is still none.
+async fn reopen(on: On<'_>) -> Result<Option<Done>, Failure> {
+    let action = action(on.call)?;
+    // what only reads is also asked by a plan, which makes nothing
+    if on.cluster.hosting.is_none()
+        || action.spec().changes == Changes::Nothing
+        || Box::pin(volume::open(on)).await?
+    {
+        return Ok(None);
+    }
+    let message = format!("{} has no volume: look at its claim", on.member()?.name);
+    let none = || Failure::new(ErrorKind::NotFound, message).before_any_change();
+    action.without_volume().map(Some).ok_or_else(none)
+}
+
 /// What stands there now.
 pub(crate) async fn before(cluster: &Cluster, call: &Call) -> Result<Value, Failure> {
     let on = On { cluster, call };
     let Some(host) = far(on)? else { return action(call)?.before(on).await };
+    if reopen(on).await?.is_some() {
+        return Ok(Value::Null);
+    }
     let began = Instant::now();
     loop {
         let question = Before(call.clone(), Given::known(cluster));
@@ -243,6 +263,9 @@ pub(crate) async fn act(
     let Some(host) = far(on)? else {
         return act_here(cluster, call, before, deadline.left()).await;
     };
+    if let Some(done) = reopen(on).await? {
+        return Ok(done);
+    }
     let (_, on_resume) = action(call)?.spec().effect(|name| call.text(name));
     let may_repeat = on_resume == OnResume::Rerun;
     // what lost connections left behind: over only once that is known
@@ -295,6 +318,9 @@ pub(crate) async fn probe(
     let Some(host) = far(On { cluster, call })? else {
         return probe_here(cluster, call, before).await;
     };
+    if let Some(done) = reopen(On { cluster, call }).await? {
+        return Ok(Probed::Done(done));
+    }
     let question = Probe(call.clone(), Stored(before.clone()), Given::known(cluster));
     ask(cluster, host, question, lock::PATIENCE + ASKS).await
 }

@@ -19,7 +19,7 @@ pub(crate) fn registry() -> &'static Registry {
     static ALL: LazyLock<Registry> = LazyLock::new(|| {
         let all = etcd::actions::all().into_iter();
         let all = all.chain(host::actions::all()).chain(kubernetes::actions::all());
-        let all = all.chain(actions::all());
+        let all = all.chain(kubernetes::statefulset::actions::all()).chain(actions::all());
         Registry::of(all).expect("a test loads them, and a name is given once")
     });
     &ALL

@@ -1,4 +1,4 @@
-//! The systems of one cluster: an etcd whose members run on hosts, and the Kubernetes that it holds.
+//! The systems of one cluster: an etcd, and the Kubernetes that it holds or that holds it.
 //!
 //! It hands each call to its action. What it deliberately does not do: retry, journal or decide.
 
@@ -14,8 +14,12 @@ use super::{
     expiry::Certificates,
     host::node::look::look_at,
     http,
-    kubernetes::Kubernetes,
-    notice::Notice,
+    kubernetes::{
+        self, Kubernetes,
+        forward::Forward,
+        statefulset::{self, patience, status::Status},
+    },
+    notice::{Notice, Recovery},
     prometheus,
 };
 use crate::domain::{
@@ -34,13 +38,15 @@ use crate::domain::{
     },
 };
 
-/// One cluster of the inventory, layout `hosts`.
+/// One cluster of the inventory.
 #[derive(Debug)]
 pub struct HostsTarget {
     cluster: Arc<Cluster>,
     kubernetes: Option<Kubernetes>,
     certificates: Certificates,
     tokens: Tokens,
+    forward: Forward,
+    status: Status,
 }
 
 /// The target of an inventory entry.
@@ -54,11 +60,17 @@ pub fn targets() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Sync {
     let tokens = Tokens::default();
     move |cluster| {
         let (kubernetes, certificates) = (Kubernetes::of(&cluster), Certificates::default());
-        Arc::new(HostsTarget { cluster, kubernetes, certificates, tokens: tokens.clone() })
+        let (tokens, forward, status) = (tokens.clone(), Forward::of(&cluster), Status::default());
+        Arc::new(HostsTarget { cluster, kubernetes, certificates, tokens, forward, status })
     }
 }
 
 impl HostsTarget {
+    /// Does the work with all at hand by which members are reached.
+    fn with<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        self.forward.with(self.tokens.with(work))
+    }
+
     async fn run(&self, call: &Call, before: &Value, deadline: &Deadline) -> Result<Done, Failure> {
         let spec = carry::action(call)?.spec();
         // where nothing may delay it, the claims were read with what allows it
@@ -82,11 +94,12 @@ impl Target for HostsTarget {
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, Evidence> {
         Box::pin(async move {
-            let look = self.tokens.with(etcd::probe::look(&self.cluster, depth, now));
+            let look = self.with(etcd::probe::look(&self.cluster, depth, now));
             if depth != Depth::Full {
                 return look.await;
             }
-            let (evidence, certificates) = join(look, self.certificates.of(&self.cluster)).await;
+            let (evidence, certificates) =
+                join(look, self.with(self.certificates.of(&self.cluster))).await;
             Evidence { certificates, ..evidence }
         })
     }
@@ -119,12 +132,18 @@ impl Target for HostsTarget {
         Box::pin(async move {
             if let Some(kubernetes) = &self.kubernetes {
                 kubernetes.tell(&self.cluster, notice).await;
+            } else if self.cluster.hosting.is_some() {
+                kubernetes::tell(&self.cluster, notice).await;
             }
         })
     }
 
+    fn show<'a>(&'a self, version: u64, recovery: &'a Recovery) -> BoxFuture<'a, ()> {
+        Box::pin(self.status.show(&self.cluster, version, recovery))
+    }
+
     fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>> {
-        Box::pin(self.tokens.with(carry::before(&self.cluster, call)))
+        Box::pin(self.with(carry::before(&self.cluster, call)))
     }
 
     fn reach<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, ()> {
@@ -137,11 +156,13 @@ impl Target for HostsTarget {
         before: &'a Value,
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        Box::pin(effect::whole(deadline, self.tokens.with(self.run(call, before, deadline))))
+        let once = move || self.run(call, before, deadline);
+        let on = On { cluster: &self.cluster, call };
+        Box::pin(effect::whole(deadline, self.with(patience::with_restarts(on, deadline, once))))
     }
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {
-        Box::pin(self.tokens.with(async move {
+        Box::pin(self.with(async move {
             let probed = carry::probe(&self.cluster, call, before).await;
             probed.unwrap_or_else(|failure| Probed::Unknown(failure.message))
         }))
@@ -178,16 +199,21 @@ impl Target for HostsTarget {
     }
 
     fn tools(&self) -> BoxFuture<'_, Result<Toolset, String>> {
+        if self.cluster.hosting.is_some() {
+            return Box::pin(statefulset::fit::tools(&self.cluster));
+        }
         Box::pin(etcd::capable::tools(&self.cluster))
     }
 
     fn examine(&self, at_rest: Vec<MemberName>) -> BoxFuture<'_, Vec<Finding>> {
-        Box::pin(self.tokens.with(async move {
+        Box::pin(self.with(async move {
             let certificates = self.certificates.of(&self.cluster).await;
             let of_etcd = Box::pin(etcd::examine::examine(&self.cluster, &certificates, &at_rest));
-            let (mut all, api) =
-                join(of_etcd, Box::pin(super::kubernetes::examine(&self.cluster))).await;
+            let (mut all, api) = join(of_etcd, Box::pin(kubernetes::examine(&self.cluster))).await;
             all.extend(api);
+            if self.cluster.hosting.is_some() {
+                all.extend(Box::pin(statefulset::fit::examine(&self.cluster)).await);
+            }
             all.sort_by_key(|found| found.what);
             all
         }))

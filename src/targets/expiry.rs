@@ -93,9 +93,14 @@ async fn shown(url: &str, mut config: ClientConfig) -> Option<Vec<u8>> {
     let name = ServerName::try_from(host).ok()?.to_owned();
     let shown = Arc::new(Shown::default());
     config.dangerous().set_certificate_verifier(shown.clone());
-    let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
+    let connector = TlsConnector::from(Arc::new(config));
     // a port that then refuses us has shown its own before
-    TlsConnector::from(Arc::new(config)).connect(name, tcp).await.ok();
+    if let Some(port) = super::kubernetes::forward::to(url.as_str()) {
+        connector.connect(name, Box::pin(port.open()).await.ok()?).await.ok();
+    } else {
+        let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
+        connector.connect(name, tcp).await.ok();
+    }
     shown.0.get().cloned()
 }
 

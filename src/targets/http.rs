@@ -165,6 +165,15 @@ pub(crate) async fn get(
     answer(client.get(url).query(query)).await
 }
 
+/// What is shown to a member's port, and whom that has to be, for a connection that is made elsewhere.
+pub(crate) async fn tls_of(files: Option<&Tls>) -> Result<rustls::ClientConfig, Silence> {
+    let config = match files {
+        Some(files) => Papers::of(files).await.and_then(|papers| papers.config.clone()),
+        None => papers::config(None, None),
+    };
+    config.map_err(|why| Silence::new(Cause::Tls, why))
+}
+
 /// Like [`get`], with the endpoint's bearer token, read now.
 pub(crate) async fn get_api(
     client: &Client,

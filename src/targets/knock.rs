@@ -18,6 +18,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use super::{
     certificate::Validity,
     http::{Silence, tls_error},
+    kubernetes::forward,
     papers::{self, Papers},
 };
 use crate::domain::{base::time::Time, etcd::reading::Cause, inventory::Tls};
@@ -35,7 +36,7 @@ pub(super) async fn or_refusal<T>(
     question: impl Future<Output = Result<T, Silence>>,
 ) -> Result<T, Silence> {
     match question.await {
-        Err(silence) if silence.may_be_refusal() => {
+        Err(silence) if silence.may_be_refusal() && forward::to(url).is_none() => {
             if let Some(detail) = unasked(url, &silence, limit.min(KNOCK)).await {
                 return Err(Silence { cause: Cause::Blind, detail });
             }

@@ -33,7 +33,10 @@ pub use self::{
         child::{bind_children_by, verb as child},
         remote::{self, Limits},
     },
-    kubernetes::{ALWAYS as KUBERNETES_ALWAYS, pod::relay as relay_to_pod},
+    kubernetes::{
+        ALWAYS as KUBERNETES_ALWAYS,
+        pod::{Agent as AgentInPod, relay as relay_to_pod},
+    },
 };
 
 use std::{fmt::Debug, time::Duration};
@@ -159,6 +162,12 @@ pub trait Target: Send + Sync + Debug {
 
     /// Tells people beside what it is about, where that can be: it may take long, and fails in silence.
     fn tell<'a>(&'a self, _notice: &'a notice::Notice) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::ready(()))
+    }
+
+    /// Has the object that holds the members say how their repair stands, where there is one. Of two the one with
+    /// the higher version stays.
+    fn show<'a>(&'a self, _version: u64, _recovery: &'a notice::Recovery) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 

@@ -1,6 +1,27 @@
 //! What people are told beside the thing that it is about, in the tools that they look at anyway.
 
-use crate::domain::base::{id::NodeName, time::Time};
+use crate::domain::{
+    base::{
+        id::{NodeName, RunId},
+        time::Time,
+    },
+    etcd::loss::LossRecord,
+};
+
+/// How the rebuilding of a cluster stands.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovery {
+    /// `Detecting`, `Rebuilding`, `ScalingOut`, `Completed` or `Failed`; `None` where there never was one.
+    pub phase: Option<&'static str>,
+    /// The last run that rebuilds it.
+    pub run: Option<RunId>,
+    /// Attempts so far; never reset.
+    pub attempts: u64,
+    /// The last loss.
+    pub loss: Option<LossRecord>,
+    /// Whether some loss is not acknowledged.
+    pub is_loss_open: bool,
+}
 
 /// What a notice is about.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,10 +12,10 @@ rules:
   - apiGroups: ['']
     resources: [namespaces]
     verbs: [get]
-  # always, network-apply, network-restart, node-drain, node-replace, node-restart-kubelet
+  # always, network-apply, network-restart, node-drain, node-join, node-join-revert, node-replace, node-restart-kubelet
   - apiGroups: ['']
     resources: [nodes]
-    verbs: [get, list, patch, watch]
+    verbs: [delete, get, list, patch, watch]
   # node-drain, node-replace
   - apiGroups: ['']
     resources: [pods]
@@ -33,7 +33,11 @@ rules:
     resources: [daemonsets]
     resourceNames: [kured]
     verbs: [get, patch]
-  # network-apply, network-restart
+  # etcd-rebuild-statefulset
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get]
+  # etcd-rebuild-statefulset, network-apply, network-restart
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
@@ -53,11 +57,11 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, get, patch]
-  # network-apply, network-restart
+  # etcd-rebuild-statefulset, network-apply, network-restart
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
     verbs: [get, list, patch]
-  # network-apply, network-restart
+  # etcd-rebuild-statefulset, network-apply, network-restart
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]

@@ -303,3 +303,18 @@ tests:
       - expr: ALERTS{alertname="QuorateNotCapable", alertstate="firing"}
         eval_time: 220m
         exp_samples: []
+
+  - name: a backup that has missed two turns is old, and a drill that failed is told with its step
+    interval: 1m
+    input_series:
+      - {series: 'quorate_schedule_interval_seconds{cluster="old", playbook="etcd-backup"}', values: '600x60'}
+      - {series: 'quorate_schedule_interval_seconds{cluster="new", playbook="etcd-backup"}', values: '600x60'}
+      - {series: 'quorate_schedule_last_success_timestamp_seconds{cluster="old", playbook="etcd-backup"}', values: '0x60'}
+      - {series: 'quorate_schedule_last_success_timestamp_seconds{cluster="new", playbook="etcd-backup"}', values: '0+60x60'}
+      - {series: 'quorate_schedule_failed{cluster="new", playbook="etcd-drill", step="room_enough"}', values: '1x60'}
+    promql_expr_test:
+      - expr: count by (alertname, cluster, step) (ALERTS{alertname=~"QuorateBackupOld|QuorateDrillFailed", alertstate="firing"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{alertname="QuorateBackupOld", cluster="old"}', value: 1}
+          - {labels: '{alertname="QuorateDrillFailed", cluster="new", step="room_enough"}', value: 1}

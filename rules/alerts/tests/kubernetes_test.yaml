@@ -49,3 +49,16 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{cluster="c", node="n1"}', value: 1}
+
+  - name: the join of a node has failed when it never was ready, and not when it broke later
+    interval: 1m
+    input_series:
+      - {series: 'kube_node_created{job="kube-state-metrics", cluster="c", node="n1"}', values: '0x40'}
+      - {series: 'kube_node_created{job="kube-state-metrics", cluster="c", node="n2"}', values: '0x40'}
+      - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n1", condition="Ready", status="true"}', values: '0x40'}
+      - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n2", condition="Ready", status="true"}', values: '0 1 0x38'}
+    promql_expr_test:
+      - expr: count by (cluster, node) (ALERTS{alertname="KubeNodeJoinFailed", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{cluster="c", node="n1"}', value: 1}

@@ -105,7 +105,7 @@ fn keys_are_known_and_those_to_come_are_told_as_such() {
         &[("Q102", 24, 17), ("Q108", 25, 5)],
     );
     with("    mode: auto", "    agent: copied", &[("Q104", 24, 12)]);
-    with("layout: hosts", "layout: statefulset", &[("Q108", 7, 15)]);
+    with("layout: hosts", "layout: static_pods", &[("Q108", 7, 15)]);
     with("layout: hosts", "layout: static_pods", &[("Q108", 7, 15)]);
     with("layout: hosts", "layout: host", &[("Q104", 7, 15)]);
     with("args: command", "args: drop_in", &[("Q108", 17, 13)]);
@@ -131,7 +131,7 @@ fn values_have_their_types_and_bounds() {
     with("http://127.0.0.1:9090/", "http://u:p@127.0.0.1", &[("Q403", 23, 23)]);
     with("allow: []", "scratch_ports: 23790-23799", &[("Q411", 19, 22)]);
     with("min_free: 3x", "min_free: 3", &[("Q103", 18, 46)]);
-    with("min_free: 3x", "min_free: 3x, keep: 3", &[("Q411", 18, 56)]);
+    with("min_free: 3x", "min_free: 3x, keep: 3", &[]);
     with("{window: 30s}", "{revisions: 200}", &[("Q415", 25, 18)]);
     with("{window: 30s}", "{window: 30s, revisions: 200}", &[("Q102", 25, 18)]);
     with("{window: 30s}", "{window: 30x}", &[("Q106", 25, 27)]);
@@ -359,7 +359,11 @@ fn hosts_of_a_kubernetes_have_the_usual_services_and_those_that_are_named() {
     let (kubelet, runtime) = (unit("kubelet.service"), unit("containerd.service"));
     let node = vec![named("kubelet", kubelet.clone()), named("runtime", runtime)];
     let server = pod("/etc/kubernetes/manifests/kube-apiserver.yaml");
-    let plane = [vec![named("api_server", server.clone())], node.clone()].concat();
+    let [controllers, scheduler] = ["controller-manager", "scheduler"].map(|name| {
+        named(&name.replace('-', "_"), pod(&format!("/etc/kubernetes/manifests/kube-{name}.yaml")))
+    });
+    let first = vec![named("api_server", server.clone()), controllers.clone()];
+    let plane = [first, node.clone(), vec![scheduler.clone()]].concat();
     let is_plane = "address: 203.0.113.9, control_plane: true}";
     assert_eq!(services("    kubernetes: {in_cluster: true}", is_plane), [node, plane]);
     let common = "    kubernetes: {in_cluster: true, services: {runtime: crio.service, api_server: a.service}}";
@@ -367,8 +371,9 @@ fn hosts_of_a_kubernetes_have_the_usual_services_and_those_that_are_named() {
     let [h1, h2] = services(common, own);
     assert_eq!(h1, [named("kubelet", kubelet.clone()), named("runtime", unit("crio.service"))]);
     let (server, runtime) = (unit("a.service"), unit("docker.service"));
-    let own = [named("api_server", server), named("kubelet", kubelet), named("runtime", runtime)];
-    assert_eq!(h2, own);
+    let [server, kubelet, runtime] =
+        [named("api_server", server), named("kubelet", kubelet), named("runtime", runtime)];
+    assert_eq!(h2, [server, controllers, kubelet, runtime, scheduler]);
 }
 
 /// A member is never restarted by another name, and no word becomes an option or a path of its own.

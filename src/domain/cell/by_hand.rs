@@ -60,6 +60,8 @@ impl Draft {
             response: aim.response.map(|response| response.name.clone()),
             labels: aim.subject.labels,
             pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
+            is_routine: playbook.may_be_scheduled()
+                && self.cell.inventory().schedule.iter().any(|(name, _)| *name == playbook.name),
         });
         let run = RunId(self.cell.ids.make(self.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();

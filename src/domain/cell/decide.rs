@@ -203,6 +203,9 @@ impl Draft {
     /// What else is written down when a run ends.
     pub(super) fn run_ended(&mut self, run: RunId, outcome: Outcome) {
         let Some(ended) = self.cell.state.runs.get(&run) else { return };
+        if ended.plan.is_routine() {
+            return;
+        }
         if ended.incident.is_none() {
             // by hand it is an attempt of whoever would have done the same: the next one keeps its distance
             let subject = self.cell.aim_of(ended).subject;

@@ -32,7 +32,7 @@ use crate::domain::{
     rules::{
         bindings::Bindings,
         expr::Value,
-        playbook::model::{Destroys, Playbook},
+        playbook::model::{Destroys, Playbook, Step, needs_no_survivor},
         response::{Guards, Response, Rung},
     },
     run::plan::Plan,
@@ -88,7 +88,7 @@ pub(super) fn decision_beside(
         guards: &response.guards,
         declared: playbook.map_or_else(Vec::new, |playbook| {
             let destroyed = playbook.destroyed(&params.unwrap_or_default());
-            let declares = Declares::at_dispatch(playbook.destroys, destroyed);
+            let declares = Declares::at_dispatch(playbook.destroys, destroyed, &playbook.steps);
             let mut guards = if playbook.only_reads() {
                 Vec::new()
             } else {
@@ -185,6 +185,8 @@ pub(super) struct Declares {
     pub destroys: Destroys,
     /// Which members, where it destroys members.
     pub destroyed: Vec<MemberName>,
+    /// Whether it starts from a backup.
+    pub needs_no_survivor: bool,
     /// Whether a person approves, or did: then the loss budget, an open loss and the daily limit are
     /// that person's to weigh.
     pub by_person: bool,
@@ -209,10 +211,15 @@ pub(super) enum Expected {
 
 impl Declares {
     /// Before anything of the playbook ran. It prepares, and asks where it may not decide alone.
-    pub(super) fn at_dispatch(destroys: Destroys, destroyed: Vec<MemberName>) -> Self {
+    pub(super) fn at_dispatch(
+        destroys: Destroys,
+        destroyed: Vec<MemberName>,
+        steps: &[Step],
+    ) -> Self {
         Self {
             destroys,
             destroyed,
+            needs_no_survivor: destroys == Destroys::Data && needs_no_survivor(steps),
             by_person: true,
             loss: Expected::FromLook,
             despite_pause: None,
@@ -229,7 +236,7 @@ pub(super) fn declared(cell: &Cell, declares: &Declares, look: Option<&Observati
     }
     let destroys_data = declares.destroys == Destroys::Data;
     let mut guards = vec![version(cell, look), capability(cell, declares)];
-    if destroys_data {
+    if destroys_data && !declares.needs_no_survivor {
         let is_there = voters(look).any(|(_, m)| holds_data(m) || may_hold_data(m));
         guards.push(Guard::Survivor { is_there });
     }
@@ -296,7 +303,7 @@ fn permanence(look: Option<&Observation>, declares: &Declares) -> Guard {
     let is_asked = |name: &MemberName, member: &MemberState| match declares.destroys {
         Destroys::Member if !declares.destroyed.is_empty() => declares.destroyed.contains(name),
         Destroys::Nothing | Destroys::Member | Destroys::Data => {
-            member.voter && member.alive != Some(true)
+            member.voter && member.alive != Some(true) && !member.stranded
         }
     };
     let all = look.into_iter().flat_map(|look| &look.judgement.members);
@@ -332,7 +339,7 @@ fn loss_budget(cell: &Cell, declares: &Declares, look: Option<&Observation>) -> 
 /// What the guards say to somebody who only wants to see: no incident, no pace.
 pub fn preview_decision(cell: &Cell, plan: &Plan, now: Time) -> Decision {
     let by_person = cell.inventory().mode != Mode::Auto;
-    let declares = Declares::at_dispatch(plan.destroys, plan.destroyed.clone());
+    let declares = Declares::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
     let declares = Declares { by_person, ..declares };
     let aim = cell.aim(plan, now);
     let declares = Declares { of_domain: aim.guards(cell, false), ..declares };
@@ -375,7 +382,7 @@ pub(super) fn by_hand(
     if ignores(Reason::Approval) {
         ledger.denials = 0;
     }
-    let declares = Declares::at_dispatch(plan.destroys, plan.destroyed.clone());
+    let declares = Declares::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
     let despite_pause = pause_text(cell, now).filter(|_| ignores(Reason::Paused));
     // how much may be away is asked where the run begins to change something
     let mut of_domain = if only_reads { Vec::new() } else { aim.guards(cell, true) };

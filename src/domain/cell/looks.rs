@@ -219,6 +219,7 @@ impl Draft {
         self.append_health();
         self.sample(asked);
         self.check_follow_ups();
+        self.start_scheduled();
     }
 
     /// Takes in what a full look found wrong, and notes what is new or over.

@@ -65,6 +65,9 @@ impl Cell {
         if run.parked.as_ref().is_none_or(|parked| now.since(parked.at) < PARKED_MAX) {
             return false;
         }
+        if run.plan.is_routine() {
+            return true; // it has touched nothing but our own files
+        }
         let doubted =
             run.steps.iter().filter(|(_, row)| matches!(row.stage, Stage::Doubted { .. }));
         let doubted: Vec<_> = doubted.filter_map(|(path, _)| run.plan.step(path)).collect();
@@ -107,8 +110,7 @@ impl Draft {
     /// Has them taken off, where that can be done now. An open run may rely on one that it found in place, unless
     /// it has done nothing but ask.
     pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
-        let only_asks = |run: &Run| run.is_asking() && !run.has_changed(Changes::is_of_cluster);
-        let may = self.cell.state.open_run().is_none_or(only_asks)
+        let may = self.cell.state.open_run().is_none_or(Run::only_asks)
             && self.cell.inventory().mode != Mode::Observe
             && guards::pause_text(&self.cell, self.now).is_none();
         let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };

@@ -28,6 +28,7 @@
 //! | [`order`], `orders` | what people want |
 //! | `words` | what people say of members |
 //! | `others` | who else is at work on the cluster |
+//! | `schedule` | backups and drills, when their time has come |
 //! | `follow_ups` | follow-ups after a rebuild |
 //! | `leftovers` | what a repair that was given up left to be done by hand |
 //! | `blocked` | a parked run in the way of a graver repair |
@@ -60,6 +61,7 @@ mod precedence;
 mod quarantine;
 mod reload;
 pub mod run;
+mod schedule;
 mod setup;
 #[cfg(test)]
 mod tests;

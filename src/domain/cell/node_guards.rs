@@ -131,7 +131,7 @@ fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(),
         others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
     Err(if others.is_empty() {
         "it is of the control plane, and no other one is known that would go on: name those hosts in the \
-         inventory with `control_plane: true`. For the only one `quorate run` asks"
+         inventory with `control_plane: true`. If it is the only one, order the repair by `quorate run`"
             .into()
     } else {
         format!(

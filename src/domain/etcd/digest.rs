@@ -55,7 +55,7 @@ pub fn digest(
     let states = || judgement.voters.iter().filter_map(|name| judgement.members.get(name));
     let mut voters: Vec<_> = states().map(|member| member.id).collect();
     voters.sort();
-    let dead = states().filter(|member| member.alive == Some(false));
+    let dead = states().filter(|member| member.alive == Some(false) && !member.stranded);
     let mut dead: Vec<_> = dead.map(|member| (member.id, member.permanence)).collect();
     dead.sort();
     let canonical = Canonical {

@@ -155,6 +155,7 @@ pub fn hear(
     observed: Option<&Observed>,
     words: &BTreeMap<MemberName, Attestation>,
 ) -> Evidence {
+    let forgetful = observed.and_then(|row| forgetful(&evidence, row, words));
     let then = observed.map(|row| &row.voters.members);
     let now = evidence.voters.as_ref().map(|set| &set.members);
     let listed = |name: &MemberName| [now, then].map(|set| set.and_then(|set| set.get(name)));
@@ -187,6 +188,7 @@ pub fn hear(
             let said = "another member answers at its metrics URL";
             doubt(&mut readings.metrics, known.metrics.as_ref(), said);
         }
+        hear_new_volume(readings, known.data.as_ref());
         let runs =
             readings.client.value().is_some() || matches!(readings.process.value(), Some(Some(_)));
         if !runs && let Some((cause, said)) = strange(&readings.data, known.data.as_ref(), id) {
@@ -200,7 +202,44 @@ pub fn hear(
         }
         hear_data(&mut readings.data, known.data.as_ref(), &host);
     }
+    if let Some(said) = forgetful {
+        (evidence.voters, evidence.unread) = (None, Some(said));
+    }
     evidence
+}
+
+/// Why a read proves nothing, where most voters have their old ids and not their old data: those elect each other,
+/// whatever their revision is by now. Pods show it by their volumes; on hosts it is data directories that were made anew,
+/// and seen to be behind. A person's word on each lets it count.
+fn forgetful(
+    evidence: &Evidence,
+    row: &Observed,
+    words: &BTreeMap<MemberName, Attestation>,
+) -> Option<String> {
+    // as long as it is behind, that tells more
+    let set = evidence.voters.as_ref().filter(|set| set.revision >= row.voters.revision)?;
+    let ours = row.voters.history();
+    let was_behind = row.other.as_deref() == Some(&ours) && set.history() == ours;
+    let has_moved = |name: &MemberName| {
+        let data = evidence.members.get(name)?.data.value()?;
+        let is_other = data.mark.as_ref()? != row.marks.get(name)?;
+        Some(is_other && (data.unopened || was_behind))
+    };
+    let moved = set.voters().filter(|(name, now)| {
+        row.voters.members.get(*name).is_some_and(|then| then.id == now.id)
+            && has_moved(name) == Some(true)
+            && !words.get(*name).is_some_and(|word| word.is_given(evidence.at))
+    });
+    let moved: Vec<&str> = moved.map(|(name, _)| name.as_str()).collect();
+    (moved.len() > set.voters().count() / 2).then(|| {
+        format!(
+            "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \
+             they acknowledge is lost when a member with the old data leads. Stop the clients and save what is on \
+             them; then stop them, and rebuild or restore. If their data was put there on purpose, \
+             `quorate attest` each",
+            moved.join(", ")
+        )
+    })
 }
 
 /// That another machine, under the name of the host, shows nothing of the member proves nothing of the one
@@ -249,6 +288,22 @@ fn strange(
     match known {
         Some(Standing::Earned { saw, .. }) => Some((Cause::Unmounted, data.strays_from(saw)?)),
         Some(Standing::Wrong { .. }) | None => None,
+    }
+}
+
+/// A volume that has taken the place of the member's own, which is gone, holds nothing of the member: whatever
+/// runs on it has forgotten what that one promised.
+fn hear_new_volume(readings: &mut MemberEvidence, known: Option<&Standing<Vec<Volume>>>) {
+    let (Answer::Known(data), Some(Standing::Earned { saw, .. })) =
+        (&mut readings.data.answer, known)
+    else {
+        return;
+    };
+    if data.unopened
+        && data.state == DataState::Present
+        && data.fate(saw) == Ok(Permanence::DiskGone)
+    {
+        data.state = DataState::Empty;
     }
 }
 

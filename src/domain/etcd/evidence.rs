@@ -167,12 +167,16 @@ pub struct Data {
     /// The revision that it holds at least, and at most: asked where no process uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<(i64, i64)>,
+    /// Whether only the volume is seen, and none of its files: a new one in the place of the member's is empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unopened: bool,
 }
 
 impl Data {
     /// What a host sees.
     pub fn seen(state: DataState, mark: Option<String>, volumes: Vec<Volume>) -> Self {
-        Self { state, mark, volumes, owner: None, attached: None, proves: None, holds: None }
+        let (owner, attached, proves, holds) = (None, None, None, None);
+        Self { state, mark, volumes, owner, attached, proves, holds, unopened: false }
     }
 }
 

@@ -35,6 +35,9 @@ pub struct Tool {
 /// The first minor that this repair is made for.
 const FIRST: (u32, u32) = (3, 5);
 
+/// The version of tools that are taken from the members' own image.
+pub const OF_MEMBERS: &str = "that of the members";
+
 /// Versions must be known, of one minor, new enough for restore mode, and the tools' own.
 pub fn version_gate(
     look: &Observation,
@@ -105,7 +108,7 @@ fn one_minor(
 fn fit((major, minor): (u32, u32), members: &[String], tools: &Toolset) -> Result<(), String> {
     for (key, tool) in [("etcd", &tools.etcd), ("etcdutl", &tools.etcdutl)] {
         let Tool { path, version } = tool;
-        if minor_of(version) == Some((major, minor)) {
+        if version == OF_MEMBERS || minor_of(version) == Some((major, minor)) {
             continue;
         }
         return Err(format!(

@@ -90,7 +90,7 @@ fn refused(reason: Reason, found: &Result<(), String>) -> Option<Decision> {
 fn no_survivor() -> Decision {
     let text = "no voter holds its data any more: nothing can be rebuilt from a member. Look first for what \
                 a repair put aside: `.quorate/*/old` in the data directories, and the newest copies in \
-                `etcd.backups.dir`; where there is nothing, restore the newest backup by hand";
+                `etcd.backups.dir`; where there is nothing, `quorate run etcd-restore-backup` finds the newest backup and asks";
     Decision::blocked(Action::Escalate, Reason::NoSurvivor, text)
 }
 

@@ -32,16 +32,18 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
             auth: None,
             tools: Tools { etcdutl: "etcdutl".into(), etcd: "etcd".into() },
             write_rate_max: Some(0),
-            backups: Backups { dir: "/backups".into(), min_free_factor: 2.0 },
+            backups: Backups::at("/backups"),
             allow: Vec::new(),
         },
         kubernetes: None,
+        hosting: None,
         management: None,
         prometheus: None,
         alertmanager: None,
         control_targets: vec!["http://prometheus:9090".into()],
         mode: Mode::Auto,
         loss_budget: Some(LossBudget::Revisions(100)),
+        schedule: Vec::new(),
         probe_timeout: Duration::from_secs(2),
     }
 }
@@ -73,7 +75,7 @@ impl Member {
     pub fn commands(&mut self) -> &mut Commands {
         match &mut self.service {
             Service::Command(commands) => commands,
-            other @ (Service::Systemd(_) | Service::StaticPod(_)) => {
+            other @ (Service::Systemd(_) | Service::StaticPod(_) | Service::StatefulSet(_)) => {
                 panic!("{other:?} has no commands")
             }
         }

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use super::{
     health::{Change, Ill, Part},
     record::{FollowUp, FollowUpKind, FollowUpReport, Paused, Record},
+    routine::Routine,
 };
 use crate::domain::{
     base::{
-        id::{IncidentId, LossId, MemberName, ResponseName, RunId},
+        id::{IncidentId, LossId, MemberName, PlaybookName, ResponseName, RunId},
         shared::SharedMap,
         time::Time,
     },
@@ -50,6 +51,8 @@ pub struct ClusterState {
     pub findings: BTreeMap<(RunId, FollowUpKind), FollowUpReport>,
     /// What is not well.
     pub health: SharedMap<Part, Ill>,
+    /// What became of playbooks that may be scheduled, whoever ran them.
+    pub routines: BTreeMap<PlaybookName, Routine>,
     open: SharedMap<Subject, IncidentId>,
     /// How many of them are about a part of the cluster, by response.
     open_with_labels: BTreeMap<ResponseName, usize>,
@@ -147,6 +150,9 @@ impl ClusterState {
         apply(run, &record.event, at)?;
         if run.finished.is_some() {
             self.open_runs.retain(|id| *id != record.run);
+            if run.plan.is_routine() {
+                self.routines.entry(run.plan.playbook.clone()).or_default().ended(run);
+            }
         }
         Ok(())
     }

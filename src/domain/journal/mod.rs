@@ -4,4 +4,5 @@
 pub mod cluster;
 pub mod health;
 pub mod record;
+pub mod routine;
 pub mod snapshot;

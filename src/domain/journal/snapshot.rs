@@ -12,10 +12,11 @@ use super::{
     cluster::ClusterState,
     health::{Ill, Part},
     record::{FollowUp, FollowUpReport, Paused},
+    routine::Routine,
 };
 use crate::domain::{
     base::{
-        id::{IncidentId, MemberName, RunId},
+        id::{IncidentId, MemberName, PlaybookName, RunId},
         time::Time,
     },
     etcd::{evidence::Attestation, loss::LossRecord},
@@ -48,6 +49,8 @@ pub struct Snapshot {
     findings: Vec<FollowUpReport>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     health: Vec<(Part, Ill)>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    routines: BTreeMap<PlaybookName, Routine>,
 }
 
 /// Why a snapshot is not used.
@@ -97,6 +100,7 @@ impl Snapshot {
             follow_ups: state.follow_ups.clone(),
             findings: state.findings.values().cloned().collect(),
             health: state.health.iter().map(|(part, ill)| (part.clone(), ill.clone())).collect(),
+            routines: state.routines.clone(),
         }
     }
 
@@ -150,6 +154,7 @@ impl Snapshot {
         let findings = self.findings.into_iter();
         open.findings = findings.map(|found| ((found.run, found.kind), found)).collect();
         open.health = self.health.into_iter().collect();
+        open.routines = self.routines;
         open.next = upto;
         open.remember_closed();
         open

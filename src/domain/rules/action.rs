@@ -176,6 +176,10 @@ pub struct ActionSpec {
     /// Whether it chooses the survivor: it is given what was observed before, and its output is a
     /// [`Choice`](super::output::Choice).
     pub chooses: bool,
+    /// Whether it brings a backup in the place of a survivor: a playbook that calls it needs none.
+    pub replaces_survivor: bool,
+    /// Whether its output holds [`Figures`](crate::domain::journal::routine::Figures).
+    pub measures: bool,
     /// Whether it proves that all members hold the same.
     pub proves: bool,
     /// Whether a person has to see it first: a playbook that calls it asks, whatever the mode.
@@ -219,6 +223,8 @@ impl ActionSpec {
             fences: false,
             stateless: false,
             chooses: false,
+            replaces_survivor: false,
+            measures: false,
             proves: false,
             is_shown: false,
             stays: false,

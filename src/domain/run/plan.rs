@@ -29,7 +29,7 @@ use crate::domain::{
 /// every record of the run (1 ms for 200 in a debug build), and each of its steps is journalled.
 pub const ITEMS_MAX: usize = 500;
 
-/// What holds for a run that a person dispatched.
+/// What holds for a run that a person dispatched, or a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Ordered {
     /// The response that would have done it: its ledger and its approval count.
@@ -41,6 +41,9 @@ pub struct Ordered {
     /// The pause of the cluster that was passed over, in its words: a later one holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<String>,
+    /// Whether it is one of the cluster's schedule, by its turn or by hand: it is no repair, and makes way for one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_routine: bool,
 }
 
 /// What a run is going to do, fixed at dispatch.
@@ -165,6 +168,11 @@ impl Plan {
         } else {
             format!("`{}`: {cluster} has no {ty} {name:?}", param.name)
         })
+    }
+
+    /// Whether it is one of the cluster's schedule.
+    pub fn is_routine(&self) -> bool {
+        self.ordered.as_ref().is_some_and(|ordered| ordered.is_routine)
     }
 
     /// The step at a path; the loop for one of its iterations.

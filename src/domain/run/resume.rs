@@ -222,6 +222,8 @@ pub(super) fn follow(run: &mut Run, path: &Path) {
         | StepKind::Approve(_) => false,
     });
     run.entries.retain(|key, _| !key.step.is_of(path));
+    // a loop that stopped for what is tried again asks its `until` anew
+    run.stopped.retain(|looped, _| !path.is_of(looped));
     if holds_steps {
         run.steps.retain(|of, _| !of.is_of(path));
         run.items.retain(|of, _| !of.is_of(path));

@@ -297,6 +297,11 @@ impl Run {
         touches(&self.steps, scope) || touches(&self.items, scope) || touches(&self.calls, scope)
     }
 
+    /// Whether it waits for an answer, and has changed nothing of the cluster.
+    pub fn only_asks(&self) -> bool {
+        self.is_asking() && !self.has_changed(Changes::is_of_cluster)
+    }
+
     /// Whether a person is being asked right now.
     pub fn is_asking(&self) -> bool {
         self.asked_at.is_some() && self.parked.is_none()

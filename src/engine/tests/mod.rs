@@ -36,6 +36,7 @@ mod people;
 mod planes;
 mod reload;
 mod rest;
+mod routines;
 mod scripts;
 mod simulation;
 mod snapshots;

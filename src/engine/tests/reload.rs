@@ -80,7 +80,7 @@ async fn a_run_goes_on_when_its_response_and_playbook_are_removed() {
     let bed = asking().await;
     let before = bed.runs().await.swap_remove(0);
     let mut files = shipped();
-    files.retain(|(name, _)| name.contains("/node-"));
+    files.retain(|(name, _)| name.contains("/node-") && !name.contains("-join"));
     bed.reload_rules(&files).await;
     assert_eq!(bed.closed().await, Some(Closed::Abandoned));
     let told = bed.incidents().await.swap_remove(0).timeline;

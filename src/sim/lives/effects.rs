@@ -45,7 +45,9 @@ impl Life {
                 self.look(at, Waiting::RunLook(began, wrong), (pace, wrong));
             }
             Effect::Call(wanted) => return self.call(at, *wanted),
-            Effect::Unclaim(run) => self.slots[at].world.unclaim(run),
+            Effect::Unclaim(run) => {
+                self.slots[at].world.unclaim(run);
+            }
             Effect::Prove(follow_up, call) => {
                 self.look(at, Waiting::Prove(follow_up, call), (Pace::Full, None));
             }

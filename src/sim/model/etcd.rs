@@ -35,25 +35,27 @@ pub(super) fn snapshot(world: &mut World, call: &Call) -> Result<Done, Failure> 
     let data =
         read.cloned().ok_or_else(|| refused(ErrorKind::Unavailable, "it does not answer"))?;
     machine.places.insert(format!("/snapshot/{}", name(call)), data.clone());
-    Ok(Done {
-        output: Value::map([
-            ("path", Value::str(format!("/snapshot/{}", name(call)))),
-            ("revision", Value::Int(data.revision)),
-            ("hash", Value::str(format!("{:08x}", hash(&data)))),
-            ("keys", Value::Int(data.revision)),
-            ("bytes", Value::Int(20_480)),
-            ("sha256", Value::str("00".repeat(32))),
-            ("of", Value::str(of)),
-            ("member_id", Value::str(data.id.to_string())),
-            ("cluster_id", Value::str(data.cluster_id.to_string())),
-            ("version", Value::str(VERSION)),
-            ("index", Value::Int(data.revision + 7)),
-            ("term", Value::Int(2)),
-            ("hash_kv", Value::Int(hash(&data))),
-            ("compact_revision", Value::Int(-1)),
-        ]),
-        changed: true,
-    })
+    Ok(done(told(call, &data), true))
+}
+
+/// What is told of a snapshot.
+pub(super) fn told(call: &Call, data: &Data) -> [(&'static str, Value); 14] {
+    [
+        ("path", Value::str(format!("/snapshot/{}", name(call)))),
+        ("revision", Value::Int(data.revision)),
+        ("hash", Value::str(format!("{:08x}", hash(data)))),
+        ("keys", Value::Int(data.revision)),
+        ("bytes", Value::Int(20_480)),
+        ("sha256", Value::str("00".repeat(32))),
+        ("of", Value::str(call.text("of").unwrap_or("member"))),
+        ("member_id", Value::str(data.id.to_string())),
+        ("cluster_id", Value::str(data.cluster_id.to_string())),
+        ("version", Value::str(VERSION)),
+        ("index", Value::Int(data.revision + 7)),
+        ("term", Value::Int(2)),
+        ("hash_kv", Value::Int(hash(data))),
+        ("compact_revision", Value::Int(-1)),
+    ]
 }
 
 fn scratch_output(pid: u32, data: &Data) -> Done {
@@ -187,9 +189,4 @@ pub(super) fn claim(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let (since, by) = (call.started_at, "the model".to_owned());
     world.claim = Some(Claim { run: call.run, by, since, silent: Duration::ZERO });
     Ok(done([], true))
-}
-
-pub(super) fn unclaim(world: &mut World, call: &Call) -> Done {
-    let own = world.claim.take_if(|claim| claim.run == call.run);
-    done([], own.is_some())
 }

@@ -4,13 +4,16 @@
 //! process is gone, a place is never overwritten, an empty member starts only to join. And each probe
 //! proves no more than the real one: what is absent proves nothing.
 
+mod backups;
 mod etcd;
 mod host;
 mod membership;
 mod nodes;
+mod pods;
 mod services;
 mod upkeep;
 
+pub(super) use self::backups::back_up;
 use super::world::{Machine, World};
 use crate::domain::{
     base::id::MemberName,
@@ -54,6 +57,8 @@ pub(super) const MODELS: &[Model] = &[
     again("etcd.defragment", upkeep::defragment),
     again("etcd.diagnose", |_, _| Ok(diagnosed())),
     again("etcd.disarm_alarm", upkeep::disarm_alarm),
+    again("etcd.drill", backups::rehearse),
+    again("etcd.keep_backup", backups::keep),
     again("etcd.log", etcd::log),
     again("etcd.may_force", etcd::may_force),
     asked("etcd.member_add_learner", membership::add_learner, membership::added_before),
@@ -65,11 +70,14 @@ pub(super) const MODELS: &[Model] = &[
     again("etcd.scratch_stop", etcd::scratch_stop),
     again("etcd.snapshot", etcd::snapshot),
     again("etcd.space", upkeep::space),
+    again("etcd.take_backup", backups::take),
     again("etcd.try_write", upkeep::try_write),
-    again("etcd.unclaim", |world, call| Ok(etcd::unclaim(world, call))),
+    again("etcd.unclaim", |world, call| Ok(done([], world.unclaim(call.run)))),
+    again("etcd.verify_snapshot", |world, call| machine(world, call).map(|_| done([], false))),
     again("host.file.free_space", |_, _| Ok(host::free_space())),
     again("host.run", |_, _| Ok(host::run())),
     again("host.service.diagnose", |world, call| services::diagnose(world, call)),
+    again("host.service.halt", |world, call| Ok(services::halt(world, call))),
     again("host.service.kill", host::kill),
     again("host.service.look", host::look),
     again("host.service.mask", |world, call| host::mask(world, call, true)),
@@ -95,7 +103,9 @@ pub(super) const MODELS: &[Model] = &[
     asked("kubernetes.delete", nodes::delete, nodes::deleted_before),
     again("kubernetes.diff", |world, _| nodes::diff(world)),
     again("kubernetes.drain", nodes::drain),
+    again("kubernetes.forget_node", nodes::forget),
     again("kubernetes.network", |world, call| nodes::network(world, call)),
+    again("kubernetes.node", |world, call| nodes::read(world, call)),
     again("kubernetes.pause_gitops", |world, _| nodes::pause_gitops(world)),
     again("kubernetes.pause_healers", nodes::pause_healers),
     again("kubernetes.pause_health_checks", |world, _| nodes::pause_health_checks(world)),
@@ -106,6 +116,16 @@ pub(super) const MODELS: &[Model] = &[
     again("kubernetes.taint", nodes::taint),
     again("kubernetes.uncordon", nodes::uncordon),
     again("kubernetes.untaint", nodes::untaint),
+    again("statefulset.close", |_, _| Ok(done([], false))),
+    again("statefulset.hold", |_, _| Ok(done([], true))),
+    again("statefulset.look", |world, call| Ok(pods::look(world, call))),
+    again("statefulset.open", pods::open),
+    again("statefulset.release", |world, _| Ok(pods::set_args(world, false))),
+    again("statefulset.renew", |_, _| Ok(done([], false))),
+    again("statefulset.reset_args", |world, _| Ok(pods::set_args(world, false))),
+    again("statefulset.set_args", |world, _| Ok(pods::set_args(world, true))),
+    again("statefulset.start", pods::start),
+    again("statefulset.stop", |world, call| host::stop(world, call).map(|it| done([], it.changed))),
 ];
 
 fn model(call: &Call) -> Option<&'static Model> {

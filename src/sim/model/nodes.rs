@@ -16,7 +16,9 @@ use crate::{
 };
 
 fn api(world: &World) -> Result<(), Failure> {
-    if world.kubernetes.api == ApiState::Runs && world.leading().is_some() {
+    // without nodes of its own it is another one, in which the members run
+    let has_store = world.leading().is_some() || world.kubernetes.nodes.is_empty();
+    if world.kubernetes.api == ApiState::Runs && has_store {
         return Ok(());
     }
     Err(refused(ErrorKind::Unavailable, "the API server does not answer"))
@@ -161,4 +163,22 @@ pub(super) fn deleted_before(world: &World, call: &Call, _: &Value) -> Probed {
         return Probed::not_done("the node is there");
     }
     Probed::Done(deleted(call))
+}
+
+pub(super) fn read(world: &World, call: &Call) -> Result<Done, Failure> {
+    api(world)?;
+    let node = world.kubernetes.nodes.get(call.text("name").unwrap_or_default());
+    let fields = [
+        ("there", Value::Bool(node.is_some())),
+        ("on_host", Value::Bool(node.is_some())),
+        ("ready", Value::Bool(node.is_some_and(|node| node.state == NodeState::Ready))),
+        ("keeps_services", Value::Bool(false)),
+        ("made_at", Value::Time(call.started_at.0)),
+    ];
+    Ok(done(fields, false))
+}
+
+pub(super) fn forget(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    api(world)?;
+    Ok(done([], world.kubernetes.nodes.remove(call.text("name").unwrap_or_default()).is_some()))
 }

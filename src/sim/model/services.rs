@@ -11,7 +11,7 @@ use crate::{
         },
     },
     sim::{
-        kubernetes::NodeState,
+        kubernetes::{Kubelet, NodeState},
         services::{Plane, PlaneState, node_on},
         world::World,
     },
@@ -39,8 +39,8 @@ pub(super) fn restart(world: &mut World, call: &Call) -> Result<Done, Failure> {
         let plane = plane(world, &host)?;
         start(plane);
     } else if service == KUBELET {
-        let node = world.kubernetes.nodes.get_mut(&node_on(&host));
-        let node = node.ok_or_else(|| refused(ErrorKind::NotFound, "there is no node"))?;
+        let node = world.kubernetes.nodes.entry(node_on(&host));
+        let node = node.or_insert_with(|| Kubelet::new(NodeState::Ready)); // it registers
         (node.state, node.since) = (NodeState::Ready, None);
     } else if service == RUNTIME {
         let troubles = &mut world.kubernetes.services.troubles;
@@ -48,6 +48,12 @@ pub(super) fn restart(world: &mut World, call: &Call) -> Result<Done, Failure> {
     }
     *world.kubernetes.services.starts.entry((host, service)).or_default() += 1;
     Ok(restarted(call))
+}
+
+pub(super) fn halt(world: &mut World, call: &Call) -> Done {
+    let node = world.kubernetes.nodes.get_mut(&node_on(&named(call).0));
+    let was = node.map(|node| std::mem::replace(&mut node.state, NodeState::Dead));
+    done([], was.is_some_and(|was| was != NodeState::Dead))
 }
 
 fn restarted(call: &Call) -> Done {
@@ -106,7 +112,8 @@ pub(super) fn diagnose(world: &World, call: &Call) -> Result<Done, Failure> {
         }
     } else {
         let node = world.kubernetes.nodes.get(&node_on(&host));
-        let is_dead = node.is_some_and(|node| node.state == NodeState::Dead);
+        let is_dead = node.is_some_and(|node| node.state == NodeState::Dead)
+            || (node.is_none() && service == KUBELET);
         if is_dead { Trouble::Stopped } else { Trouble::None }
     };
     let found = world.kubernetes.services.troubles.get(host.as_str()).copied().unwrap_or(found);

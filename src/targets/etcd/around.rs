@@ -27,7 +27,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     names::{Ids, Names},
-    probe::listed,
+    pages::listed,
 };
 use crate::{
     domain::{

@@ -60,6 +60,9 @@ pub(crate) async fn built(cluster: &Cluster, call: &Call) -> Result<Option<EtcdI
     if let Some(id) = call.text("built").and_then(EtcdId::parse) {
         return Ok(Some(id));
     }
+    if cluster.hosting.is_some() {
+        return Ok(None); // volumes are not at hand
+    }
     let asked = cluster.etcd.members.iter().map(|member| {
         let question = ReadBuilt(member.name.clone(), call.run);
         reach(cluster, &member.host, question, cluster.probe_timeout)

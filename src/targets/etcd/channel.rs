@@ -8,6 +8,7 @@ use std::{io, sync::Arc, time::Duration};
 use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
 use tonic::{
     codegen::http::Uri,
     transport::{Channel, Endpoint},
@@ -18,6 +19,7 @@ use crate::{
     domain::inventory::Tls,
     targets::{
         http::host,
+        kubernetes::forward::Port,
         papers::{self, Papers},
     },
 };
@@ -55,6 +57,34 @@ pub(super) async fn secure(
         }
     });
     // The library takes no https:// that it does not secure itself; the member hears the true address.
+    let endpoint = Endpoint::from_static("http://member").origin(origin).connect_timeout(limit);
+    Ok(endpoint.connect_with_connector_lazy(connect))
+}
+
+/// The same into a pod, at either kind of address.
+pub(super) async fn forwarded(
+    port: Port,
+    files: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<Channel, String> {
+    let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+    let name = ServerName::try_from(host(url).to_owned());
+    let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
+    let is_secure = url.starts_with("https://");
+    let config = if is_secure { Some(Arc::new(config(files).await?)) } else { None };
+    let connect = tower::service_fn(move |_: Uri| {
+        let (port, config, name) = (port.clone(), config.clone(), name.clone());
+        async move {
+            let stream = port.open().await?;
+            Ok::<_, io::Error>(TokioIo::new(match config {
+                Some(config) => {
+                    Either::Left(TlsConnector::from(config).connect(name, stream).await?)
+                }
+                None => Either::Right(stream),
+            }))
+        }
+    });
     let endpoint = Endpoint::from_static("http://member").origin(origin).connect_timeout(limit);
     Ok(endpoint.connect_with_connector_lazy(connect))
 }

@@ -31,6 +31,7 @@ use crate::{
             questions::named,
             remote::{Question, ask},
         },
+        kubernetes::statefulset::lease,
     },
 };
 
@@ -112,6 +113,10 @@ async fn at(cluster: &Cluster, member: &Member, work: Work) -> Result<Found, Fai
 
 /// All claims that stand, each once.
 pub(crate) async fn read(cluster: &Cluster) -> Vec<Claim> {
+    if cluster.hosting.is_some() {
+        let read = tokio::time::timeout(cluster.probe_timeout, Box::pin(lease::read(cluster)));
+        return read.await.ok().flatten().into_iter().collect();
+    }
     let asked = cluster.etcd.members.iter().map(|one| at(cluster, one, Work::Read));
     let mut all: Vec<Claim> = Vec::new();
     for found in join_all(asked).await.into_iter().flatten() {
@@ -136,6 +141,9 @@ pub(crate) async fn must_not_be_anothers(cluster: &Cluster, call: &Call) -> Resu
 /// the peer URLs, so that of several runs that begin at once one gets through.
 pub(crate) async fn take(cluster: &Cluster, call: &Call) -> Result<bool, Failure> {
     let run = call.run;
+    if cluster.hosting.is_some() {
+        return lease::take(cluster, call, &claim_of(run)).await.map(|()| true);
+    }
     let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
     members.sort_by(|one, other| one.peer.cmp(&other.peer));
     let (mut new, mut silent, mut stands, mut untold) = (Vec::new(), Vec::new(), false, None);
@@ -182,12 +190,18 @@ async fn take_at(cluster: &Cluster, member: &Member, call: &Call) -> Result<Foun
 
 /// Where the claims stand, for people.
 pub(crate) fn files(cluster: &Cluster, run: RunId) -> Vec<String> {
+    if cluster.hosting.is_some() {
+        return vec![lease::shown(cluster)];
+    }
     let places = cluster.etcd.members.iter().map(|member| Places::new(cluster, member, run));
     places.map(|places| claim::file(&places).display().to_string()).collect()
 }
 
 /// Shows that a run is still at work.
 pub(crate) async fn renew(cluster: &Cluster, run: RunId) {
+    if cluster.hosting.is_some() {
+        return drop(lease::renew(cluster, run).await); // it is tried at the next look
+    }
     let members = cluster.etcd.members.iter();
     let renewed = members.map(|member| at(cluster, member, Work::Renew(claim_of(run))));
     join_all(renewed).await;
@@ -195,6 +209,9 @@ pub(crate) async fn renew(cluster: &Cluster, run: RunId) {
 
 /// Takes the claim of a run back; whether one stood. One that cannot be reached ends by its silence.
 pub(crate) async fn give_back(cluster: &Cluster, run: RunId) -> bool {
+    if cluster.hosting.is_some() {
+        return lease::give_back(cluster, run).await.unwrap_or(false);
+    }
     let all: Vec<&Member> = cluster.etcd.members.iter().collect();
     give_back_of(cluster, &all, run).await
 }

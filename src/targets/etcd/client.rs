@@ -22,6 +22,7 @@ use crate::{
     },
     targets::{
         http::{LATE, tls_error},
+        kubernetes::forward,
         papers,
     },
 };
@@ -97,6 +98,7 @@ const UNAUTHENTICATED: i32 = 16;
 /// then the code. A message is matched by its stable middle, never as a whole.
 pub(crate) fn classify(code: i32, message: &str) -> (Cause, ErrorKind) {
     let sentences = [
+        (forward::UNASKED, Cause::Blind, ErrorKind::Unavailable),
         ("learner member which is in sync with leader", Cause::Conflicting, ErrorKind::NotInSync),
         ("too many learner members", Cause::Conflicting, ErrorKind::TooManyLearners),
         ("unhealthy cluster", Cause::Conflicting, ErrorKind::UnhealthyCluster),
@@ -165,6 +167,8 @@ impl Api {
                 let detail = format!("our certificate cannot be shown: {error}");
                 Trouble::new(Cause::Tls, ErrorKind::Denied, detail)
             })?
+        } else if let Some(port) = forward::to(url) {
+            channel::forwarded(port, etcd.tls.as_ref(), url, limit).await.map_err(mislaid)?
         } else if url.starts_with("https://") {
             channel::secure(etcd.tls.as_ref(), url, limit).await.map_err(mislaid)?
         } else {

@@ -203,13 +203,15 @@ pub(crate) async fn examine(
     certificates: &[Certificate],
     at_rest: &[MemberName],
 ) -> Vec<Finding> {
-    let hosts = cluster.hosts.keys().map(|host| on(cluster, host, at_rest));
+    // the pods on volumes are there only while a run needs them
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let hosts = hosts.map(|host| on(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| answers(cluster, member));
     let apis = join(scraped(cluster), alerted(cluster));
     let all =
         join4(join_all(hosts), join_all(members), Box::pin(raft(cluster)), Box::pin(apis)).await;
     let (hosts, members, raft, (prometheus, alertmanager)) = all;
-    let clones = clones(cluster);
+    let clones = if cluster.hosting.is_none() { clones(cluster) } else { Vec::new() };
     let due = certificates.iter().filter(|one| one.is_due(now()));
     let certificates = due.map(|one| {
         let text = format!("ends at {}: renew it", one.until);

@@ -2,6 +2,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod around;
+mod backups;
 pub(crate) mod built;
 pub(crate) mod capable;
 mod channel;
@@ -12,6 +13,7 @@ pub(crate) mod examine;
 mod kept;
 pub(crate) mod metrics;
 pub(crate) mod names;
+pub(crate) mod pages;
 pub(crate) mod probe;
 pub(crate) mod scratch;
 mod scratch_tls;

@@ -10,22 +10,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::{join, join_all, join3, join4};
-use serde::Deserialize;
+use futures::future::{join, join_all, join4};
 
 use super::{
     claims,
     client::{Api, Trouble},
-    metrics,
+    pages::{Clients, metrics_view, peer},
     voters::{self, Now},
 };
 use crate::{
     domain::{
-        base::id::{EtcdId, HostName, MemberName},
+        base::id::{HostName, MemberName},
         etcd::{
             evidence::{
-                ControlReading, DataState, Evidence, HostEvidence, ListedMember, MemberEvidence,
-                Members, MetricsView, PeerView, Process, Status,
+                ControlReading, DataState, Evidence, HostEvidence, MemberEvidence, Members,
+                MetricsView, PeerView, Process, Status,
             },
             reading::{Answer, Cause, Reading},
         },
@@ -42,6 +41,7 @@ use crate::{
         },
         http::{self, Silence, Trust},
         knock,
+        kubernetes::statefulset,
     },
 };
 
@@ -55,19 +55,19 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
     } else {
         cluster
     };
-    let ports = cluster.etcd.tls.as_ref().map_or(Trust::Nobody, Trust::Files);
     let apis = Trust::of(cluster.prometheus.iter().map(|api| &api.url));
-    let [plain, peers, prometheus] =
-        [Trust::Nobody, ports, apis].map(|trust| http::client(trust, cluster.probe_timeout));
-    let (plain, peers, prometheus) = join3(plain, peers, prometheus).await;
-    let clients = Clients { plain: &plain, peers: &peers };
+    let (clients, prometheus) =
+        join(Clients::of(cluster), http::client(apis, cluster.probe_timeout)).await;
     let members = async {
         let looks = cluster
             .etcd
             .members
             .iter()
             .map(|member| look_at(cluster, member, depth, &clients, now));
-        let members: Members = join_all(looks).await.into_iter().collect();
+        let pods = statefulset::look::ask(cluster, depth != Depth::Shallow);
+        let (members, pods) = join(join_all(looks), pods).await;
+        let mut members: Members = members.into_iter().collect();
+        statefulset::look::add(cluster, pods, &mut members).await;
         let (read, ()) =
             join(voters::read(cluster, &members, now), stay_known(cluster, &members)).await;
         (members, read)
@@ -82,7 +82,8 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
     };
     let claims =
         async { if depth == Depth::Shallow { Vec::new() } else { claims::read(cluster).await } };
-    let all = join4(members, up, control(cluster, &plain), join(free(cluster), claims)).await;
+    let all =
+        join4(members, up, control(cluster, &clients.plain), join(free(cluster), claims)).await;
     let ((mut members, read), up, control, (free, claims)) = all;
     if let Some(up) = up {
         spread(&mut members, &up);
@@ -90,7 +91,8 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
     let hosts = cluster.hosts.keys().map(|name| {
         let reachable = is_reachable(name, &members);
         let free_bytes = free.get(name).copied().filter(|_| reachable);
-        let machine = machine(cluster, name).map(|machine| machine.id);
+        let machine = machine(cluster, name).filter(|_| cluster.hosting.is_none());
+        let machine = machine.map(|machine| machine.id);
         (name.clone(), HostEvidence { reachable, free_bytes, machine })
     });
     let hosts = hosts.collect();
@@ -113,8 +115,8 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
 
 /// The free bytes for copies and snapshots, by host; this machine is asked once, whatever its names.
 async fn free(cluster: &Cluster) -> BTreeMap<HostName, u64> {
-    let (far, near): (Vec<_>, Vec<_>) =
-        cluster.hosts.keys().partition(|name| elsewhere(cluster, name).is_some());
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let (far, near): (Vec<_>, Vec<_>) = hosts.partition(|name| elsewhere(cluster, name).is_some());
     let limit = cluster.probe_timeout;
     let one = async |name: &HostName| ask(cluster, name, ReadFree, limit).await.ok();
     let here = async {
@@ -154,19 +156,6 @@ fn is_reachable(host: &HostName, members: &Members) -> bool {
             || matches!(process.cause(), Some(Cause::Unearned | Cause::Conflicting))
     };
     asked.clone().any(|member| answered(&member.process)) || asked.next().is_none()
-}
-
-struct Clients<'a> {
-    plain: &'a Result<http::Client, Silence>,
-    peers: &'a Result<http::Client, Silence>,
-}
-
-impl Clients<'_> {
-    /// Who asks this URL: TLS files of the members' ports for https, nothing special for http.
-    fn of(&self, url: &str) -> Result<&http::Client, Silence> {
-        let client = if url.starts_with("https://") { self.peers } else { self.plain };
-        client.as_ref().map_err(Clone::clone)
-    }
 }
 
 /// Puts a question and keeps when and how long.
@@ -275,6 +264,10 @@ struct Host<'a> {
 
 impl Host<'_> {
     async fn ask<Q: Question>(self, question: Q) -> Result<Q::Answer, Silence> {
+        if self.cluster.hosting.is_some() {
+            let detail = "a pod has no host to ask".into();
+            return Err(Silence { cause: Cause::NotConfigured, detail });
+        }
         let answer = ask(self.cluster, &self.member.host, question, self.limit).await;
         answer.map_err(host_silence)
     }
@@ -341,56 +334,6 @@ pub(crate) async fn status(
         Ok(api.status_as_user().await?)
     });
     knock::or_refusal(cluster.etcd.tls.as_ref(), url, limit, asked).await
-}
-
-#[derive(Deserialize)]
-struct Version {
-    etcdserver: String,
-}
-
-#[derive(Deserialize)]
-struct Peer {
-    id: u64,
-    #[serde(default)]
-    name: String,
-    #[serde(default, rename = "peerURLs")]
-    urls: Vec<String>,
-    #[serde(default, rename = "clientURLs")]
-    clients: Vec<String>,
-    #[serde(default, rename = "isLearner")]
-    learner: bool,
-}
-
-async fn peer(clients: &Clients<'_>, url: &str) -> Result<PeerView, Silence> {
-    let client = clients.of(url)?;
-    let (version_url, members_url) = (format!("{url}/version"), format!("{url}/members"));
-    let (version, members) =
-        join(http::get(client, &version_url, &[]), http::get(client, &members_url, &[])).await;
-    let garbled = |error: serde_json::Error| Silence {
-        cause: Cause::Unsupported,
-        detail: format!("its answer cannot be read: {error}"),
-    };
-    let version: Version = serde_json::from_slice(&version?).map_err(garbled)?;
-    let members = listed(&members?).map_err(garbled)?;
-    Ok(PeerView { version: version.etcdserver, members })
-}
-
-/// The member list as a peer port tells it at `/members`.
-pub(crate) fn listed(answer: &[u8]) -> serde_json::Result<Vec<ListedMember>> {
-    let members: Vec<Peer> = serde_json::from_slice(answer)?;
-    let listed = |peer: Peer| ListedMember {
-        id: EtcdId(peer.id),
-        name: peer.name,
-        peer_urls: peer.urls,
-        client_urls: peer.clients,
-        learner: peer.learner,
-    };
-    Ok(members.into_iter().map(listed).collect())
-}
-
-async fn metrics_view(clients: &Clients<'_>, url: &str) -> Result<MetricsView, Silence> {
-    let page = http::get(clients.of(url)?, &format!("{url}/metrics"), &[]).await?;
-    Ok(metrics::view(&String::from_utf8_lossy(&page)))
 }
 
 /// Gives each member its part of the one answer of Prometheus.

@@ -65,6 +65,21 @@ pub(crate) struct Copy {
     pub(crate) lock: PathBuf,
     /// Whether it was a member of a larger cluster and must be told that it is alone.
     pub(crate) force: bool,
+    /// `--initial-cluster`, where it is one of several whose directories stand side by side.
+    pub(crate) company: Option<String>,
+}
+
+/// A copy that leads itself. It ends with this value.
+pub(crate) struct Started {
+    pub(crate) child: Child,
+    pub(crate) process: Process,
+    pub(crate) endpoint: String,
+    pub(crate) status: Status,
+}
+
+/// Where the others find a copy that has company: a socket of this name, so that no port is open.
+pub(crate) fn peer_url(name: &str) -> String {
+    format!("unix://{name}:2380")
 }
 
 impl Copy {
@@ -77,7 +92,12 @@ impl Copy {
             log: places.backups().join("scratch.log"),
             lock: places.backups().join("scratch.lock"),
             force: true,
+            company: None,
         }
+    }
+
+    fn client_socket(&self) -> String {
+        self.company.as_ref().map_or(SOCKETS[0].to_owned(), |_| format!("{}.sock", self.name))
     }
 
     fn data_argument(&self) -> String {
@@ -91,7 +111,7 @@ impl Copy {
             let is_etcd = process.argv.get(1)? != "child";
             let is_open = !process.argv.iter().any(|word| word == "--client-cert-auth");
             let scheme = if is_open { "unix:" } else { scratch_tls::SCHEME };
-            let endpoint = format!("{scheme}/proc/{}/cwd/{}", process.pid, SOCKETS[0]);
+            let endpoint = format!("{scheme}/proc/{}/cwd/{}", process.pid, self.client_socket());
             is_etcd.then_some((process, endpoint))
         })
     }
@@ -124,6 +144,17 @@ impl Copy {
         cluster: &Cluster,
         lock: File,
     ) -> Result<(Process, String, Status), Failure> {
+        let Started { child, process, endpoint, status } = self.start_held(cluster, lock).await?;
+        child.leave(); // until it is stopped, or we end
+        Ok((process, endpoint, status))
+    }
+
+    /// The same for as long as somebody waits for it.
+    pub(crate) async fn start_held(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+    ) -> Result<Started, Failure> {
         let again =
             lock.try_clone().map_err(|error| files::failure("locking", &self.lock, &error))?;
         if let Some(started) = self.start_with(cluster, lock, None).await? {
@@ -139,20 +170,33 @@ impl Copy {
         })
     }
 
-    /// `None`: it asks for a user, and nobody but a certificate can say who we are.
-    async fn start_with(
+    /// Starts it as a learner of another copy, to be asked as that one is.
+    pub(crate) async fn join(&self, cluster: &Cluster, first: &Started) -> Result<Child, Failure> {
+        let tls =
+            cluster.etcd.tls.as_ref().filter(|_| first.endpoint.starts_with(scratch_tls::SCHEME));
+        self.spawn(cluster, self.lock().await?, tls.and_then(scratch_tls::args), &self.log).await
+    }
+
+    /// Starts its process, which may yet end at once.
+    async fn spawn(
         &self,
         cluster: &Cluster,
         lock: File,
         tls_args: Option<Vec<String>>,
-    ) -> Result<Option<(Process, String, Status)>, Failure> {
+        log: &Path,
+    ) -> Result<Child, Failure> {
         let alone = alone::can_be().await;
         if let Err(why) = &alone
             && self.force
         {
             self.must_meet_nobody(cluster, why).await?;
         }
-        let [client, peer] = SOCKETS;
+        let (client, own) = (self.client_socket(), peer_url(&self.name));
+        let (listens, known_as, members) = if let Some(members) = &self.company {
+            (own.clone(), own, members.clone())
+        } else {
+            (format!("unix://{}", SOCKETS[1]), NOBODY.to_owned(), format!("{}={NOBODY}", self.name))
+        };
         let mut args = vec![
             format!("--name={}", self.name),
             self.data_argument(),
@@ -161,19 +205,14 @@ impl Copy {
                 if tls_args.is_some() { "unixs" } else { "unix" }
             ),
             format!("--advertise-client-urls={NOBODY}"),
-            format!("--listen-peer-urls=unix://{peer}"),
-            format!("--initial-advertise-peer-urls={NOBODY}"),
-            format!("--initial-cluster={}={NOBODY}", self.name),
+            format!("--listen-peer-urls={listens}"),
+            format!("--initial-advertise-peer-urls={known_as}"),
+            format!("--initial-cluster={members}"),
             "--logger=zap".into(),
         ];
         args.extend(self.wal.as_ref().map(|wal| format!("--wal-dir={}", wal.display())));
         args.extend(self.force.then(|| "--force-new-cluster".into()));
-        // what the first start tells of the time before it must stay to be read
-        let path =
-            if tls_args.is_none() { self.log.clone() } else { self.log.with_extension("2.log") };
-        // a user with a password logs in
-        let may_know_us =
-            tls_args.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
+        args.extend(self.company.as_ref().map(|_| "--initial-cluster-state=existing".into()));
         args.extend(tls_args.into_iter().flatten());
         let etcd = &cluster.etcd.tools.etcd;
         args.insert(0, etcd.to_string_lossy().into_owned());
@@ -181,20 +220,36 @@ impl Copy {
             argv: args,
             bond: Bond::Ours,
             limit: READY,
-            logs: Some(empty_log(path.clone()).await?),
+            logs: Some(empty_log(log.to_owned()).await?),
             lock: Some(lock),
             // Options in our own environment must not become the copy's.
             bare: true,
             dir: self.data.parent().map(Path::to_owned),
             alone: alone.is_ok(),
         };
-        let child = Child::start(start).await.map_err(|error| {
+        Child::start(start).await.map_err(|error| {
             let message = format!(
                 "{} cannot be started: {error}. Install it, or correct etcd.tools.etcd",
                 etcd.display()
             );
             Failure::new(ErrorKind::Tool, message)
-        })?;
+        })
+    }
+
+    /// `None`: it asks for a user, and nobody but a certificate can say who we are.
+    async fn start_with(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+        tls_args: Option<Vec<String>>,
+    ) -> Result<Option<Started>, Failure> {
+        // what the first start tells of the time before it must stay to be read
+        let path =
+            if tls_args.is_none() { self.log.clone() } else { self.log.with_extension("2.log") };
+        // a user with a password logs in
+        let may_know_us =
+            tls_args.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
+        let child = self.spawn(cluster, lock, tls_args, &path).await?;
         let deadline = Instant::now() + READY;
         loop {
             if child.has_ended() {
@@ -206,8 +261,7 @@ impl Copy {
                     return Ok(None);
                 }
                 if let Some(status) = status {
-                    child.leave(); // until it is stopped, or we end
-                    return Ok(Some((process, endpoint, status)));
+                    return Ok(Some(Started { child, process, endpoint, status }));
                 }
             }
             if Instant::now() >= deadline {
@@ -234,7 +288,7 @@ impl Copy {
     }
 
     /// What became of it, with the last word of its log.
-    async fn failed(&self, log: &Path, kind: ErrorKind, what: &str) -> Failure {
+    pub(crate) async fn failed(&self, log: &Path, kind: ErrorKind, what: &str) -> Failure {
         let path = log.to_owned();
         let said = blocking(move |_| Ok(tail(&path).and_then(|log| last_words(&log)))).await;
         let said = said.ok().flatten();
@@ -371,6 +425,7 @@ pub(crate) fn hashing(dir: &Path, name: &str) -> Copy {
         log: dir.with_extension("log"),
         lock: dir.with_extension("lock"),
         force: false,
+        company: None,
     }
 }
 

@@ -157,8 +157,11 @@ fn own(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
     if (is.uid(), is.gid()) == (like.uid(), like.gid()) {
         return Ok(());
     }
-    lchown(path, Some(like.uid()), Some(like.gid()))
-        .map_err(|error| failure("giving away", path, &error))
+    match lchown(path, Some(like.uid()), Some(like.gid())) {
+        // the top of a pod's volume is root's, and whoever runs there writes by its group
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && like.uid() == 0 => Ok(()),
+        given => given.map_err(|error| failure("giving away", path, &error)),
+    }
 }
 
 /// Gives all that stands under `path` the owner of `like`.

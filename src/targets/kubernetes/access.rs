@@ -41,7 +41,7 @@ pub(super) struct Access {
 impl Access {
     /// To those of a cluster, where its entry names a Kubernetes.
     pub(super) fn of(cluster: &Cluster) -> Option<Self> {
-        let way = cluster.kubernetes.clone()?;
+        let way = cluster.kubernetes.clone().or_else(|| cluster.hosting.clone())?;
         let planes = cluster.hosts.iter().filter(|(_, host)| host.control_plane);
         let planes = planes.filter_map(|(name, host)| Some((name.clone(), host.address.clone()?)));
         Some(Self { planes: planes.collect(), ..Self::to(way, cluster.probe_timeout) })

@@ -77,7 +77,7 @@ pub(crate) fn config(way: &Kubernetes) -> Result<Config, String> {
 }
 
 /// An error with its causes; many say those themselves.
-fn chain(error: &(dyn Error + 'static)) -> String {
+pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();
     while let Some(inner) = source {

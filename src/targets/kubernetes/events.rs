@@ -8,7 +8,10 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 use sha2::{Digest as _, Sha256};
 
-use super::objects::{Refusal, Server, find, name};
+use super::{
+    objects::{Refusal, Server, find, name},
+    statefulset,
+};
 use crate::{
     domain::{
         base::time::Time,
@@ -47,11 +50,12 @@ fn may_pass(refusal: &Refusal) -> bool {
 }
 
 async fn try_to_tell(cluster: &Cluster, notice: &Notice) -> Result<(), Refusal> {
-    let (path, namespace) = match &notice.about {
-        About::Node(node) => {
+    let (path, namespace) = match (&notice.about, cluster.etcd.stateful_set()) {
+        (_, Some(set)) => (statefulset::path(set), set.namespace.as_str()),
+        (About::Node(node), None) => {
             (format!("/api/v1/nodes/{}", name(node.as_str()).map_err(Refusal::ours)?), OF_NODES)
         }
-        About::Cluster => (format!("/api/v1/namespaces/{OF_CLUSTER}"), OF_CLUSTER),
+        (About::Cluster, None) => (format!("/api/v1/namespaces/{OF_CLUSTER}"), OF_CLUSTER),
     };
     let (server, object) = match find(cluster, &path).await {
         Err(refusal) if refusal.is_absent() => return Ok(()), // nobody would find it there
@@ -87,7 +91,6 @@ fn micros(at: Time) -> String {
 }
 
 fn event(notice: &Notice, object: &Json, namespace: &str) -> Json {
-    let kind = if namespace == OF_NODES { "Node" } else { "Namespace" };
     let (own, uid) = (&object["metadata"]["name"], &object["metadata"]["uid"]);
     let said = format!("{uid} {} {}", notice.reason, notice.note);
     let digest = Sha256::digest(said.as_bytes());
@@ -100,7 +103,10 @@ fn event(notice: &Notice, object: &Json, namespace: &str) -> Json {
         "reason": notice.reason,
         "action": "Repair",
         "note": &notice.note[..end],
-        "regarding": {"apiVersion": "v1", "kind": kind, "name": own, "uid": uid},
+        "regarding": {
+            "apiVersion": object["apiVersion"], "kind": object["kind"], "name": own, "uid": uid,
+            "namespace": object["metadata"]["namespace"],
+        },
         "reportingController": "quorate.dev/quorate",
         "reportingInstance": "quorate",
     })

@@ -16,11 +16,13 @@ mod api;
 mod client;
 mod events;
 mod follow;
+pub(crate) mod forward;
 mod leases;
 mod node;
 mod objects;
 pub(crate) mod pod;
 mod servers;
+pub(crate) mod statefulset;
 
 use std::{fmt, time::Instant};
 
@@ -76,6 +78,13 @@ pub(crate) async fn examine(cluster: &Cluster) -> Option<Finding> {
     Some(Finding::new(Capability::Kubernetes, &cluster.name, found))
 }
 
+/// Writes an event beside what it is about.
+pub(crate) async fn tell(cluster: &Cluster, notice: &Notice) {
+    if let Err(failure) = events::tell(cluster, notice).await {
+        tracing::warn!(cluster = %cluster.name, reason = notice.reason, "no event was written: {failure}");
+    }
+}
+
 /// One cluster's Kubernetes.
 pub(crate) struct Kubernetes {
     access: Access,
@@ -92,7 +101,7 @@ impl fmt::Debug for Kubernetes {
 impl Kubernetes {
     /// That of a cluster, where its entry names one.
     pub(crate) fn of(cluster: &Cluster) -> Option<Self> {
-        let access = Access::of(cluster)?;
+        let access = cluster.kubernetes.as_ref().and_then(|_| Access::of(cluster))?;
         Some(Self { access, nodes: Following::default(), telling: tokio::sync::Mutex::default() })
     }
 
@@ -130,9 +139,7 @@ impl Kubernetes {
     /// Writes an event beside what it is about. They go one by one, so that a storm of them holds nobody up.
     pub(crate) async fn tell(&self, cluster: &Cluster, notice: &Notice) {
         let _turn = self.telling.lock().await;
-        if let Err(failure) = events::tell(cluster, notice).await {
-            tracing::warn!(cluster = %cluster.name, reason = notice.reason, "no event was written: {failure}");
-        }
+        tell(cluster, notice).await;
     }
 
     async fn leases(&self, ways: &Ways, now: Now<'_>) -> Reading<Vec<Lease>> {

@@ -1,4 +1,4 @@
-//! The way to an agent where there is no ssh: into its pod on the node, as `kubectl exec` goes.
+//! The way to an agent where there is no ssh: into its pod on a node or on a member's volume, as `kubectl exec` goes.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite};
 use super::{
     access::Access,
     client::silence,
-    objects::{find_by, name},
+    objects::{Server, find_by, name},
+    statefulset::volume,
 };
 use crate::domain::{
     inventory::Kubernetes,
@@ -27,14 +28,32 @@ const LIMIT: Duration = Duration::from_secs(8);
 /// Most bytes kept of what the agent complains.
 const KEPT: u64 = 4096;
 
-/// Passes bytes to the agent of a node and back, until either side ends.
+/// Which agent is meant.
+#[derive(Clone, Copy, Debug)]
+pub enum Agent<'n> {
+    /// That of a node.
+    OfNode(&'n str),
+    /// That on the volume of a member.
+    OnVolumeOf(&'n str),
+}
+
+/// Passes bytes to an agent and back, until either side ends.
 pub async fn relay(
     way: Kubernetes,
-    (namespace, node): (&str, &str),
+    (namespace, meant): (&str, Agent<'_>),
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
 ) -> Result<(), Failure> {
-    let mut agent = start(way, name(namespace)?, name(node)?).await?;
+    let (access, namespace) = (Access::to(way, LIMIT), name(namespace)?);
+    let (mut agent, node) = match meant {
+        Agent::OfNode(node) => (start(&access, namespace, name(node)?).await?, node),
+        Agent::OnVolumeOf(member) => {
+            let pod = volume::pod_of(name(member)?);
+            let (server, _) =
+                find_by(&access, &format!("/api/v1/namespaces/{namespace}/pods/{pod}")).await?;
+            (exec(server, (namespace, &pod), &[volume::PROGRAM, "agent"]).await?, member)
+        }
+    };
     let broken = |why: String| {
         Failure::new(ErrorKind::Unavailable, format!("the agent on {node} ended: {why}"))
     };
@@ -56,12 +75,12 @@ pub async fn relay(
     Err(broken(said.trim().to_owned()))
 }
 
-async fn start(way: Kubernetes, namespace: &str, node: &str) -> Result<AttachedProcess, Failure> {
+async fn start(access: &Access, namespace: &str, node: &str) -> Result<AttachedProcess, Failure> {
     let path = format!(
         "/api/v1/namespaces/{namespace}/pods?labelSelector=app.kubernetes.io%2Fname%3D{AGENT}\
          &fieldSelector=spec.nodeName%3D{node},status.phase%3DRunning"
     );
-    let (server, pods) = find_by(&Access::to(way, LIMIT), &path).await?;
+    let (server, pods) = find_by(access, &path).await?;
     let stays = |pod: &&Json| pod["metadata"]["deletionTimestamp"].is_null();
     let pod = pods["items"].as_array().into_iter().flatten().find(stays);
     let Some(pod) = pod.and_then(|pod| pod["metadata"]["name"].as_str()) else {
@@ -69,7 +88,15 @@ async fn start(way: Kubernetes, namespace: &str, node: &str) -> Result<AttachedP
             format!("no pod of {namespace}/{AGENT} runs on {node}: apply deploy/kubernetes/agent");
         return Err(Failure::new(ErrorKind::NotFound, message));
     };
+    exec(server, (namespace, pod), &[AGENT]).await
+}
+
+async fn exec(
+    server: Server,
+    (namespace, pod): (&str, &str),
+    argv: &[&str],
+) -> Result<AttachedProcess, Failure> {
     let pods: Api<Pod> = Api::namespaced(server.client, namespace);
-    let started = pods.exec(pod, [AGENT], &AttachParams::default().stdin(true)).await;
+    let started = pods.exec(pod, argv.to_vec(), &AttachParams::default().stdin(true)).await;
     started.map_err(|error| silence(&error).failure(&format!("exec in {namespace}/{pod}")))
 }

@@ -23,6 +23,7 @@ use crate::domain::{
         time::Time,
     },
     etcd::warnings::Concern,
+    journal::routine::Routine,
 };
 
 /// What the engine counts right now. Series that are not named are 0.
@@ -54,6 +55,8 @@ pub struct Scrape {
     pub cluster_warnings: Vec<(ClusterName, &'static str, u64)>,
     /// Whether what a repair needs is there, as last tried.
     pub capability_ok: Vec<(ClusterName, &'static str, bool)>,
+    /// Scheduled playbooks, with the time between two runs and what became of the last ones.
+    pub schedule: Vec<(ClusterName, PlaybookName, Duration, Routine)>,
     /// The verdict that holds, by cluster and subject (`etcd`, `api`).
     pub cluster_verdict: Vec<(ClusterName, &'static str, &'static str)>,
     /// Nodes by verdict.
@@ -160,7 +163,29 @@ fn zero(series: &mut Series, labels: Labels) {
     series.insert(labels, 0.0);
 }
 
+fn fill_schedule(to: &mut Scraped, from: &Scrape) {
+    for (cluster, playbook, every, last) in &from.schedule {
+        let of = || labels!(cluster: cluster, playbook: playbook);
+        to.schedule_interval_seconds.insert(of(), every.as_secs_f64());
+        let succeeded = last.succeeded_at.map_or(0.0, seconds);
+        to.schedule_last_success_timestamp_seconds.insert(of(), succeeded);
+        if let Some(step) = &last.failed_at {
+            let labels = labels!(cluster: cluster, playbook: playbook, step: *step);
+            to.schedule_failed.insert(labels, 1.0);
+        }
+        let figures = [
+            (&mut to.backup_bytes, last.figures.backup_bytes.map(number)),
+            (&mut to.drill_recovery_seconds, last.figures.recovery_ms.map(|ms| number(ms) / 1e3)),
+            (&mut to.drill_loss_revisions, last.figures.loss_revisions.map(number)),
+        ];
+        for (series, figure) in figures {
+            series.extend(figure.map(|figure| (labels!(cluster: cluster), figure)));
+        }
+    }
+}
+
 fn fill(to: &mut Scraped, from: Scrape) {
+    fill_schedule(to, &from);
     to.alerts_active.insert(Vec::new(), number(from.alerts_active));
     for (cluster, response, phase, count) in from.incidents_open {
         let labels = labels!(cluster: cluster, response: response, phase: phase);

@@ -221,6 +221,18 @@ scraped! {
     repair_leftovers: gauge;
     /// What is wrong about a cluster or with what quorate was told of it, and changes no verdict, by what it is about
     cluster_warnings: gauge;
+    /// Seconds between two runs of a playbook of the cluster's schedule
+    schedule_interval_seconds: gauge;
+    /// When the last run of a scheduled playbook began that succeeded, in seconds since the epoch; 0 if none has
+    schedule_last_success_timestamp_seconds: gauge;
+    /// 1 for the step at which the last run of a scheduled playbook failed: what was in its way
+    schedule_failed: gauge;
+    /// Bytes of the last backup
+    backup_bytes: gauge;
+    /// Seconds that the last drill took from a snapshot to a whole cluster
+    drill_recovery_seconds: gauge;
+    /// Revisions that a rebuild from the slowest voter would have lost at the time of the last drill
+    drill_loss_revisions: gauge;
     /// Whether what a repair needs is there, as last tried: 1, or 0 where `quorate doctor` says what to do
     capability_ok: gauge;
     /// What the last evidence says: 1 for the verdict that holds

@@ -8,6 +8,7 @@ use std::{
 };
 
 use super::*;
+use crate::domain::journal::routine::{Figures, Routine};
 
 fn prod() -> ClusterName {
     "prod".into()
@@ -186,6 +187,11 @@ fn promtool_finds_nothing() {
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&text));
 }
 
+fn routine() -> Routine {
+    let figures = Figures { backup_bytes: Some(1), recovery_ms: Some(1), loss_revisions: Some(1) };
+    Routine { figures, failed_at: Some("rebuild".into()), ..Routine::default() }
+}
+
 fn everything_happens(metrics: &Metrics) {
     let second = Duration::from_secs(1);
     metrics.webhook("prometheus", 200, second, 1000);
@@ -209,6 +215,7 @@ fn everything_happens(metrics: &Metrics) {
         last_alert: Some(Time(1)),
         capability_ok: vec![(prod(), "tools", false)],
         data_loss_revisions: vec![(prod(), "upper", None)],
+        schedule: vec![(prod(), "etcd-drill".into(), Duration::from_hours(1), routine())],
         ..Scrape::default()
     }));
 }

@@ -30,13 +30,13 @@ fn check(guards: &[Guard], expected: &[&str]) {
 #[track_caller]
 fn check_at_dispatch(mode: Mode, destroys: Destroys, expected: &[&str]) {
     let cell = cell(mode);
-    let guards = declared(&cell, &Declares::at_dispatch(destroys, Vec::new()), cell.look());
+    let guards = declared(&cell, &Declares::at_dispatch(destroys, Vec::new(), &[]), cell.look());
     check(&guards, expected);
 }
 
 /// A run that destroys data, where nobody said yes.
 fn chosen() -> Declares {
-    let dispatch = Declares::at_dispatch(Destroys::Data, Vec::new());
+    let dispatch = Declares::at_dispatch(Destroys::Data, Vec::new(), &[]);
     Declares { by_person: false, loss: Expected::Chosen(None), ..dispatch }
 }
 
@@ -57,7 +57,8 @@ fn a_person_who_is_asked_weighs_the_loss_and_nothing_else() {
         check_at_dispatch(mode, Destroys::Data, &data);
     }
     let cell = cell(Mode::Auto);
-    let alone = Declares { by_person: false, ..Declares::at_dispatch(Destroys::Data, Vec::new()) };
+    let alone =
+        Declares { by_person: false, ..Declares::at_dispatch(Destroys::Data, Vec::new(), &[]) };
     let all = ["LossBudget", "LossOpen", "DailyLimit"];
     check(&declared(&cell, &alone, None), &[&data[..4], &all, &data[4..]].concat());
     let approved = Declares { by_person: true, ..chosen() };
@@ -67,7 +68,7 @@ fn a_person_who_is_asked_weighs_the_loss_and_nothing_else() {
 #[test]
 fn a_run_is_not_held_back_by_tools_that_a_restart_forgot_and_a_dispatch_is() {
     let cell = cell(Mode::Auto);
-    let dispatch = Declares::at_dispatch(Destroys::Data, Vec::new());
+    let dispatch = Declares::at_dispatch(Destroys::Data, Vec::new(), &[]);
     assert!(matches!(declared(&cell, &dispatch, None)[1], Guard::Capability(Err(_))));
     let guards = declared(&cell, &chosen(), None);
     assert!(matches!(guards[1], Guard::Capability(Ok(()))));
@@ -92,7 +93,7 @@ fn check_named(case: Case, name: &str, may_return: &[&str]) {
         survivor: None,
         loss: None,
     };
-    let declares = Declares::at_dispatch(Destroys::Member, vec![name.into()]);
+    let declares = Declares::at_dispatch(Destroys::Member, vec![name.into()], &[]);
     let Guard::Permanence { may_return: found } = permanence(Some(&look), &declares) else {
         panic!("another guard")
     };

@@ -26,7 +26,7 @@ use crate::domain::{
         action::{Changes, ErrorKind, Failure},
         expr::Value,
         output::Choice,
-        playbook::model::{ActionCall, Destroys, Show, Step, StepKind},
+        playbook::model::{ActionCall, Destroys, Show, Step, StepKind, needs_no_survivor},
     },
     run::{
         event::{Ask, RunEvent},
@@ -265,6 +265,7 @@ impl Draft {
         let declares = Declares {
             destroys: run.plan.destroys,
             destroyed: run.plan.destroyed.clone(),
+            needs_no_survivor: needs_no_survivor(&run.plan.steps),
             by_person: approved,
             loss: Expected::Chosen(self.loss_of(chosen).map(Box::new)),
             despite_pause: run.plan.ordered.as_ref().and_then(|by_hand| by_hand.pause.clone()),

@@ -53,6 +53,12 @@ impl Draft {
             self.cancel(id, "a majority of the voters is up again: all members are given back");
             return;
         }
+        if may_turn && run.plan.is_routine() {
+            if self.cell.is_needed_for_repairs(self.now) {
+                self.cancel(id, "a repair needs the cluster: this is run again later");
+            }
+            return;
+        }
         let aim = self.cell.aim_of(run);
         let domain = aim.domain();
         let is_back =
@@ -76,8 +82,7 @@ impl Draft {
 
     /// A question about one member may stand for an hour, and comes again: no API server is down for that long.
     fn outage_waits(&self, run: &Run) -> Option<String> {
-        let only_asks =
-            run.is_asking() && run.incident.is_some() && !run.has_changed(Changes::is_of_cluster);
+        let only_asks = run.only_asks() && run.incident.is_some();
         only_asks.then(|| goes_first(&self.cell, Precedence::ControlPlane, self.now))?
     }
 

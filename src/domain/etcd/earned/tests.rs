@@ -409,3 +409,45 @@ fn a_standing_keeps_its_age_until_it_turns_and_silence_changes_nothing() {
     row.fold(shows(9, 50));
     assert_eq!(row, shows(9, 50));
 }
+
+/// Their revision is past the one that was seen.
+/// Rows: E19.
+#[test]
+fn a_majority_of_pods_on_other_volumes_under_their_old_ids_is_not_believed() {
+    let pod = |volume: &str| {
+        let mut readings = on(serving(), "claim", volume, None);
+        let data = Data {
+            unopened: true,
+            mark: Some(volume.into()),
+            ..readings.0.data.value().unwrap().clone()
+        };
+        readings.0.data = known(data);
+        readings
+    };
+    let seen = row(&healthy(&pod("old")));
+    assert_eq!(judged(healthy(&pod("old")), &seen).quorum, Quorum::Healthy);
+    assert_eq!(
+        judged(healthy(&pod("old")).member("m3", pod("new")), &seen).quorum,
+        Quorum::Healthy
+    );
+    let anew = judged(healthy(&pod("new")), &seen);
+    assert_eq!((anew.quorum, anew.voters_current), (Quorum::Unknown, false));
+    assert!(anew.reason.contains("m2, m3 vote under their old ids"), "{}", anew.reason);
+}
+
+/// Its backups would take the place of the true ones.
+/// Rows: E19.
+#[test]
+fn a_cluster_that_began_anew_under_the_old_ids_is_not_believed_once_it_has_caught_up() {
+    let marked = |mark: &str| {
+        let mut readings = serving();
+        let data = Data { mark: Some(mark.into()), ..readings.0.data.value().unwrap().clone() };
+        readings.0.data = known(data);
+        healthy(&readings)
+    };
+    let mut seen = row(&marked("old"));
+    assert_eq!(judged(marked("new"), &seen).quorum, Quorum::Healthy, "they were only moved");
+    seen.other = Some(Arc::new(seen.voters.history()));
+    assert_eq!(judged(marked("old"), &seen).quorum, Quorum::Healthy);
+    assert_eq!(judged(marked("new"), &seen).quorum, Quorum::Unknown);
+}

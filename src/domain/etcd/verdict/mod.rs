@@ -129,6 +129,10 @@ pub struct MemberState {
     /// Whether nothing listens at its client port and no process of it is shown; that proves no death.
     #[serde(skip)]
     pub closed: bool,
+    /// Whether it is a pod with its volume whose return would make no quorum, for too many are gone for good. Kubernetes
+    /// may never start it, or only for moments: it is a survivor whether it runs or not.
+    #[serde(skip)]
+    pub stranded: bool,
     /// Why it will not come back; only where it is dead.
     pub permanence: Option<Permanence>,
     /// Whether a run stopped, masked or moved it: then these are its readings from before.

@@ -18,7 +18,9 @@ use crate::domain::{
     },
     etcd::{
         alarm,
-        evidence::{Attestation, ControlReading, Evidence, Observed, Quiesced, VoterSet},
+        evidence::{
+            Attestation, ControlReading, DataState, Evidence, Observed, Quiesced, VoterSet,
+        },
     },
 };
 
@@ -67,6 +69,8 @@ pub fn judge(
         seen.entry(name.clone()).or_insert_with(|| member::stranger(listed, context));
     }
 
+    strand(&mut seen, evidence);
+
     let blind = blindness(&evidence.control);
     let groups: BTreeSet<_> = evidence.members.values().flat_map(member::groups).collect();
     let two_lead = evidence.unread.as_deref().unwrap_or(TWO_LEAD);
@@ -108,6 +112,20 @@ pub fn judge(
             .into_iter()
             .map(|(name, seen)| (name, with_leader(seen, leader, has_quorum)))
             .collect(),
+    }
+}
+
+/// Marks the pods that have their volumes, where all who are not gone for good are too few for a quorum.
+fn strand(seen: &mut BTreeMap<MemberName, MemberObservation>, evidence: &Evidence) {
+    let voters = || seen.values().map(|seen| &seen.state).filter(|state| state.voter);
+    if voters().filter(|state| state.permanence.is_none()).count() >= majority(voters().count()) {
+        return;
+    }
+    for (name, MemberObservation { state, .. }) in seen {
+        let volume = evidence.members.get(name).and_then(|readings| readings.data.value());
+        state.stranded = state.permanence.is_none()
+            && state.data == Some(DataState::Present)
+            && volume.is_some_and(|volume| volume.unopened);
     }
 }
 

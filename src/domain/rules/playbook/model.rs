@@ -77,26 +77,16 @@ impl Playbook {
 
     /// All calls that a run of it may make.
     pub fn calls(&self) -> Vec<&ActionCall> {
-        fn named<'p>(steps: &'p [Step], to: &mut Vec<&'p ActionCall>) {
-            for step in steps {
-                let entries = step.undo.iter().chain(&step.finally);
-                to.extend(entries.map(|entry| &entry.call));
-                match &step.kind {
-                    StepKind::Action(call) => to.push(call),
-                    StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => {
-                        named(steps, to);
-                    }
-                    StepKind::Wait { .. }
-                    | StepKind::Expect { .. }
-                    | StepKind::RecordNote(_)
-                    | StepKind::RecordLoss { .. }
-                    | StepKind::Approve(_) => {}
-                }
-            }
-        }
-        let mut all = Vec::new();
-        named(&self.steps, &mut all);
-        all
+        calls(&self.steps)
+    }
+
+    /// Whether it can run when nobody has asked for it: it changes nothing of the cluster, and needs nobody's word.
+    pub fn may_be_scheduled(&self) -> bool {
+        self.calls().iter().all(|call| !call.traits.changes.is_of_cluster())
+            && self.destroys == Destroys::Nothing
+            && !self.outline.irreversible
+            && self.outline.questions.is_empty()
+            && self.params.iter().all(|param| !param.required)
     }
 
     /// The members that a run with these parameters may destroy, where that is what it does to members.
@@ -109,6 +99,31 @@ impl Playbook {
         let each = values.flat_map(|value| value.as_list().unwrap_or(std::slice::from_ref(value)));
         each.filter_map(Value::as_str).map(MemberName::from).collect()
     }
+}
+
+/// All calls that these steps may make.
+pub fn calls(steps: &[Step]) -> Vec<&ActionCall> {
+    let mut all = Vec::new();
+    for step in steps {
+        all.extend(step.undo.iter().chain(&step.finally).map(|entry| &entry.call));
+        match &step.kind {
+            StepKind::Action(call) => all.push(call),
+            StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => {
+                all.extend(calls(steps));
+            }
+            StepKind::Wait { .. }
+            | StepKind::Expect { .. }
+            | StepKind::RecordNote(_)
+            | StepKind::RecordLoss { .. }
+            | StepKind::Approve(_) => {}
+        }
+    }
+    all
+}
+
+/// Whether these steps start from a backup, and not from a member's data.
+pub fn needs_no_survivor(steps: &[Step]) -> bool {
+    calls(steps).iter().any(|call| call.traits.replaces_survivor)
 }
 
 /// What a caller must know of a playbook.

@@ -45,6 +45,12 @@ pub struct ActionTraits {
     /// Whether its output names the survivor that a repair starts from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub chooses: bool,
+    /// Whether it brings a backup in the place of a survivor.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaces_survivor: bool,
+    /// Whether its output holds figures that are kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub measures: bool,
     /// Its arguments by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub takes: BTreeMap<String, Takes>,
@@ -70,6 +76,8 @@ impl From<&ActionSpec> for ActionTraits {
             fences: spec.fences,
             stateless: spec.stateless,
             chooses: spec.chooses,
+            replaces_survivor: spec.replaces_survivor,
+            measures: spec.measures,
             takes: takes.collect(),
             times: times(&spec.output),
         }

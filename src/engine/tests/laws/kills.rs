@@ -37,8 +37,10 @@ impl Last {
 }
 
 /// Playbooks of a few steps.
-const BRIEF: [Case; 8] =
-    [CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16], CASES[17]];
+const BRIEF: [Case; 12] = [
+    CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16], CASES[17],
+    CASES[18], CASES[19], CASES[20], CASES[21],
+];
 
 async fn any_kill(case: Case, last: Last) {
     let (commits, expected) = undisturbed(case).await;
@@ -122,6 +124,24 @@ async fn a_kill_after_any_record_changes_nothing_where_room_is_made() {
 #[tokio::test(start_paused = true)]
 async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_told_that_it_is_alone() {
     any_kill(CASES[9], Last::InTurns).await;
+}
+
+/// Rows: A6, E22.
+#[tokio::test(start_paused = true)]
+async fn a_kill_after_any_record_changes_nothing_where_a_host_joins() {
+    any_kill(CASES[22], Last::InTurns).await;
+}
+
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn a_kill_after_any_record_changes_nothing_where_a_backup_is_restored() {
+    any_kill(CASES[23], Last::InTurns).await;
+}
+
+/// Rows: B12, E18, E22.
+#[tokio::test(start_paused = true)]
+async fn a_kill_after_any_record_changes_nothing_where_members_are_pods() {
+    any_kill(CASES[24], Last::InTurns).await;
 }
 
 /// Rows: B12, E22.

@@ -5,8 +5,8 @@
 //! A law is checked over lives ([`Case`], [`Hurt`]); a life has one run, and people in it who say yes,
 //! who mend what is broken, and who let a parked run go on.
 
+mod cases;
 mod commits;
-
 mod failures;
 mod kills;
 mod several;
@@ -19,70 +19,32 @@ use std::{
     time::Duration,
 };
 
+use self::cases::{CALLED, CASES, Case};
 use super::{
-    bed::{Bed, QUORUM, Setup, let_pass, said, shipped, three},
+    bed::{Bed, let_pass, said, shipped, three},
     gate,
 };
 use crate::{
     domain::{
         cell::order::ByHand,
-        inventory::Mode,
-        rules::{expr::Value, playbook::model::Destroys},
+        rules::playbook::model::Destroys,
         run::{
             event::{List, Outcome},
             state::Run,
         },
     },
     engine::commands::{CommandError, Order},
-    sim::{FakeTarget, Filled, NodeState, PlaneState, State},
+    sim::FakeTarget,
     store::{Store, StreamName},
 };
 
-/// One playbook and a world that calls for it.
-#[derive(Clone, Copy, Debug)]
-struct Case {
-    playbook: &'static str,
-    /// Whether the survivor was restarted and is silent, so that it is read by a scratch copy.
-    silent: bool,
-    mode: Mode,
-}
-
-const CASES: [Case; 18] = [
-    Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
-    Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
-    Case { playbook: "etcd-start-members", silent: false, mode: Mode::Propose },
-    Case { playbook: "etcd-replace-member", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-rejoin-member", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-promote-member", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-restart-member", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-free-space", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-force-new-cluster", silent: false, mode: Mode::Auto },
-    Case { playbook: "etcd-leaderless", silent: false, mode: Mode::Propose },
-    Case { playbook: "etcd-move-member", silent: false, mode: Mode::Auto },
-    Case { playbook: "node-restart-kubelet", silent: false, mode: Mode::Auto },
-    Case { playbook: "api-server-restart", silent: false, mode: Mode::Auto },
-    Case { playbook: "node-drain", silent: false, mode: Mode::Auto },
-    Case { playbook: "node-replace", silent: false, mode: Mode::Auto },
-    Case { playbook: "network-restart", silent: false, mode: Mode::Auto },
-    Case { playbook: "network-apply", silent: false, mode: Mode::Auto },
-];
-
-/// Playbooks about nodes and API servers.
-const OF_NODES: [&str; 6] = [
-    "node-restart-kubelet",
-    "api-server-restart",
-    "node-drain",
-    "node-replace",
-    "network-restart",
-    "network-apply",
-];
-
-/// Playbooks that only others call: their cases are those of the callers.
-const CALLED: [&str; 1] = ["etcd-join-member"];
-
 /// Actions that do the same work again when they are run again: they clean up after themselves.
-const REPEATABLE: [&str; 16] = [
+const REPEATABLE: [&str; 21] = [
+    "etcd.keep_backup",
+    "etcd.take_backup",
+    "statefulset.hold",
+    "statefulset.open",
+    "statefulset.start",
     "etcd.claim",
     "etcd.unclaim",
     "etcd.snapshot",
@@ -155,81 +117,6 @@ struct Life {
 }
 
 impl Case {
-    /// What goes wrong, and the alert that says so; without one a person has the playbook run.
-    fn wrong(self) -> (&'static [(&'static str, State)], &'static str) {
-        match self.playbook {
-            "etcd-rebuild-hosts" => (&[("m2", State::Gone), ("m3", State::Gone)], QUORUM),
-            "etcd-force-new-cluster" => (&[("m2", State::Gone), ("m3", State::Gone)], ""),
-            "etcd-start-members" => (&[("m2", State::Stopped), ("m3", State::Stopped)], QUORUM),
-            "etcd-replace-member" => (&[("m3", State::Gone)], "etcdMembersDown"),
-            "etcd-rejoin-member" => (&[("m3", State::LeftOut)], "etcdMembersDown"),
-            "etcd-promote-member" => (&[("m3", State::Learner)], "etcdMembersDown"),
-            "etcd-restart-member" => (&[("m3", State::Hung)], "etcdMembersDown"),
-            "etcd-move-member" => (&[], "etcdMembersDown"),
-            "etcd-free-space" => (&[], "etcdDatabaseQuotaLowSpace"),
-            "etcd-leaderless" => (&[], "etcdHighNumberOfLeaderChanges"),
-            "node-drain" | "node-replace" | "network-restart" | "network-apply" => (&[], ""),
-            "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
-            "api-server-restart" => (&[], "KubeAPIDown"),
-            other => panic!("what calls for {other}?"),
-        }
-    }
-
-    fn is_by_hand(self) -> bool {
-        self.wrong().1.is_empty()
-    }
-
-    /// An engine whose cluster just broke; nothing says so yet.
-    async fn begin(self, patient: FakeTarget) -> Life {
-        self.begin_among(patient, Vec::new()).await
-    }
-
-    /// The same, with further clusters.
-    async fn begin_among(self, patient: FakeTarget, others: Vec<FakeTarget>) -> Life {
-        let setup = Setup { others, ..Setup::new(self.mode) };
-        let patient = if OF_NODES.contains(&self.playbook) {
-            patient.nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
-        } else {
-            patient
-        };
-        let bed = Bed::with(patient, setup).await;
-        bed.pass(30).await;
-        let (wrong, _) = self.wrong();
-        for (member, state) in wrong {
-            bed.patient.set(member, *state);
-        }
-        if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
-            bed.patient.set_node("n3", NodeState::Dead);
-        }
-        if self.playbook.starts_with("network-") {
-            bed.patient.set_node("n3", NodeState::NotReady);
-        }
-        if self.playbook == "node-replace" {
-            bed.pass(240).await;
-        }
-        if self.playbook == "api-server-restart" {
-            bed.patient.set_plane("h-m1", PlaneState::Stopped);
-            bed.patient.set_plane("h-m2", PlaneState::Stopped);
-        }
-        if self.playbook == "etcd-free-space" {
-            drop(bed.patient.clone().full(Filled::History));
-        }
-        if self.playbook == "etcd-move-member" {
-            bed.patient.set("m3", State::Unreachable);
-            bed.patient.move_away("m3", "m3");
-            bed.pass(60).await;
-            bed.attest("http://m3:2380", 360_000).await.unwrap();
-        }
-        if self.silent {
-            bed.patient.set("m1", State::Silent);
-        }
-        if self.is_by_hand() {
-            look_at(&bed).await;
-        }
-        let before = picture(&bed.patient);
-        Life { case: self, before, commits: bed.gate.seen(), bed, parks: 0, mends: Vec::new() }
-    }
-
     /// A whole life.
     async fn live(self, patient: FakeTarget, mends: &[String], hurt: Hurt) -> (Life, Run) {
         let mut life = self.begin(patient).await;
@@ -261,13 +148,7 @@ impl Life {
         let by_hand = ByHand {
             cluster: "c1".into(),
             playbook: self.case.playbook.into(),
-            params: if self.case.playbook.starts_with("node-") {
-                [("node".to_owned(), Value::str("n3"))].into()
-            } else if self.case.playbook == "network-apply" {
-                ["file", "sha256"].map(|name| (name.to_owned(), Value::str(name))).into()
-            } else {
-                BTreeMap::new()
-            },
+            params: self.case.params(),
             said: said(),
             overrides: Vec::new(),
         };
@@ -316,6 +197,13 @@ impl Life {
                 if run.plan.destroys == Destroys::Nothing && is_whole(&self.bed.patient) =>
             {
                 true
+            }
+            // it says that it leaves the member masked
+            Some(Outcome::Undone) if self.case.playbook == "node-join" => {
+                let patient = &self.bed.patient;
+                picture(patient)[..2] == self.before[..2]
+                    && (patient.runs("m3"), patient.data("m3")) == (false, None)
+                    && patient.voters().len() == 2
             }
             Some(Outcome::Undone) => {
                 run.past_return.is_none() && picture(&self.bed.patient) == self.before
@@ -435,6 +323,9 @@ fn is_whole(patient: &FakeTarget) -> bool {
 /// What a success leaves: a whole cluster; where members are only started again, most of them.
 fn is_repaired(run: &Run, patient: &FakeTarget) -> bool {
     let runs = ["m1", "m2", "m3"].iter().filter(|m| patient.runs(m)).count();
+    if run.plan.playbook.as_str() == "node-join-revert" {
+        return patient.voters().len() == 2 && !patient.runs("m3");
+    }
     is_whole(patient) || (run.plan.destroys == Destroys::Nothing && runs == 2)
 }
 
@@ -471,7 +362,7 @@ async fn every_playbook_succeeds_on_the_model_and_leaves_nothing_behind() {
         let (life, run) = case.live(three(), &[], Hurt::None).await;
         life.bed.show().await;
         assert_eq!((outcome(&run), life.parks), (Some(Outcome::Succeeded), 0), "{case:?}");
-        assert!(is_whole(&life.bed.patient));
+        assert!(is_whole(&life.bed.patient) != (case.playbook == "node-join-revert"), "{case:?}");
         life.bed.stop().await;
     }
 }

@@ -39,11 +39,14 @@ async fn assert_all_end(
     let (life, run) = life.until_end().await;
     life.assert_ended_well(&run, what).await;
     for name in OTHERS {
-        let ended = async |bed: &super::Bed| {
+        let rests = async |bed: &super::Bed| {
             let run = bed.runs_of(name).await.into_iter().next();
-            run.is_some_and(|run| outcome(&run) == Some(Outcome::Succeeded))
+            run.is_some_and(|run| run.finished.is_some() || run.parked.is_some())
         };
-        life.bed.until(1200, &format!("{name} is repaired, {what}"), ended).await;
+        life.bed.until(1200, &format!("the run of {name} rests, {what}"), rests).await;
+        let run = life.bed.runs_of(name).await.swap_remove(0);
+        let end = (&run.finished, &run.parked);
+        assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{name}, {what}: {end:?}");
     }
     for target in others.iter().chain([&life.bed.patient]) {
         assert!(is_whole(target), "{what}");
@@ -62,7 +65,10 @@ async fn a_kill_after_any_record_of_any_of_several_clusters_changes_nothing_abou
     // three times as many are made in all; of each stretch of eleven one is tried
     for n in (1..commits * 3).step_by(11) {
         let (life, others) = begin(n).await;
-        let (life, run) = life.until_gate().await;
+        let (mut life, run) = life.until_gate().await;
+        if run.is_some() {
+            life.bed = life.bed.crash().await; // or the gate would shut on the others, and nobody open it
+        }
         let what = format!("killed after commit {n}");
         assert_all_end(life, &others, &expected, &what).await;
         if run.is_some() {

@@ -248,7 +248,7 @@ async fn hash_of_snapshot(
 
 /// Starts it, and once more where it had to be compacted: until then it tells from memory what it hashed
 /// before.
-async fn hash_of_copy(
+pub(super) async fn hash_of_copy(
     cluster: &Cluster,
     copy: &Copy,
     lock: &File,
@@ -258,9 +258,10 @@ async fn hash_of_copy(
     let failed = |trouble: Trouble| trouble.failure(&what);
     for _ in 0..2 {
         let own = lock.try_clone().map_err(|error| failure("locking", &copy.lock, &error))?;
-        let (_, endpoint, status) = copy.start(cluster, own).await?;
-        let mut api = Api::connect(&cluster.etcd, &endpoint, true, RAFT).await.map_err(failed)?;
-        let (hash, is) = api.hash_kv(at, &status).await.map_err(failed)?;
+        let started = copy.start_held(cluster, own).await?;
+        let api = Api::connect(&cluster.etcd, &started.endpoint, true, RAFT).await;
+        let mut api = api.map_err(failed)?;
+        let (hash, is) = api.hash_kv(at, &started.status).await.map_err(failed)?;
         if is == compacted {
             return Ok(hash);
         }

@@ -121,6 +121,7 @@ fn told(places: &Places, name: &str, force: bool) -> Copy {
         log: places.backups().join(if force { "force.log" } else { "forced.log" }),
         lock: places.backups().join("force.lock"),
         force,
+        company: None,
     }
 }
 

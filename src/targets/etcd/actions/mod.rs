@@ -1,6 +1,7 @@
 //! The actions of the catalogue that are about etcd, one file per family.
 
 mod assess;
+mod backup;
 mod choose;
 mod claim;
 mod compare;
@@ -8,6 +9,7 @@ mod diagnose;
 pub(crate) mod force;
 mod leader;
 pub(crate) mod membership;
+mod rehearse;
 mod restore;
 mod scratch;
 mod snapshot;
@@ -36,6 +38,10 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(snapshot::Snapshot::new()),
         Box::new(scratch::ScratchStart::new()),
         Box::new(scratch::ScratchStop::new()),
+        Box::new(backup::Keep::new()),
+        Box::new(backup::Take::new()),
+        Box::new(rehearse::Verify::new()),
+        Box::new(rehearse::Drill::new()),
         Box::new(force::MayForce::new()),
         Box::new(restore::RestoreSnapshot::new()),
         Box::new(membership::AddLearner::new()),

@@ -21,7 +21,7 @@ use crate::{
             files::{self, blocking, exists},
             places::{Places, place},
             run::BULK,
-            service::must_be_gone,
+            service::{make_data_dir, must_be_gone},
         },
     },
 };
@@ -165,6 +165,7 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
     let held = tool::snapshot_status(cluster, &snapshot).await?;
 
     let (dir, wal) = (places.beside(to), places.wal_beside(to));
+    make_data_dir(member).await?; // a backup may be restored to a new disk
     empty(member, &places, to).await?;
     let (member_id, cluster_id, revision) = if is_forced(on) {
         force::make(on, &places, held.revision).await?

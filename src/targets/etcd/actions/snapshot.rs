@@ -57,23 +57,7 @@ impl Snapshot {
                     "Which process is read: the member itself (default) or its scratch copy.",
                 ),
             ],
-            output: Type::record([
-                ("path", Type::Str),
-                ("revision", Type::Int),
-                ("hash", Type::Str),
-                ("keys", Type::Int),
-                ("bytes", Type::Int),
-                ("sha256", Type::Str),
-                ("of", Type::Str),
-                ("member_id", ID),
-                ("cluster_id", ID),
-                ("version", Type::Str),
-                ("index", Type::Int),
-                ("term", Type::Int),
-                ("hash_kv", Type::Int),
-                ("compact_revision", Type::Int),
-                ("why_not", Type::Str),
-            ]),
+            output: output(),
             timeout: BULK,
             ..ActionSpec::new(
                 "etcd.snapshot",
@@ -101,6 +85,28 @@ impl Action for Snapshot {
         let to = places.snapshot();
         vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
     }
+}
+
+/// What is told of a snapshot.
+pub(super) fn output() -> Type {
+    Type::record([
+        ("path", Type::Str),
+        ("revision", Type::Int),
+        ("hash", Type::Str),
+        ("keys", Type::Int),
+        ("bytes", Type::Int),
+        ("sha256", Type::Str),
+        ("of", Type::Str),
+        ("member_id", ID),
+        ("cluster_id", ID),
+        ("version", Type::Str),
+        ("index", Type::Int),
+        ("term", Type::Int),
+        ("hash_kv", Type::Int),
+        ("compact_revision", Type::Int),
+        ("why_not", Type::Str),
+        ("backup_of", Type::Str),
+    ])
 }
 
 /// Takes and verifies it.

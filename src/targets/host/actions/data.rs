@@ -81,7 +81,10 @@ impl Action for DataCopy {
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (places, to) = (on.places()?, place(on.call, "to", &COPIES)?);
-            must_be_gone(on.member()?).await?;
+            // One pod of a set cannot be stopped by itself. What it writes meanwhile fails the comparison.
+            if on.cluster.etcd.stateful_set().is_none() || to != "scratch" {
+                must_be_gone(on.member()?).await?;
+            }
             blocking(move |stop| data_copy(&places, to, stop)).await
         })
     }
@@ -118,6 +121,11 @@ impl DataOut {
 impl Action for DataOut {
     fn spec(&self) -> &ActionSpec {
         &self.0
+    }
+
+    fn without_volume(&self) -> Option<Done> {
+        let output = Value::map([("path", Value::str("")), ("moved", Value::list(Vec::new()))]);
+        Some(Done { output, changed: false })
     }
 
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {

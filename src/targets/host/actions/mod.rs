@@ -4,6 +4,7 @@
 mod args;
 mod data;
 mod diagnose;
+mod halt;
 mod kill;
 mod log;
 mod look;
@@ -32,6 +33,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(kill::Kill::new()),
         Box::new(look::ServiceLook::new()),
         Box::new(restart::Restart::new()),
+        Box::new(halt::Halt::new()),
         Box::new(diagnose::Diagnose::new()),
         Box::new(manifest::Manifest::out()),
         Box::new(manifest::Manifest::back()),

@@ -10,7 +10,9 @@ use crate::{
         host::{API_SERVER, KUBELET, evidence::Off},
         inventory::{HostService, Member, Service},
         rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+            action::{
+                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed,
+            },
             expr::{Type, Value},
         },
     },
@@ -26,6 +28,12 @@ use crate::{
     },
 };
 
+/// The arguments that name a service.
+pub(super) fn args() -> Vec<ArgSpec> {
+    let help = "The service as the inventory calls it: kubelet, runtime, api_server.";
+    vec![arg("host", ArgType::Host, "The host."), arg("service", ArgType::Text, help)]
+}
+
 /// `host.service.restart`.
 #[derive(Debug)]
 pub(super) struct Restart(ActionSpec);
@@ -33,14 +41,7 @@ pub(super) struct Restart(ActionSpec);
 impl Restart {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![
-                arg("host", ArgType::Host, "The host."),
-                arg(
-                    "service",
-                    ArgType::Text,
-                    "The service as the inventory calls it: kubelet, runtime, api_server.",
-                ),
-            ],
+            args: args(),
             output: Type::record([("pid", Type::Int), ("at", Type::Time)]),
             timeout: std::time::Duration::from_mins(3),
             stateless: true,
@@ -127,7 +128,7 @@ fn service_of(on: On<'_>) -> Result<&HostService, Failure> {
     node::service(on.cluster, on.host()?, on.call.text("service").unwrap_or_default())
 }
 
-fn unit_of(on: On<'_>) -> Result<&str, Failure> {
+pub(super) fn unit_of(on: On<'_>) -> Result<&str, Failure> {
     match service_of(on)? {
         HostService::Unit(name) => Ok(name),
         HostService::Pod(manifest) => {
@@ -156,7 +157,7 @@ fn must_be_wanted(host: &HostName, shown: &Shown, old: Option<Identity>) -> Resu
 
 /// A member has rules of its own, and is passed by no other name: not by an alias, and not by a service that
 /// has an etcd in it.
-async fn must_be_no_members(on: On<'_>, shown: &Shown) -> Result<(), Failure> {
+pub(super) async fn must_be_no_members(on: On<'_>, shown: &Shown) -> Result<(), Failure> {
     let host = on.host()?;
     for member in on.cluster.etcd.members.iter().filter(|member| member.host == *host) {
         if is_of(member, shown).await {
@@ -188,7 +189,7 @@ async fn is_of(member: &Member, shown: &Shown) -> bool {
             let own = unit::shown(&own.name, STATUS).await;
             own.is_ok_and(|own| own.id() == shown.id())
         }
-        Service::Command(_) | Service::StaticPod(_) => {
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => {
             let process = service::status(member, STATUS).await.ok().flatten();
             let own = shown.processes(STATUS).await.unwrap_or_default();
             process.is_some_and(|process| own.contains(&process.pid))

@@ -66,6 +66,7 @@ impl Limits {
                 }
             }
             Service::StaticPod(manifest) => self.path(manifest),
+            Service::StatefulSet(_) => Ok(()),
             Service::Command(Commands { start, stop, status, mask, unmask, is_masked }) => {
                 let some = [mask, unmask, is_masked].into_iter().flatten();
                 let mut programs = [start, stop, status].into_iter().chain(some);

@@ -105,7 +105,7 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
             " Either that process has ended (a stale pid file): let the command print nothing then. Or",
         ),
         Service::Systemd(unit) => (format!("systemd names, for {} of {name},", unit.name), ""),
-        Service::StaticPod(_) => (format!("the pod of {name} has"), ""),
+        Service::StaticPod(_) | Service::StatefulSet(_) => (format!("the pod of {name} has"), ""),
     };
     let message = format!(
         "{who} process {pid} {when}, and /proc does not show it: whether the member runs is unknown.{stale} \
@@ -114,11 +114,18 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
     Failure::new(ErrorKind::Tool, message)
 }
 
+/// Beside the volume of a pod only the lock on its database tells whether it runs, and nothing starts it.
+fn not_by_a_host(member: &Member) -> Failure {
+    let message = format!("{} is a pod of a stateful set, which no host manages", member.name);
+    Failure::new(ErrorKind::Invalid, message).before_any_change()
+}
+
 /// Asks once.
 pub(super) async fn says(member: &Member, limit: Duration) -> Result<Says, Failure> {
     match &member.service {
         Service::Command(commands) => command::says(&member.name, commands, limit).await,
         Service::Systemd(unit) => systemd::says(unit, limit).await,
+        Service::StatefulSet(_) => Ok(Says::Nothing),
         Service::StaticPod(home) => static_pod::says(member, home, limit).await,
     }
 }
@@ -136,6 +143,7 @@ pub(super) async fn start(
             command::start(commands, flags, limit).await
         }
         Service::Systemd(unit) => systemd::start(unit, args, limit).await,
+        Service::StatefulSet(_) => Err(not_by_a_host(member)),
         Service::StaticPod(home) => static_pod::start(member, home, args).await,
     }
 }
@@ -143,7 +151,7 @@ pub(super) async fn start(
 /// Where a start would tell it to be a cluster of its own; what a command will do, nobody can read.
 pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
     match &member.service {
-        Service::Command(_) => Ok(None),
+        Service::Command(_) | Service::StatefulSet(_) => Ok(None),
         Service::Systemd(unit) => systemd::forces(unit).await,
         Service::StaticPod(home) => static_pod::forces(home).await,
     }
@@ -155,6 +163,7 @@ pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
     match &member.service {
         Service::Command(commands) => command::stop(commands).await,
         Service::Systemd(unit) => systemd::stop(unit).await.map(|()| true),
+        Service::StatefulSet(_) => Err(not_by_a_host(member)),
         Service::StaticPod(home) => static_pod::stop(member, home).await.map(|()| true),
     }
 }
@@ -163,7 +172,7 @@ pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
 /// before it does.
 pub(super) async fn told_by_stop(member: &Member, pid: u32) -> Result<Vec<u32>, Failure> {
     let mut pids = match &member.service {
-        Service::Command(_) | Service::StaticPod(_) => Vec::new(),
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Vec::new(),
         Service::Systemd(unit) => systemd::processes(unit).await?,
     };
     if !pids.contains(&pid) {
@@ -182,6 +191,7 @@ pub(super) async fn mask(
         Service::Command(_) if masked == Some(true) => Ok(false),
         Service::Command(commands) => command::mask(commands.mask.as_ref()).await,
         Service::Systemd(unit) => Ok(systemd::mask(unit, run).await? && masked != Some(true)),
+        Service::StatefulSet(_) => Err(not_by_a_host(member)),
         Service::StaticPod(home) => Ok(static_pod::mask(home, run).await? && masked != Some(true)),
     }
 }
@@ -190,7 +200,7 @@ pub(super) async fn mask(
 /// it so, and no person wants it off.
 pub(super) async fn left_by(member: &Member, run: RunId) -> Result<Option<String>, Failure> {
     let by = match &member.service {
-        Service::Command(_) => None,
+        Service::Command(_) | Service::StatefulSet(_) => None,
         Service::Systemd(unit) => systemd::blocked_by(unit).await?,
         Service::StaticPod(home) => static_pod::blocked_by(home).await?,
     };
@@ -200,7 +210,7 @@ pub(super) async fn left_by(member: &Member, run: RunId) -> Result<Option<String
 /// Takes away what a run left on a member that runs; in words, what that was.
 pub(crate) async fn sweep(member: &Member) -> Result<Option<String>, Failure> {
     match &member.service {
-        Service::Command(_) => Ok(None),
+        Service::Command(_) | Service::StatefulSet(_) => Ok(None),
         Service::Systemd(unit) => systemd::sweep(unit).await,
         Service::StaticPod(home) => static_pod::sweep(home).await,
     }
@@ -213,6 +223,7 @@ pub(super) async fn unmask(member: &Member, masked: Option<bool>) -> Result<bool
         Service::Command(_) if masked == Some(false) => Ok(false),
         Service::Command(commands) => command::mask(commands.unmask.as_ref()).await,
         Service::Systemd(unit) => systemd::unmask(unit).await,
+        Service::StatefulSet(_) => Err(not_by_a_host(member)),
         Service::StaticPod(home) => static_pod::unmask(home).await,
     }
 }
@@ -220,7 +231,7 @@ pub(super) async fn unmask(member: &Member, masked: Option<bool>) -> Result<bool
 /// Whether a person put a mask on it that no command of the inventory puts back.
 pub(super) async fn masked_by_hand(member: &Member) -> Result<bool, Failure> {
     match &member.service {
-        Service::Command(_) | Service::StaticPod(_) => Ok(false),
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(false),
         Service::Systemd(unit) => systemd::masked_by_hand(unit).await,
     }
 }
@@ -228,7 +239,7 @@ pub(super) async fn masked_by_hand(member: &Member) -> Result<bool, Failure> {
 /// Has a mask of ours stand for such a one, so that its manager reads the service again.
 pub(super) async fn take_over(member: &Member, run: RunId) -> Result<(), Failure> {
     match &member.service {
-        Service::Command(_) | Service::StaticPod(_) => Ok(()),
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(()),
         Service::Systemd(unit) => systemd::take_over(unit, run).await,
     }
 }
@@ -236,7 +247,7 @@ pub(super) async fn take_over(member: &Member, run: RunId) -> Result<(), Failure
 /// Puts such a one; with a mask of ours beside it or without.
 pub(super) async fn mask_by_hand(member: &Member, and_ours: Option<RunId>) -> Result<(), Failure> {
     match &member.service {
-        Service::Command(_) | Service::StaticPod(_) => Ok(()),
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(()),
         Service::Systemd(unit) => systemd::mask_by_hand(unit, and_ours).await,
     }
 }
@@ -246,6 +257,7 @@ pub(crate) async fn masked(service: &Service, limit: Duration) -> Result<Option<
     match service {
         Service::Command(commands) => command::masked(commands, limit).await,
         Service::Systemd(unit) => systemd::masked(unit, limit).await.map(Some),
+        Service::StatefulSet(_) => Ok(None),
         Service::StaticPod(home) => static_pod::masked(home, limit).await.map(Some),
     }
 }
@@ -253,7 +265,7 @@ pub(crate) async fn masked(service: &Service, limit: Duration) -> Result<Option<
 /// Whether its manager leaves it alone at boot; nothing where that cannot be told.
 pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
     match &member.service {
-        Service::Command(_) | Service::StaticPod(_) => Ok(None),
+        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(None),
         Service::Systemd(unit) => systemd::disabled(unit).await.map(Some),
     }
 }
@@ -261,7 +273,7 @@ pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
 /// Why its manager could not start it now, where that is known.
 pub(super) async fn unstartable(member: &Member) -> Option<String> {
     match &member.service {
-        Service::Command(_) | Service::Systemd(_) => None,
+        Service::Command(_) | Service::Systemd(_) | Service::StatefulSet(_) => None,
         Service::StaticPod(_) => static_pod::unstartable().await,
     }
 }
@@ -270,7 +282,7 @@ pub(super) async fn unstartable(member: &Member) -> Option<String> {
 /// that may follow a sentence.
 pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Failure> {
     match &member.service {
-        Service::Command(_) => Ok(String::new()),
+        Service::Command(_) | Service::StatefulSet(_) => Ok(String::new()),
         Service::Systemd(unit) => systemd::fits(unit, limit).await,
         Service::StaticPod(home) => static_pod::fits(home, limit).await.map(|()| String::new()),
     }
@@ -279,7 +291,7 @@ pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Fai
 /// Why nothing runs, in words that may follow a sentence; empty where nobody can say.
 pub(super) async fn why(member: &Member) -> String {
     match &member.service {
-        Service::Command(_) => String::new(),
+        Service::Command(_) | Service::StatefulSet(_) => String::new(),
         Service::Systemd(unit) => systemd::why(unit).await,
         Service::StaticPod(_) => static_pod::why().await,
     }
@@ -294,13 +306,14 @@ pub(super) async fn set_args(
     match &member.service {
         Service::Command(_) => Ok(false),
         Service::Systemd(unit) => systemd::set_args(unit, args).await,
+        Service::StatefulSet(_) => Err(not_by_a_host(member)),
         Service::StaticPod(home) => static_pod::set_args(member, home, args).await,
     }
 }
 
 /// Makes its data directory where that is missing or a new volume, and its manager tells whose it has to be: on a
 /// new disk all is root's.
-pub(super) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
+pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(()) };
     let dir = member.data_dir.clone();
     if files::blocking(move |_| Ok(files::exists(&dir)? && !super::mounts::is_new_volume(&dir)))
@@ -327,6 +340,7 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
     let commands = match &member.service {
         Service::Command(commands) => commands,
         Service::Systemd(unit) => return Some(systemd::typed(unit, verb)),
+        Service::StatefulSet(_) => return None,
         Service::StaticPod(home) => return Some(static_pod::typed(home, verb)),
     };
     let argv = match verb {
@@ -359,7 +373,7 @@ pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Opti
              the inventory",
             unit.name
         ),
-        Service::StaticPod(_) => format!(
+        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
             "the pod of {name} runs process {pid}, which does not use the data of {name}: `data_dir` in the \
              inventory is the directory on the host, the `hostPath` of its manifest"
         ),
@@ -402,7 +416,7 @@ pub(crate) async fn hidden(member: &Member, limit: Duration) -> Option<String> {
              else. Stop it, or correct `service` in the inventory",
             unit.name
         ),
-        Service::StaticPod(_) => format!(
+        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
             "no pod runs {name}, and a process holds the lock on its database: it was started by something else. \
              Stop it, or correct `service` in the inventory"
         ),

@@ -13,9 +13,12 @@ use super::{
     workload,
 };
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
-        expr::{Type, Value},
+    domain::{
+        base::id::RunId,
+        rules::{
+            action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+            expr::{Type, Value},
+        },
     },
     targets::{
         action::{Action, Doing, On, done},
@@ -237,23 +240,29 @@ impl Action for Resume {
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
-        Box::pin(async move {
-            let (run, mut all) = (on.call.run.to_string(), Vec::new());
-            for deployer in &DEPLOYERS {
-                match deployer.list(on, "").await {
-                    Ok(found) => {
-                        for one in found {
-                            all.push(unmark(&one, &run).await);
-                        }
-                    }
-                    Err(failure) => all.push(Err(failure)),
-                }
-            }
-            all.into_iter().try_fold(false, |changed, one| Ok(changed | one?)).map(done)
-        })
+        Box::pin(async move { resume(on, on.call.run).await.map(done) })
     }
 
     fn commands(&self, _: On<'_>) -> Vec<String> {
         vec!["resume Argo CD and Flux [where this run paused them]".to_owned()]
     }
+}
+
+/// Takes back the pauses of a run, as many as can be; whether there were any.
+pub(in crate::targets::kubernetes) async fn resume(
+    on: On<'_>,
+    run: RunId,
+) -> Result<bool, Failure> {
+    let (run, mut all) = (run.to_string(), Vec::new());
+    for deployer in &DEPLOYERS {
+        match deployer.list(on, "").await {
+            Ok(found) => {
+                for one in found {
+                    all.push(unmark(&one, &run).await);
+                }
+            }
+            Err(failure) => all.push(Err(failure)),
+        }
+    }
+    all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
 }

@@ -35,7 +35,7 @@ fn patch(marks: &[(&str, Option<&str>)], ours: &BTreeMap<String, String>) -> Opt
 }
 
 /// Puts those that are not there, and reads the object back: all are in force on what is returned.
-pub(super) async fn mark(
+pub(in crate::targets::kubernetes) async fn mark(
     subject: &Subject,
     marks: &[(&str, &str)],
     run: &str,
@@ -61,7 +61,10 @@ pub(super) async fn mark(
 }
 
 /// Takes off those that this run put there.
-pub(super) async fn unmark(subject: &Subject, run: &str) -> Result<bool, Failure> {
+pub(in crate::targets::kubernetes) async fn unmark(
+    subject: &Subject,
+    run: &str,
+) -> Result<bool, Failure> {
     let take_off = |object: &Json| {
         let (own, others): (BTreeMap<_, _>, _) =
             owners(object, OURS).into_iter().partition(|(_, owner)| owner == run);

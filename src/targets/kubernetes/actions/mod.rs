@@ -7,20 +7,21 @@ mod checks;
 mod cordon;
 mod delete;
 mod drain;
-mod gitops;
+pub(super) mod gitops;
 mod healers;
 mod health_checks;
 mod hold;
+mod joining;
 mod kured;
 mod lease;
 mod machine;
 mod machine_check;
 mod manifest;
-mod marks;
+pub(super) mod marks;
 mod node_check;
 mod pods;
 mod rollout;
-mod subject;
+pub(super) mod subject;
 mod taint;
 mod upgrade;
 mod workload;
@@ -41,6 +42,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(apply::Diff::new()),
         Box::new(apply::Apply::new()),
         Box::new(delete::Delete::new()),
+        Box::new(joining::Read::new()),
+        Box::new(joining::Forget::new()),
         Box::new(healers::Pause::new()),
         Box::new(healers::Resume::new()),
         Box::new(health_checks::Pause::new()),

@@ -28,10 +28,10 @@ pub(super) fn uid() -> ArgSpec {
 }
 
 /// A node, or another object, and the server that told of it.
-pub(super) struct Subject {
-    pub(super) server: Server,
-    pub(super) path: String,
-    pub(super) object: Json,
+pub(in crate::targets::kubernetes) struct Subject {
+    pub(in crate::targets::kubernetes) server: Server,
+    pub(in crate::targets::kubernetes) path: String,
+    pub(in crate::targets::kubernetes) object: Json,
 }
 
 impl Subject {
@@ -102,7 +102,10 @@ impl Subject {
 }
 
 /// An annotation of an object.
-pub(super) fn annotation<'o>(object: &'o Json, key: &str) -> Option<&'o str> {
+pub(in crate::targets::kubernetes) fn annotation<'o>(
+    object: &'o Json,
+    key: &str,
+) -> Option<&'o str> {
     object["metadata"]["annotations"][key].as_str()
 }
 
@@ -125,7 +128,7 @@ pub(super) fn owned(owners: &BTreeMap<String, String>) -> Json {
 }
 
 /// A command of kubectl about what a call names, as a person would type it.
-pub(super) fn kubectl(words: &[&str]) -> String {
+pub(in crate::targets::kubernetes) fn kubectl(words: &[&str]) -> String {
     let words = ["kubectl"].iter().chain(words);
     run::typed(&words.map(|word| (*word).to_owned()).collect::<Vec<_>>())
 }

@@ -1,0 +1,167 @@
+# No member has data that could be kept. The last resort, by hand and always with a question:
+#
+#   quorate run etcd-restore-backup --cluster NAME --reason … [--set backup=RUN]
+#
+#   find the backups - choose the newest - ASK - fence all - restore beside - swap
+#   ============ point of no return: start the one restored member ============
+#   prove it - record the loss - add the others, one at a time - compare all
+#
+# All that was written since the backup is lost: the question says from when it is, and how many revisions that is at
+# least. It is refused while any voter lives, or may come back: where data is there and of no use, stop the member and
+# say so (`quorate attest --despite-data`). That data is moved aside, not deleted.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: etcd-restore-backup
+  description: Rebuild etcd from its newest backup when no member has survived.
+spec:
+  destroys: data
+  params:
+    backup: {type: string, default: ""}                    # the run of etcd-backup that made it; else the newest
+    bump: {type: int, default: 1000000000, min: 1000000}
+    max_lag: {type: int, default: 100, min: 0}
+  timeout: 1h
+  steps:
+    - name: evidence
+      etcd.assess: {}
+    - name: no_survivor
+      expect:
+        that: 'etcd.voters.all(m, has(etcd.members[m].permanence))'
+        message: "A voter lives, or may come back, and holds more than any backup: etcd-rebuild-hosts starts from that. Nothing was changed."
+    - name: claim
+      etcd.claim: {}
+      finally: [{etcd.unclaim: {}}]
+    - name: find
+      on_error: continue        # one host with a backup is enough
+      foreach:
+        in: 'etcd.voters.filter(m, etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable)'
+        as: m
+        do:
+          - name: backup
+            etcd.take_backup: {member: "${m}", backup: "${params.backup}"}
+    - name: any
+      expect:
+        that: 'size(steps.find.output) > 0'
+        message: 'No host that answers has a backup. ${steps.find.failed.map(m, m + ": " + steps.find.why[m]).join("; ")}.'
+    - name: choose
+      etcd.choose_survivor: {among: "${steps.find.output}", unread: "${steps.find.why}"}
+      register: chosen
+    - name: place
+      host.service.look: {member: "${chosen.member}"}
+    - name: can_start
+      expect:
+        that: '!has(steps.place.output.unstartable) && !has(steps.place.output.unwritable) && !has(etcd.members[chosen.member].unmounted)'
+        message: "${chosen.member} could not be started on what is restored: look at its service, and mount a disk for its data. Nothing was changed."
+
+    - name: ask
+      approve: {show: [evidence, loss, commands]}
+
+    - name: still_lost
+      expect:
+        that: 'etcd.verdict in ["lost", "single"] && etcd.voters.all(m, has(etcd.members[m].permanence))'
+        message: A voter is back. Nothing was fenced.
+    - name: fence
+      foreach:
+        in: '([chosen.member] + chosen.others).filter(m, hosts[hosts.of_member(m)].reachable)'
+        as: m
+        do:
+          - name: fence_mask
+            host.service.mask: {member: "${m}"}
+            undo: [{host.service.unmask: {member: "${m}"}}]
+          - name: fence_stop
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+            undo:
+              - host.service.unmask: {member: "${m}"}
+              - host.service.start: {member: "${m}"}
+                when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
+          - name: fence_data
+            etcd.data_out: {member: "${m}", to: old}
+            undo: [{etcd.data_in: {member: "${m}", from: old}}]
+          - name: fence_proof
+            host.service.look: {member: "${m}"}
+          - name: fence_holds
+            expect:
+              that: '!steps.fence_proof.output.running && steps.fence_proof.output.data != "present"'
+              message: "${m} runs or has data although it was fenced: somebody else is at work on it."
+    - name: fenced
+      expect:
+        that: 'chosen.others.all(m, m in steps.fence.output || etcd.members[m].permanence == "attested")'
+        message: A lost member's host does not answer, and nobody says that it is off. Power it off, then `quorate attest`.
+
+    - name: restore
+      etcd.restore:
+        member: "${chosen.member}"
+        snapshot: "${chosen.snapshot}"
+        to: new
+        bump: "${params.bump}"
+        peers: "${chosen.peers[chosen.member]}"
+      timeout: 10m
+      register: restored
+    - name: swap_in
+      etcd.data_in: {member: "${chosen.member}", from: new}
+      undo: [{etcd.data_out: {member: "${chosen.member}", to: new}}]
+    - name: release
+      host.service.unmask: {member: "${chosen.member}"}
+      undo: [{host.service.mask: {member: "${chosen.member}"}}]
+
+    # ===== Point of no return: from here clients may write to the new cluster. =====
+    - name: start
+      irreversible: true
+      host.service.start: {member: "${chosen.member}"}
+      timeout: 2m
+    - name: single
+      wait:
+        until: >-
+          size(etcd.voters) == 1
+          && etcd.members[chosen.member].leader
+          && etcd.members[chosen.member].id == restored.member_id
+          && etcd.members[chosen.member].revision >= restored.revision
+        for: 1s
+        timeout: 2m
+        poll: 500ms
+    - name: loss
+      record:
+        loss: {survivor: "${chosen}", rebuilt: "${restored}"}
+
+    - name: writable
+      call: {playbook: etcd-make-writable, with: {member: "${chosen.member}"}}
+
+    - name: rejoin
+      on_error: continue    # one bad host must not keep the others out; `verify` still fails
+      foreach:
+        in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable && (!has(steps.fence.output) || m in steps.fence.output))'
+        as: m
+        do:
+          - name: empty_stop
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+          - name: empty_data
+            etcd.data_out: {member: "${m}", to: failed}
+          - name: join
+            call:
+              playbook: etcd-join-member
+              with: {member: "${m}", source: "${chosen.member}", peers: "${chosen.peers[m]}", max_lag: "${params.max_lag}"}
+    - name: left_out
+      when: 'chosen.others.exists(m, !(m in steps.rejoin.output) && !(m in steps.rejoin.failed))'
+      record:
+        note: >-
+          Left out, for their hosts do not answer: ${chosen.others.filter(m, !(m in steps.rejoin.output)
+          && !(m in steps.rejoin.failed)).join(", ")}. When one is back, etcd-rejoin-member brings it in.
+    - name: compare
+      etcd.compare:
+        cluster_id: "${restored.cluster_id}"
+        ids: "${[restored.member_id] + steps.rejoin.output.map(m, steps.rejoin.output[m].join.add.id)}"
+      retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}   # a new voter may be silent for 7 s
+    - name: same
+      expect:
+        that: 'steps.compare.output.equal && steps.compare.output.sentinel_read'
+        message: Members differ, or others vote than were added. Stop clients, compare by hand; see `quorate runs`.
+    - name: still_writable
+      etcd.try_write: {}
+      retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
+
+  # All that answered are back. One that is left alone, the others left out, leads itself.
+  verify: >-
+    size(steps.rejoin.failed) == 0 && size(etcd.voters) == size(steps.rejoin.output) + 1
+    && (etcd.verdict == "healthy" || (size(etcd.voters) == 1 && etcd.members[chosen.member].leader))

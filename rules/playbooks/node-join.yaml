@@ -1,0 +1,121 @@
+# A host that is set up and not running becomes a node, and its member of the inventory, if it has one, a voter:
+#
+#   quorate run node-join --cluster NAME --set host=h4 --set node=n4 --reason …
+#
+#   look - ASK - hold its member - add it as a learner - start - promote - start the kubelet - wait until the node is ready
+#
+# There is no point of no return. Whatever fails, and wherever quorate is killed, all is taken back, the last step first,
+# each with a time of its own: the kubelet is stopped, and then its node deleted; a voter is removed by its id and then
+# stopped, a learner the other way round. Where one of these fails, the run parks before what may rest on it, and lists
+# that. What stays is said in the run: the member is masked, for empty it would begin a cluster of its own, and what it had
+# got lies in .quorate/<run>/failed.
+#
+# Certificates, kubeconfig and manifest are put there beforehand, by kubeadm's phases or whatever you use.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: node-join
+  description: Join a host as a node and as a member of etcd, or leave the cluster as it was.
+spec:
+  destroys: nothing
+  params:
+    host: {type: host, required: true}
+    node: {type: string, required: true}
+    max_lag: {type: int, default: 100, min: 0}
+  timeout: 1h
+  steps:
+    - name: claim
+      etcd.claim: {}
+      finally: [{etcd.unclaim: {}}]
+    - name: found
+      kubernetes.node: {host: "${params.host}", name: "${params.node}"}
+    - name: new
+      expect:
+        that: '!steps.found.output.there'
+        message: "There is a node ${params.node} already. Nothing was changed. If its join has failed: node-join-revert."
+    - name: kubelet
+      host.service.diagnose: {host: "${params.host}", service: kubelet}
+    - name: at_rest
+      expect:
+        that: '!steps.kubelet.output.running'
+        message: "A kubelet runs on ${params.host} already, perhaps as another node. Nothing was changed."
+    - name: member
+      foreach:
+        in: 'etcd.members.filter(m, etcd.members[m].host == params.host && !(m in etcd.voters))'
+        as: m
+        do:
+          - name: room_for_it
+            expect:
+              that: >-
+                etcd.verdict in ["healthy", "single"] && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
+              message: "The cluster is unhealthy, or another member is joining: etcd takes one at a time. Nothing was changed."
+          - name: unit
+            host.service.look: {member: "${m}"}
+          - name: blank         # a pod whose manifest is in place counts as running; without a kubelet it has no process
+            expect:
+              that: >-
+                (cluster.etcd.layout == "static_pods" ? !has(steps.unit.output.pid) : !steps.unit.output.running)
+                && steps.unit.output.data != "present" && !has(steps.unit.output.unwritable)
+                && !has(etcd.members[m].taken)
+                && (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
+              message: "${m} runs, has data, cannot write any, or was masked by somebody. Nothing was changed. etcd-rejoin-member puts old data aside."
+    - name: ask
+      approve: {show: [evidence, commands]}
+
+    - name: held
+      foreach:
+        in: 'steps.member.output.map(m, m)'
+        as: m
+        do:
+          - name: hold
+            host.service.mask: {member: "${m}"}
+            undo: [{host.service.mask: {member: "${m}"}}]
+          - name: no_pod        # of a static pod: its manifest is taken out of use
+            host.service.stop: {member: "${m}"}
+            undo: [{host.service.mask: {member: "${m}"}}]
+          - name: stays_held
+            record:
+              note: "Where this run is taken back, ${m} stays masked, and what it had got lies in .quorate/${run.id}/failed."
+    - name: kubelet_first       # it is what starts a static pod
+      when: 'cluster.etcd.layout == "static_pods"'
+      host.service.restart: {host: "${params.host}", service: kubelet}
+      retry: {attempts: 5, delay: 5s, on: [tool, timeout, unavailable]}
+      undo:
+        - host.service.halt: {host: "${params.host}", service: kubelet}
+        - kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
+          retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
+    - name: join
+      foreach:
+        in: 'steps.member.output.map(m, m)'
+        as: m
+        do:
+          # A learner is taken out by the call below. A voter is removed while it still votes, or two would be one
+          # without a quorum; its data goes only when that is done.
+          - name: joins
+            host.service.set_args: {member: "${m}", args: {initial-cluster-state: existing}}
+            undo:
+              - etcd.member_remove: {id: "${etcd.members[m].id}"}
+                when: 'm in etcd.voters'
+                retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+              - host.service.mask: {member: "${m}"}
+              - host.service.stop: {member: "${m}"}
+                timeout: 90s
+              - etcd.data_out: {member: "${m}", to: failed}
+              - host.service.reset_args: {member: "${m}"}
+          - name: voter
+            call:
+              playbook: etcd-join-member
+              with:
+                member: "${m}"
+                source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
+                max_lag: "${params.max_lag}"
+    - name: kubelet_last
+      when: 'cluster.etcd.layout != "static_pods"'
+      host.service.restart: {host: "${params.host}", service: kubelet}
+      retry: {attempts: 5, delay: 5s, on: [tool, timeout, unavailable]}
+      undo:
+        - host.service.halt: {host: "${params.host}", service: kubelet}
+        - kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
+          retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
+    - name: ready
+      wait: {until: 'nodes[params.node].ready', for: 3s, timeout: 5m, poll: 1s}

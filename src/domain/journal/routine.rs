@@ -1,0 +1,98 @@
+//! What became of the playbooks that are run from time to time: backups, drills.
+//!
+//! It is folded from their runs as these end, and outlives them: the age of the last backup must be known however
+//! long ago that was.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::{
+    base::time::Time,
+    rules::playbook::model::StepKind,
+    run::{event::Outcome, state::Run},
+};
+
+/// After how long at most one that did not succeed is tried again.
+const AGAIN: Duration = Duration::from_mins(15);
+
+/// What a run measured: fields of the output of an action that says so.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Figures {
+    /// The size of a backup.
+    pub backup_bytes: Option<u64>,
+    /// Milliseconds from a snapshot to a whole cluster.
+    pub recovery_ms: Option<u64>,
+    /// Revisions that the voter lacked which was furthest behind.
+    pub loss_revisions: Option<u64>,
+}
+
+/// The last runs of one playbook.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routine {
+    /// When the last one ended.
+    pub ended_at: Time,
+    /// When the last one began that succeeded.
+    pub succeeded_at: Option<Time>,
+    /// What that one measured.
+    pub figures: Figures,
+    /// The step at which the last one failed.
+    pub failed_at: Option<String>,
+}
+
+impl Routine {
+    /// Takes in a run that has just ended.
+    pub fn ended(&mut self, run: &Run) {
+        let Some((outcome, _, at)) = &run.finished else { return };
+        self.ended_at = *at;
+        match outcome {
+            Outcome::Succeeded => {
+                (self.succeeded_at, self.figures) = (Some(run.started_at), figures(run));
+                self.failed_at = None;
+            }
+            Outcome::Cancelled => {} // it made way
+            Outcome::Failed | Outcome::Undone | Outcome::Parked => {
+                let broken = run.steps.iter().filter(|(_, row)| row.stage.is_broken());
+                let last = broken.max_by_key(|(_, row)| (row.at, row.order));
+                let step = last.and_then(|(path, _)| run.plan.step(path));
+                self.failed_at = Some(step.map_or("verify", |step| &step.name).to_owned());
+            }
+        }
+    }
+
+    /// When the next one is due. What was made before the cluster was `rebuilt` is of another history.
+    pub fn due(&self, every: Duration, rebuilt: Option<Time>) -> Time {
+        let good = self.succeeded_at.filter(|at| rebuilt.is_none_or(|rebuilt| rebuilt <= *at));
+        // never one right after another: whatever else waits has its turn between them
+        let again = self.ended_at.after(every.min(AGAIN));
+        good.map_or(again, |at| at.after(every).max(again))
+    }
+}
+
+fn figures(run: &Run) -> Figures {
+    let measured = run.steps.iter().filter_map(|(path, row)| {
+        let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+        Figures::deserialize(row.output().filter(|_| call.traits.measures)?).ok()
+    });
+    measured.fold(Figures::default(), |all, one| Figures {
+        backup_bytes: all.backup_bytes.max(one.backup_bytes),
+        recovery_ms: all.recovery_ms.max(one.recovery_ms),
+        loss_revisions: all.loss_revisions.max(one.loss_revisions),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_failed_or_is_of_another_history_is_not_waited_out() {
+        let (at, every) = (|minutes: i64| Time(minutes * 60_000), Duration::from_hours(6));
+        let good = Routine { ended_at: at(1), succeeded_at: Some(at(0)), ..Routine::default() };
+        assert_eq!(good.due(every, None), at(360));
+        assert!(good.due(every, Some(at(100))) < at(100));
+        let failed = Routine { ended_at: at(361), failed_at: Some("save".into()), ..good };
+        assert_eq!(failed.due(every, None), at(376));
+        assert_eq!(failed.due(every, Some(at(100))), at(376));
+    }
+}

@@ -1,0 +1,53 @@
+//! Playbooks that a schedule has run, beside repairs.
+
+use std::{sync::Arc, time::Duration};
+
+use super::bed::{Bed, Setup, three};
+use crate::{
+    domain::{
+        inventory::{Cluster, Mode},
+        run::event::Outcome,
+    },
+    sim::{Ask, Fault, State, Wrong},
+};
+
+/// Backups are due every hour from now on, and each takes minutes.
+async fn schedule(bed: &Bed) {
+    let slow = Wrong::Late(Duration::from_mins(3));
+    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.verify_snapshot", slow).from(1));
+    let (cluster, target) = bed.clusters[0].clone();
+    let schedule = vec![("etcd-backup".into(), Duration::from_hours(1))];
+    let cluster = Cluster { schedule, ..Cluster::clone(&cluster) };
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+}
+
+async fn ends(bed: &Bed) -> Vec<(String, Option<Outcome>)> {
+    let runs = bed.runs().await.into_iter();
+    runs.map(|run| (run.plan.playbook.to_string(), run.finished.map(|(end, ..)| end))).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_gives_way_to_a_repair_and_is_made_after_it() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    schedule(&bed).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    bed.pass(2400).await;
+    let wanted = [
+        ("etcd-backup", Outcome::Cancelled),
+        ("etcd-rebuild-hosts", Outcome::Succeeded),
+        ("etcd-backup", Outcome::Succeeded),
+    ];
+    assert_eq!(ends(&bed).await, wanted.map(|(name, end)| (name.to_owned(), Some(end))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_incident_that_would_run_nothing_keeps_no_backup_away() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Observe)).await;
+    bed.patient.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.pass(1200).await;
+    schedule(&bed).await;
+    bed.pass(600).await;
+    assert_eq!(ends(&bed).await, [("etcd-backup".to_owned(), Some(Outcome::Succeeded))]);
+}

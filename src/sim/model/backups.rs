@@ -1,0 +1,41 @@
+//! Backups and rehearsals.
+
+use super::{done, etcd::told, machine, name, refused};
+use crate::{
+    domain::rules::{
+        action::{Call, Done, ErrorKind, Failure},
+        expr::Value,
+    },
+    sim::world::World,
+};
+
+/// The place of the newest backup: on another disk than the data.
+const KEPT: &str = "/kept";
+
+pub(in crate::sim) fn back_up(world: &mut World, member: &str) {
+    if let Some(machine) = world.machines.get_mut(member) {
+        machine.places.extend(machine.data.clone().map(|data| (KEPT.to_owned(), data)));
+    }
+}
+
+pub(super) fn keep(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let places = &mut machine(world, call)?.places;
+    let snapshot = places.remove(&format!("/snapshot/{}", name(call)));
+    places.extend(snapshot.map(|data| (KEPT.to_owned(), data)));
+    let (bytes, removed) = (("backup_bytes", Value::Int(20_480)), ("removed", Value::Int(0)));
+    Ok(done([("path", Value::str(KEPT)), bytes, removed], true))
+}
+
+pub(super) fn take(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let places = &mut machine(world, call)?.places;
+    let data = places.get(KEPT).cloned();
+    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "there is no backup"))?;
+    places.insert(format!("/snapshot/{}", name(call)), data.clone());
+    let fields = told(call, &data).into_iter().chain([("backup_of", Value::str("before"))]);
+    Ok(Done { output: Value::map(fields), changed: true })
+}
+
+pub(super) fn rehearse(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    machine(world, call)?;
+    Ok(done([("recovery_ms", Value::Int(7_000)), ("loss_revisions", Value::Int(0))], false))
+}

@@ -1,0 +1,54 @@
+//! A stateful set, whose pods are the machines of the model. Its template is what all of them are started with.
+
+use super::{done, host, machine, name, refused};
+use crate::{
+    domain::{
+        base::id::MemberName,
+        rules::{
+            action::{Call, Done, ErrorKind, Failure},
+            expr::Value,
+        },
+    },
+    sim::world::World,
+};
+
+pub(super) fn look(world: &World, call: &Call) -> Done {
+    let others = world.order.iter().filter(|one| Some(one.as_str()) != call.text("around"));
+    let names: Vec<&str> = others.map(MemberName::as_str).collect();
+    let turns = |names: Vec<&str>| {
+        Value::map(
+            (1..).zip(names).map(|(turn, name)| (format!("{turn}-{name}"), Value::str(name))),
+        )
+    };
+    let inward = turns(names.iter().rev().copied().collect());
+    let [namespace, own] = ["namespace", "name"].map(|key| (key, Value::str("etcd")));
+    done([namespace, own, ("inward", inward), ("outward", turns(names))], false)
+}
+
+pub(super) fn open(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let there = machine(world, call)?.directory;
+    Ok(done([("there", Value::Bool(there))], there))
+}
+
+pub(super) fn set_args(world: &mut World, joins: bool) -> Done {
+    let args = joins.then(|| [("initial-cluster-state".to_owned(), "existing".to_owned())].into());
+    let changed = world.machines.values().any(|machine| machine.args != args);
+    world.machines.values_mut().for_each(|machine| machine.args.clone_from(&args));
+    done([], changed)
+}
+
+pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    if let Some(other) = call.text("beside") {
+        if world.machines.get(other).is_none_or(|other| other.process.is_none()) {
+            return Err(refused(
+                ErrorKind::Timeout,
+                &format!("{} has nobody beside it", name(call)),
+            ));
+        }
+        let own = machine(world, call)?;
+        if own.data.is_none() && own.args.is_none() {
+            return Ok(done([], true)); // it crashes again and again
+        }
+    }
+    host::start(world, call).map(|started| done([], started.changed))
+}

@@ -1,0 +1,156 @@
+//! `etcd.keep_backup` and `etcd.take_backup`: a snapshot becomes a backup, and a backup this run's snapshot.
+
+use std::fs;
+
+use super::{rehearse::tidy, snapshot};
+use crate::{
+    domain::rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
+    },
+    targets::{
+        action::{Action, Doing, On, arg, member, optional},
+        etcd::backups::{Note, Shelf},
+        host::{
+            files::{self, blocking},
+            run::BULK,
+        },
+    },
+};
+
+/// `etcd.keep_backup`.
+#[derive(Debug)]
+pub(super) struct Keep(ActionSpec);
+
+impl Keep {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![member(), arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")],
+            output: Type::record([
+                ("path", Type::Str),
+                ("backup_bytes", Type::Int),
+                ("removed", Type::Int),
+            ]),
+            measures: true,
+            ..ActionSpec::new(
+                "etcd.keep_backup",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Keeps this run's snapshot as a backup, and removes those beyond etcd.backups.keep and max_age.",
+            )
+        })
+    }
+}
+
+impl Action for Keep {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let (backups, places) = (Shelf::of(on.cluster, on.member()?), on.places()?);
+            let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
+            let bytes = snapshot.get("bytes").cloned();
+            let bytes = bytes.ok_or_else(|| {
+                Failure::new(ErrorKind::Invalid, "snapshot is not the output of etcd.snapshot")
+            })?;
+            let (run, at) = (on.call.run, on.call.started_at);
+            let note = Note { run, at, snapshot: snapshot.to_json() };
+            blocking(move |_| {
+                backups.put(&places.snapshot(), &note)?;
+                tidy(&places)?;
+                let removed = i64::try_from(backups.thin(run, at)?).unwrap_or(i64::MAX);
+                let output = Value::map([
+                    ("path", Value::str(backups.file(run).to_string_lossy())),
+                    ("backup_bytes", bytes),
+                    ("removed", Value::Int(removed)),
+                ]);
+                Ok(Done { output, changed: true })
+            })
+            .await
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let (Ok(member), Ok(places)) = (on.member(), on.places()) else { return Vec::new() };
+        let to = Shelf::of(on.cluster, member).file(on.call.run);
+        vec![format!("mv {} {}", places.snapshot().display(), to.display())]
+    }
+}
+
+/// `etcd.take_backup`.
+#[derive(Debug)]
+pub(super) struct Take(ActionSpec);
+
+impl Take {
+    pub(super) fn new() -> Self {
+        let help = "The id of the run that made it; where that is empty, the newest that is whole.";
+        Self(ActionSpec {
+            args: vec![member(), optional("backup", ArgType::Text, help)],
+            output: snapshot::output(),
+            replaces_survivor: true,
+            is_shown: true,
+            timeout: BULK,
+            ..ActionSpec::new(
+                "etcd.take_backup",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Makes a backup on the member's host this run's snapshot, after reading all of it.",
+            )
+        })
+    }
+}
+
+impl Action for Take {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(take(on))
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let (Ok(member), Ok(places)) = (on.member(), on.places()) else { return Vec::new() };
+        let from = Shelf::of(on.cluster, member).dir;
+        vec![format!("cp {}/<backup>.db {}", from.display(), places.snapshot().display())]
+    }
+}
+
+async fn take(on: On<'_>) -> Result<Done, Failure> {
+    let (shelf, places) = (Shelf::of(on.cluster, on.member()?), on.places()?);
+    let wanted = on.call.text("backup").unwrap_or_default().to_owned();
+    blocking(move |stop| {
+        let mut spoilt = 0;
+        for note in shelf.notes()? {
+            if !wanted.is_empty() && note.run.to_string() != wanted {
+                continue;
+            }
+            if !shelf.is_whole(&note, stop)? {
+                spoilt += 1;
+                continue;
+            }
+            let (from, to) = (shelf.file(note.run), places.snapshot());
+            files::make_dir(places.backups())?;
+            files::remove_own(&to)?;
+            fs::hard_link(&from, &to)
+                .or_else(|_| fs::copy(&from, &to).map(drop))
+                .map_err(|error| files::failure("copying", &from, &error))?;
+            let newer =
+                if spoilt == 0 { String::new() } else { format!("; {spoilt} newer are spoilt") };
+            let mut told = note.snapshot;
+            told["path"] = to.to_string_lossy().into();
+            told["backup_of"] = format!("{} ({}{newer})", note.at, note.run).into();
+            return Ok(Done {
+                output: Value::from_json(&told).unwrap_or(Value::Null),
+                changed: true,
+            });
+        }
+        let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
+        let message =
+            format!("there is {which} backup in {dir} that is whole ({spoilt} are spoilt)");
+        Err(Failure::new(ErrorKind::NotFound, message))
+    })
+    .await
+}

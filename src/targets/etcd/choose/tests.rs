@@ -1,0 +1,152 @@
+//! Who is chosen, and who is left out.
+
+use super::*;
+
+fn mk_candidate(member: &str, revision: i64) -> Candidate {
+    Candidate {
+        member: member.into(),
+        id: EtcdId(1),
+        cluster_id: EtcdId(7),
+        revision,
+        index: revision + 7,
+        term: 2,
+        version: "3.5.16".into(),
+        snapshot: format!("/b/{member}/snapshot.db"),
+        scratch: false,
+        in_company: false,
+        discarded: 0,
+        hash_kv: 5,
+        compact_revision: -1,
+        backup_of: None,
+        why_not: None,
+    }
+}
+
+fn order() -> Vec<MemberName> {
+    ["m1", "m2", "m3"].map(MemberName::from).to_vec()
+}
+
+fn of(candidates: &[Candidate]) -> Found<'_> {
+    Found { candidates, unread: &[], checked: true }
+}
+
+fn chosen(candidates: &[Candidate]) -> String {
+    let output = output(&of(candidates), &order(), &Past::default()).unwrap();
+    output.get("member").and_then(Value::as_str).unwrap().to_owned()
+}
+
+/// Rows: E1.
+#[test]
+fn the_highest_revision_wins_wherever_it_stands() {
+    assert_eq!(chosen(&[mk_candidate("m1", 10), mk_candidate("m3", 12)]), "m3");
+    assert_eq!(chosen(&[mk_candidate("m1", 12), mk_candidate("m3", 10)]), "m1");
+}
+
+#[test]
+fn the_index_counts_only_among_those_read_the_same_way() {
+    let ahead = Candidate { index: 99, ..mk_candidate("m2", 10) };
+    assert_eq!(chosen(&[mk_candidate("m1", 10), ahead.clone()]), "m2");
+    let copied = Candidate { scratch: true, ..ahead };
+    assert_eq!(chosen(&[mk_candidate("m1", 10), copied]), "m1");
+}
+
+/// Rows: E12, E13.
+#[test]
+fn what_may_not_be_chosen_is_not_chosen() {
+    let corrupt = Candidate { why_not: Some("corrupt".into()), ..mk_candidate("m1", 99) };
+    assert_eq!(chosen(&[corrupt.clone(), mk_candidate("m2", 5)]), "m2");
+    let none = output(&of(&[corrupt]), &order(), &Past::default()).unwrap_err();
+    assert_eq!(none.kind, ErrorKind::RefusedByGuard);
+    let mut all = [mk_candidate("m1", 5), mk_candidate("m2", 9)];
+    let seen = Past { voters: Some(vec!["m1".into()]), ..Past::default() };
+    exclude(&mut all, &seen).unwrap();
+    assert_eq!(chosen(&all), "m1");
+    let foreign = Candidate { cluster_id: EtcdId(8), ..mk_candidate("m2", 9) };
+    assert!(exclude(&mut [mk_candidate("m1", 5), foreign.clone()], &Past::default()).is_err());
+    let mut all = [mk_candidate("m1", 5), foreign];
+    exclude(&mut all, &Past { cluster_id: Some(EtcdId(7)), ..Past::default() }).unwrap();
+    assert_eq!(chosen(&all), "m1");
+}
+
+/// Rows: E13.
+#[test]
+fn two_that_disagree_are_refused() {
+    let hashes = |a, b| BTreeMap::from([("m1".into(), a), ("m2".into(), b)]);
+    let ground = Ground { at: 5, compacted: -1 };
+    assert!(one_history(ground, &hashes(1, 1)).is_ok());
+    let refused = one_history(ground, &hashes(1, 2)).unwrap_err();
+    assert!(refused.message.contains("m1 and m2"), "{refused}");
+}
+
+/// Rows: E1, E13.
+#[test]
+fn candidates_are_compared_at_the_lowest_revision_and_those_behind_a_compaction_are_not() {
+    let compacted = |to| Candidate { compact_revision: to, ..mk_candidate("m2", 9) };
+    assert_eq!(ground(&mut [mk_candidate("m1", 5)]), None);
+    let mut all = [mk_candidate("m1", 5), compacted(5), mk_candidate("m3", 7)];
+    assert_eq!(ground(&mut all), Some(Ground { at: 5, compacted: 5 }));
+    let mut all = [mk_candidate("m1", 5), compacted(6), mk_candidate("m3", 7)];
+    assert_eq!(ground(&mut all), Some(Ground { at: 7, compacted: 6 }));
+    assert!(all[0].why_not.as_ref().is_some_and(|why| why.contains("m2 has compacted")));
+    let mut all = [mk_candidate("m1", 5), compacted(6)];
+    assert_eq!(ground(&mut all), None);
+    assert_eq!(chosen(&all), "m2");
+}
+
+/// Rows: E13.
+#[test]
+fn who_cannot_be_compared_is_passed_over_but_the_best_one_only_for_its_data() {
+    let mut all = [mk_candidate("m1", 5), mk_candidate("m2", 9)];
+    let failed = |kind| Failure::new(kind, "no room");
+    let (m1, m2) = (MemberName::from("m1"), MemberName::from("m2"));
+    assert!(pass_over(&mut all, &m2, failed(ErrorKind::DiskFull)).is_err());
+    pass_over(&mut all, &m1, failed(ErrorKind::DiskFull)).unwrap();
+    assert_eq!(chosen(&all), "m2");
+    let mut all = [mk_candidate("m1", 5), mk_candidate("m2", 9)];
+    pass_over(&mut all, &m2, failed(ErrorKind::Tool)).unwrap();
+    assert_eq!(chosen(&all), "m1");
+}
+
+/// Rows: E13.
+#[test]
+fn whoever_approves_reads_who_is_passed_over_and_what_nobody_checked() {
+    let unread = [(MemberName::from("m3"), "it hangs".to_owned())];
+    let candidates = [Candidate { in_company: true, ..mk_candidate("m1", 5) }];
+    let found = Found { candidates: &candidates, unread: &unread, checked: false };
+    let output = output(&found, &order(), &Past::default()).unwrap();
+    let notes: Vec<&str> = output
+        .get("notes")
+        .and_then(Value::as_list)
+        .unwrap()
+        .iter()
+        .filter_map(Value::as_str)
+        .collect();
+    let told = ["m3 is passed over: it hangs", "integrity of its data", "network namespace"];
+    assert_eq!(notes.len(), told.len());
+    for (note, told) in notes.iter().zip(told) {
+        assert!(note.contains(told), "{note}");
+    }
+    let nobody = Found { candidates: &[], ..found };
+    let refused = super::output(&nobody, &order(), &Past::default()).unwrap_err();
+    assert!(refused.message.contains("m3: it hangs"), "{refused}");
+}
+
+/// What a member that serves has beyond what it applied, nobody can read.
+#[test]
+fn only_the_log_of_a_copy_is_read_to_its_end() {
+    let log = |one: &Candidate| shown(one).get("log_revision").and_then(Value::as_int);
+    assert_eq!(log(&mk_candidate("m1", 10)), None);
+    assert_eq!(log(&Candidate { scratch: true, ..mk_candidate("m1", 10) }), Some(10));
+    let tail = Candidate { scratch: true, discarded: 3, ..mk_candidate("m1", 10) };
+    assert_eq!(log(&tail), Some(13));
+}
+
+#[test]
+fn the_others_are_the_voters_in_the_order_of_the_inventory() {
+    let seen =
+        Past { voters: Some(vec!["m3".into(), "m1".into(), "m2".into()]), ..Past::default() };
+    let output = output(&of(&[mk_candidate("m2", 5)]), &order(), &seen).unwrap();
+    let others: Vec<&str> =
+        output.get("others").unwrap().as_list().unwrap().iter().filter_map(Value::as_str).collect();
+    assert_eq!(others, ["m1", "m3"]);
+}

@@ -1,0 +1,72 @@
+//! `host.service.halt`: a service of a host that is no member of etcd ends, and stays down until it is started.
+
+use std::time::Duration;
+
+use super::restart::{args, must_be_no_members, unit_of};
+use crate::{
+    domain::rules::{
+        action::{ActionSpec, Changes, Done, OnResume},
+        expr::Value,
+    },
+    targets::{
+        action::{Action, Doing, On, done},
+        host::{
+            node::unit,
+            service::{POLL, STATUS, systemd::systemctl},
+        },
+    },
+};
+
+/// `host.service.halt`.
+#[derive(Debug)]
+pub(super) struct Halt(ActionSpec);
+
+impl Halt {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            args: args(),
+            timeout: Duration::from_mins(2),
+            stateless: true,
+            ..ActionSpec::new(
+                "host.service.halt",
+                Changes::Service,
+                OnResume::Rerun,
+                "Stops a unit of a host that is not a member of etcd, and waits until its process has ended.",
+            )
+        })
+    }
+}
+
+impl Action for Halt {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn is_on_host(&self) -> bool {
+        true
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let (name, mut changed) = (unit_of(on)?, false);
+            loop {
+                let shown = unit::shown(name, STATUS).await?;
+                let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
+                if rests && matches!(shown.get("Job"), "" | "0") {
+                    return Ok(done(changed));
+                }
+                if !changed {
+                    must_be_no_members(on, &shown).await?;
+                    systemctl(&["stop", "--no-block", "--", name], STATUS).await?;
+                    changed = true;
+                }
+                tokio::time::sleep(POLL).await;
+            }
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let host = on.call.text("host").unwrap_or("<host>");
+        vec![format!("systemctl stop {} [on {host}]", unit_of(on).unwrap_or("<unit>"))]
+    }
+}

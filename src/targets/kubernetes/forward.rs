@@ -1,0 +1,211 @@
+//! Members that are pods are asked as `kubectl port-forward` asks: their names and addresses are of no use outside.
+//!
+//! No port is opened here. What keeps us from the pod is told apart from what the pod does: an API server or a kubelet
+//! that does not answer says nothing about a member.
+
+use std::{
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use hyper::body::Body as _;
+use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Api, api::Portforwarder, client::UpgradeConnectionError};
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio_rustls::TlsConnector;
+
+use super::{access::Access, client::silence};
+use crate::{
+    domain::{etcd::reading::Cause, inventory::Cluster},
+    targets::http::{self, Silence},
+};
+
+/// How every failure begins that is none of the pod's.
+pub(crate) const UNASKED: &str = "Kubernetes does not lead to its pod";
+/// Most bytes of an answer: a page of metrics has a third of a megabyte.
+const BODY_MAX: usize = 8 << 20;
+
+tokio::task_local! {
+    static FORWARD: Forward;
+}
+
+/// The ways to the ports of a cluster's members; none where those are no pods.
+#[derive(Clone, Default)]
+pub(crate) struct Forward(Option<Arc<(Access, Arc<Cluster>)>>);
+
+impl std::fmt::Debug for Forward {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Forward").field(&self.0.is_some()).finish()
+    }
+}
+
+impl Forward {
+    pub(crate) fn of(cluster: &Arc<Cluster>) -> Self {
+        let access = cluster.hosting.as_ref().and_then(|_| Access::of(cluster));
+        Self(access.map(|access| Arc::new((access, cluster.clone()))))
+    }
+
+    /// Does the work by these ways.
+    pub(crate) fn with<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        FORWARD.scope(self.clone(), work)
+    }
+}
+
+/// A port of a member's pod.
+#[derive(Clone)]
+pub(crate) struct Port {
+    way: Arc<(Access, Arc<Cluster>)>,
+    pod: String,
+    number: u16,
+}
+
+/// The port behind a URL of the inventory, where that is a pod's.
+pub(crate) fn to(url: &str) -> Option<Port> {
+    let way = FORWARD.try_with(|forward| forward.0.clone()).ok()??;
+    let member = way.1.etcd.members.iter().find(|member| {
+        let mut own = [&member.client, &member.peer].into_iter().chain(&member.metrics);
+        own.any(|own| http::authority(own) == http::authority(url))
+    })?;
+    Some(Port { pod: member.name.to_string(), number: http::port(url)?, way })
+}
+
+impl Port {
+    /// A connection. That nobody listens is known when it is first read.
+    pub(crate) async fn open(&self) -> io::Result<Stream> {
+        let unasked = |why: String| io::Error::other(format!("{UNASKED}: {why}"));
+        let (access, cluster) = &*self.way;
+        let ways = access.ways().await.map_err(|silence| unasked(silence.detail))?;
+        let namespace = cluster.etcd.stateful_set().map_or("", |set| &set.namespace);
+        let pods: Api<Pod> = Api::namespaced(ways.named.client.clone(), namespace);
+        let mut forwarder = match pods.portforward(&self.pod, &[self.number]).await {
+            Ok(forwarder) => forwarder,
+            // there is no such pod, or it has no node yet
+            Err(kube::Error::UpgradeConnection(UpgradeConnectionError::ProtocolSwitch(code)))
+                if matches!(code.as_u16(), 400 | 404) =>
+            {
+                return Err(refused());
+            }
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 404) => {
+                return Err(refused());
+            }
+            Err(error) => {
+                access.forget();
+                return Err(unasked(silence(&error).detail));
+            }
+        };
+        let inner = forwarder.take_stream(self.number).ok_or_else(refused)?;
+        Ok(Stream { inner, forwarder, has_heard: false })
+    }
+
+    /// The body of a 200 at this URL; `tls` is for `https://`.
+    pub(crate) async fn get(&self, url: &str, tls: ClientConfig) -> Result<Vec<u8>, Silence> {
+        let asked = async {
+            let stream = self.open().await?;
+            if !url.starts_with("https://") {
+                return get(stream, url).await;
+            }
+            let name =
+                ServerName::try_from(http::host(url).to_owned()).map_err(io::Error::other)?;
+            let stream = TlsConnector::from(Arc::new(tls)).connect(name, stream).await?;
+            // a peer port holds our certificate against the address that we come from, and closes without a word
+            let closed = |error| {
+                io::Error::other(format!("it takes no request after the handshake: {error}"))
+            };
+            get(stream, url).await.map_err(closed)
+        };
+        let (code, body) = asked.await.map_err(|error| {
+            let detail = super::client::chain(&error);
+            let is_ours = detail.contains(UNASKED);
+            Silence {
+                cause: if is_ours { Cause::Blind } else { http::cause(&error, &detail) },
+                detail,
+            }
+        })?;
+        let cause = if matches!(code, 401 | 403) { Cause::Auth } else { Cause::Unsupported };
+        (code == 200).then_some(body).ok_or(Silence { cause, detail: format!("it answers {code}") })
+    }
+}
+
+async fn get(stream: impl AsyncRead + AsyncWrite + Unpin, url: &str) -> io::Result<(u16, Vec<u8>)> {
+    let url: hyper::Uri = url.parse().map_err(io::Error::other)?;
+    let request = hyper::Request::get(url.path()).header("host", url.host().unwrap_or_default());
+    let request = request.body(String::new()).map_err(io::Error::other)?;
+    let shaken = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
+    let (mut sender, connection) = shaken.map_err(io::Error::other)?;
+    let answer = async move {
+        let answer = sender.send_request(request).await.map_err(io::Error::other)?;
+        let (code, mut body, mut all) = (answer.status().as_u16(), answer.into_body(), Vec::new());
+        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
+            all.extend(frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
+            if all.len() > BODY_MAX {
+                return Err(io::Error::other(format!(
+                    "its answer is longer than {BODY_MAX} bytes"
+                )));
+            }
+        }
+        Ok((code, all))
+    };
+    let mut answer = pin!(answer);
+    tokio::select! {
+        answer = &mut answer => answer,
+        ended = connection => {
+            ended.map_err(io::Error::other)?;
+            answer.await
+        }
+    }
+}
+
+fn refused() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionRefused, "Connection refused in its pod")
+}
+
+/// A connection into a pod.
+pub(crate) struct Stream {
+    inner: DuplexStream,
+    forwarder: Portforwarder,
+    has_heard: bool,
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.forwarder.abort();
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = to.filled().len();
+        ready!(Pin::new(&mut self.inner).poll_read(cx, to))?;
+        self.has_heard |= to.filled().len() > before;
+        Poll::Ready(if self.has_heard { Ok(()) } else { Err(refused()) })
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let has_heard = self.has_heard;
+        let written = Pin::new(&mut self.inner).poll_write(cx, bytes);
+        written.map_err(|error| if has_heard { error } else { refused() })
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,221 @@
+//! `statefulset.open`, `stop`, `start` and `renew`: about the pod of one member.
+//!
+//! A set with `OrderedReady` ends no pod while another one is not ready, so each is deleted here once the set has let
+//! it go.
+
+use std::{ops::Range, time::Duration};
+
+use super::{Verb, row};
+use crate::{
+    domain::{
+        inventory::Member,
+        rules::{
+            action::{ActionSpec, ArgType, Changes, Done, Failure},
+            expr::{Type, Value},
+        },
+    },
+    targets::{
+        action::{On, done, member, optional},
+        etcd::pages::peer_answers,
+        kubernetes::statefulset::{
+            set::{Set, range, status_of, until, why_not},
+            template, volume,
+        },
+    },
+};
+
+/// How long a set is waited for to make a pod.
+const MADE: Duration = Duration::from_secs(10);
+
+pub(super) fn all() -> Vec<Verb> {
+    let open = ActionSpec {
+        args: vec![member()],
+        output: Type::record([("there", Type::Bool)]),
+        undo: Some("statefulset.close"),
+        ..row(
+            "statefulset.open",
+            Changes::OwnFiles,
+            "Puts a pod on the member's volume, where it has one: there it is worked on as on a host.",
+        )
+    };
+    let stop = ActionSpec {
+        args: vec![member()],
+        undo: Some("statefulset.start"),
+        quiesces: true,
+        fences: true,
+        ..row(
+            "statefulset.stop",
+            Changes::Service,
+            "Takes the member, the first or last that the set runs, out of it, and waits until its pod is gone.",
+        )
+    };
+    let help =
+        "A member whose peer port has to answer first; the pod itself is not waited for then.";
+    let start = ActionSpec {
+        args: vec![member(), optional("beside", ArgType::Member, help)],
+        undo: Some("statefulset.stop"),
+        releases: true,
+        ..row(
+            "statefulset.start",
+            Changes::Service,
+            "Has the set run the member, too, which is next to those that it runs.",
+        )
+    };
+    let renew = ActionSpec {
+        args: vec![member()],
+        ..row(
+            "statefulset.renew",
+            Changes::Service,
+            "Replaces the member's pod where it is not of the set's template.",
+        )
+    };
+    vec![
+        Verb {
+            spec: open,
+            act: |on| Box::pin(self::open(on)),
+            typed: &["create [pod quorate-POD, on the volume of POD]"],
+        },
+        Verb {
+            spec: stop,
+            act: |on| Box::pin(self::stop(on)),
+            typed: &["patch SET [replicas and ordinals.start without POD]", "delete pod POD"],
+        },
+        Verb {
+            spec: start,
+            act: |on| Box::pin(self::start(on)),
+            typed: &["patch SET [replicas and ordinals.start with POD]"],
+        },
+        Verb { spec: renew, act: |on| Box::pin(self::renew(on)), typed: &["delete pod POD"] },
+    ]
+}
+
+async fn open(on: On<'_>) -> Result<Done, Failure> {
+    let there = volume::open(on).await?;
+    Ok(Done { output: Value::map([("there", Value::Bool(there))]), changed: there })
+}
+
+/// The same ordinals without one at either end.
+fn without(all: Range<u64>, ordinal: u64) -> Option<Range<u64>> {
+    if !all.contains(&ordinal) {
+        Some(all)
+    } else if ordinal + 1 == all.end {
+        Some(all.start..ordinal)
+    } else {
+        (ordinal == all.start).then_some(ordinal + 1..all.end)
+    }
+}
+
+/// The same with one more at either end.
+fn with(all: Range<u64>, ordinal: u64) -> Option<Range<u64>> {
+    if all.is_empty() {
+        return Some(ordinal..ordinal + 1);
+    }
+    let is_next = ordinal + 1 >= all.start && ordinal <= all.end;
+    is_next.then(|| all.start.min(ordinal)..all.end.max(ordinal + 1))
+}
+
+async fn stop(on: On<'_>) -> Result<Done, Failure> {
+    let (set, member) = (Set::of(on.cluster).await?, on.member()?);
+    let between = || format!("{} is between two pods that run", member.name);
+    let to = |all| without(all, set.ordinal(member)).ok_or_else(between);
+    let changed = set.scale(on.call.run, to).await?;
+    let set = Set::of(on.cluster).await?;
+    if range(&set.object).is_empty() {
+        // the survivor's data is exchanged next: whoever started it on that would pass the point of no return
+        set.start_as(on.call.run, template::shut).await?;
+    }
+    Ok(done(set.delete_pod(member.name.as_str()).await? || changed))
+}
+
+async fn start(on: On<'_>) -> Result<Done, Failure> {
+    let (set, member) = (Set::of(on.cluster).await?, on.member()?);
+    let beside = on.call.text("beside").and_then(|name| on.cluster.member(name));
+    if let Some(other) = beside {
+        // pods without data give up only where somebody answers for the cluster: else two of them begin another one
+        answers(on, &set, other).await.map_err(Failure::before_any_change)?;
+    }
+    set.close(member, None).await?; // it may hold the volume on another node
+    let apart = || format!("{} is not next to the pods that run", member.name);
+    let to = |all| with(all, set.ordinal(member)).ok_or_else(apart);
+    let scale = async |set: &Set<'_>| set.scale(on.call.run, to).await;
+    let changed = if set.is_joining() { scale(&set).await? } else { as_its_own(on, scale).await? };
+    if beside.is_none() {
+        answers(on, &set, member).await?;
+    }
+    Ok(done(changed))
+}
+
+/// Has `work` make the member's pod of the set's own template, so that nothing is left to roll out afterwards. That
+/// template is in force for no longer.
+async fn as_its_own(
+    on: On<'_>,
+    work: impl AsyncFnOnce(&Set<'_>) -> Result<bool, Failure>,
+) -> Result<bool, Failure> {
+    let (run, member) = (on.call.run, on.member()?);
+    Set::of(on.cluster).await?.start_as(run, |own| Ok(own.clone())).await?;
+    let made = async {
+        let set = Set::of(on.cluster).await?;
+        let changed = work(&set).await?;
+        let is_there = || async {
+            let pod = set.find("pods", member.name.as_str()).await?;
+            Ok(pod.is_none().then(String::new))
+        };
+        // an ordered set makes none behind one that is not ready
+        tokio::time::timeout(MADE, until(is_there)).await.unwrap_or(Ok(())).map(|()| changed)
+    };
+    let made: Result<bool, Failure> = made.await;
+    let barred = async { Set::of(on.cluster).await?.start_as(run, template::barred).await }.await;
+    let has_acted = |failure| Failure { did_nothing: false, ..failure };
+    made.and_then(|changed| barred.map(|_| changed)).map_err(has_acted)
+}
+
+/// Waits until a member answers its peers.
+async fn answers(on: On<'_>, set: &Set<'_>, member: &Member) -> Result<(), Failure> {
+    until(|| async {
+        let Some(pod) = set.find("pods", member.name.as_str()).await? else {
+            return Ok(Some(format!(
+                "the set has not made the pod {}: look at its events",
+                member.name
+            )));
+        };
+        let Err(silence) = peer_answers(on.cluster, member).await else { return Ok(None) };
+        let runs = status_of(&pod, set.container())["state"]["running"].is_object();
+        Ok(Some(if runs {
+            format!("the peer port of {}: {}", member.name, silence.detail)
+        } else {
+            why_not(&pod)
+        }))
+    })
+    .await
+}
+
+async fn renew(on: On<'_>) -> Result<Done, Failure> {
+    let own = on.member()?.name.as_str();
+    let replace = async |set: &Set<'_>| {
+        let now = set.observed().await?;
+        let Some(pod) = set.find("pods", own).await? else { return Ok(false) };
+        let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
+        Ok(*revision != now["status"]["updateRevision"] && set.delete_pod(own).await?)
+    };
+    as_its_own(on, replace).await.map(done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: E1, E18.
+    #[test]
+    fn a_range_changes_only_at_its_ends() {
+        assert_eq!(
+            [0, 1, 2, 3].map(|one| without(0..3, one)),
+            [Some(1..3), None, Some(0..2), Some(0..3)]
+        );
+        assert_eq!(without(2..3, 2), Some(2..2));
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|one| with(2..3, one)),
+            [None, Some(1..3), Some(2..3), Some(2..4), None]
+        );
+        assert_eq!(with(0..0, 2), Some(2..3));
+    }
+}

@@ -1,0 +1,152 @@
+//! `statefulset.look`, `hold`, `release`, `set_args`, `reset_args` and `close`: about the set as a whole.
+
+use super::{Verb, row};
+use crate::{
+    domain::rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure},
+        expr::{Type, Value},
+    },
+    targets::{
+        action::{On, arg, done, optional},
+        kubernetes::{
+            actions::gitops,
+            statefulset::{fit, set::Set, template},
+        },
+    },
+};
+
+fn look_row() -> ActionSpec {
+    let in_order = || Type::map(Type::Str);
+    ActionSpec {
+        args: vec![optional(
+            "around",
+            ArgType::Member,
+            "The member that the others are counted from.",
+        )],
+        output: Type::record([
+            ("namespace", Type::Str),
+            ("name", Type::Str),
+            ("inward", in_order()),
+            ("outward", in_order()),
+        ]),
+        ..row(
+            "statefulset.look",
+            Changes::Nothing,
+            "Fails where the set cannot be rebuilt, and tells in which order its pods can be stopped and started.",
+        )
+    }
+}
+
+pub(super) fn all() -> Vec<Verb> {
+    let hold = row(
+        "statefulset.hold",
+        Changes::Service,
+        "Notes on the set how it is, keeps it from replacing pods and from starting any without data, and suspends etcd-druid where that owns it.",
+    );
+    let release = row(
+        "statefulset.release",
+        Changes::Service,
+        "Puts back what statefulset.hold noted; refused while some of its pods are away.",
+    );
+    let set_args = ActionSpec {
+        args: vec![arg("initial_cluster", ArgType::Text, "As etcd.member_add_learner gave it.")],
+        undo: Some("statefulset.reset_args"),
+        ..row(
+            "statefulset.set_args",
+            Changes::Service,
+            "Tells the pods that are made next to join these members.",
+        )
+    };
+    let reset_args = row(
+        "statefulset.reset_args",
+        Changes::Service,
+        "Tells the pods that are made next to join nobody: without data they do not start.",
+    );
+    let close =
+        row("statefulset.close", Changes::OwnFiles, "Removes the pods of statefulset.open.");
+    vec![
+        Verb { spec: look_row(), act: |on| Box::pin(look(on)), typed: &[] },
+        Verb {
+            spec: hold,
+            act: |on| Box::pin(self::hold(on)),
+            typed: &["patch SET [updateStrategy: OnDelete; how it was, in an annotation]"],
+        },
+        Verb {
+            spec: release,
+            act: |on| Box::pin(self::release(on)),
+            typed: &["patch SET [its own updateStrategy and template]"],
+        },
+        Verb {
+            spec: set_args,
+            act: |on| Box::pin(start_as(on, on.call.text("initial_cluster"))),
+            typed: &[
+                "patch SET [initial-cluster-state=existing, initial-cluster as the add answered]",
+            ],
+        },
+        Verb {
+            spec: reset_args,
+            act: |on| Box::pin(start_as(on, None)),
+            typed: &["patch SET [initial-cluster without any of its pods]"],
+        },
+        Verb {
+            spec: close,
+            act: |on| Box::pin(self::close(on)),
+            typed: &["delete pods -l app.kubernetes.io/name=quorate-volume"],
+        },
+    ]
+}
+
+/// A loop takes its items sorted: so each pod has its turn before its name.
+async fn look(on: On<'_>) -> Result<Done, Failure> {
+    let set = Set::of(on.cluster).await?;
+    if let Some(why) = fit::refusal(&set, on.cluster).await? {
+        return Err(Failure::new(ErrorKind::RefusedByGuard, why));
+    }
+    let around = on.call.text("around").and_then(|name| on.cluster.member(name));
+    let middle = around.map(|member| set.ordinal(member));
+    let others = on.cluster.etcd.members.iter().filter(|one| Some(set.ordinal(one)) != middle);
+    let mut others: Vec<_> = others.collect();
+    others.sort_by_key(|one| set.ordinal(one).abs_diff(middle.unwrap_or(0)));
+    let mut names: Vec<&str> = others.iter().map(|one| one.name.as_str()).collect();
+    let turns = |names: &[&str]| {
+        Value::map(
+            (1..).zip(names).map(|(turn, name)| (format!("{turn}-{name}"), Value::str(*name))),
+        )
+    };
+    let outward = turns(&names);
+    names.reverse();
+    let output = Value::map([
+        ("namespace", Value::str(set.named.namespace.as_str())),
+        ("name", Value::str(set.named.name.as_str())),
+        ("inward", turns(&names)),
+        ("outward", outward),
+    ]);
+    Ok(Done { output, changed: false })
+}
+
+async fn start_as(on: On<'_>, joining: Option<&str>) -> Result<Done, Failure> {
+    let set = Set::of(on.cluster).await?;
+    let how =
+        |own: &_| joining.map_or_else(|| template::barred(own), |all| template::joining(own, all));
+    set.start_as(on.call.run, how).await.map(done)
+}
+
+async fn hold(on: On<'_>) -> Result<Done, Failure> {
+    Set::of(on.cluster).await?.hold(on.call.run).await.map(|()| done(true))
+}
+
+/// An earlier run that left the set held has left its pauses, too.
+async fn release(on: On<'_>) -> Result<Done, Failure> {
+    let set = Set::of(on.cluster).await?;
+    for earlier in set.taken_from(on.call.run) {
+        gitops::resume(on, earlier).await?;
+        set.resume_druid(earlier).await?;
+    }
+    set.release(on.call.run).await.map(done)
+}
+
+async fn close(on: On<'_>) -> Result<Done, Failure> {
+    let set = Set::of(on.cluster).await?;
+    let closed = on.cluster.etcd.members.iter().map(|member| set.close(member, Some(on.call.run)));
+    Ok(done(futures::future::try_join_all(closed).await?.contains(&true)))
+}

@@ -1,0 +1,155 @@
+//! What would keep a stateful set from being rebuilt, or make that harmful.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value as Json;
+
+use super::{
+    hold::{DELETES_CLAIMS, DRUID, HELD, Held, deletes_claims, owner},
+    set::{Set, items, range},
+    template,
+};
+use crate::domain::{
+    base::id::RunId,
+    etcd::{
+        capability::{Capability, Finding},
+        versions::{OF_MEMBERS, Tool, Toolset},
+    },
+    inventory::{Cluster, Member},
+    rules::action::Failure,
+};
+
+impl Set<'_> {
+    /// All that is in the way, each with what to do.
+    pub(super) async fn obstacles(&self, cluster: &Cluster) -> Result<Vec<String>, Failure> {
+        let mut found = self.in_its_spec(&cluster.etcd.members);
+        let (namespace, own) = (&self.named.namespace, &self.named.name);
+        let scalers =
+            format!("/apis/autoscaling/v2/namespaces/{namespace}/horizontalpodautoscalers");
+        let scalers = self.server.list(&scalers).await?;
+        let is_ours = |one: &&Json| {
+            let target = &one["spec"]["scaleTargetRef"];
+            target["kind"] == "StatefulSet" && target["name"] == **own
+        };
+        found.extend(scalers.iter().filter(is_ours).map(|one| {
+            format!(
+                "the autoscaler {} would scale it meanwhile: delete that",
+                one["metadata"]["name"]
+            )
+        }));
+        for member in &cluster.etcd.members {
+            found.extend(self.doomed_claim(member).await?.map(|claim| {
+                format!("the claim {claim} was deleted, and goes as soon as its pod is stopped: set its volume to Retain, delete the pod and bind the volume again")
+            }));
+            let pod = self.find("pods", member.name.as_str()).await?.unwrap_or_default();
+            found.extend(self.silent_node(&pod).await?.map(|node| {
+                format!(
+                    "the pod {} is on {node}, whose kubelet is not heard, so it cannot be ended: bring that node back, \
+                     or switch it off and delete it",
+                    member.name
+                )
+            }));
+        }
+        Ok(found)
+    }
+
+    fn in_its_spec(&self, members: &[Member]) -> Vec<String> {
+        let held = Held::of(&self.object);
+        let mut found: Vec<String> =
+            members.iter().filter_map(|one| self.claim_of(one).err()).collect();
+        found.dedup();
+        let whole = held.as_ref().map_or_else(|| range(&self.object), |held| held.whole.clone());
+        let known: BTreeSet<u64> = members.iter().map(|member| self.ordinal(member)).collect();
+        if !whole.clone().eq(known) {
+            let count = whole.end - whole.start;
+            found.push(format!(
+                "it has {count} replicas from ordinal {}, and `etcd.members` names others",
+                whole.start
+            ));
+        }
+        found.extend(deletes_claims(&self.object).then(|| DELETES_CLAIMS.into()));
+        if held.as_ref().is_some_and(|held| !held.is_true_of(&self.object)) {
+            found.push(format!(
+                "it was changed since a run left it, so what that noted is out of date: remove the annotation {HELD}"
+            ));
+        }
+        let mut modes = items(&self.object["spec"]["volumeClaimTemplates"])
+            .flat_map(|one| items(&one["spec"]["accessModes"]));
+        if modes.any(|mode| mode == "ReadWriteOncePod") {
+            found.push("its claims are ReadWriteOncePod, so no other pod can read them".into());
+        }
+        let container = held.as_ref().map_or(self.container(), |held| &held.container);
+        if template::has(container, "force-new-cluster") {
+            found.push("its template has --force-new-cluster, by which each pod that starts throws the others out: take that out".into());
+        }
+        let unfit = template::joining(container, "").err();
+        found.extend(unfit.map(|why| format!("its pods cannot be told to join: {why}")));
+        found.extend(owner(&self.object).and_then(unpausable));
+        found
+    }
+}
+
+fn unpausable(owner: &Json) -> Option<String> {
+    let [version, kind, own] =
+        ["apiVersion", "kind", "name"].map(|key| owner[key].as_str().unwrap_or_default());
+    let who =
+        if version.starts_with("operator.etcd.io/") { "etcd-operator" } else { "its controller" };
+    (!version.starts_with(DRUID)).then(|| {
+        format!(
+            "it belongs to the {kind} {own}, and {who} has no pause: it would put back every change. Stop that \
+             controller and take the set's ownerReference away for the time of the repair"
+        )
+    })
+}
+
+/// Why a set cannot be rebuilt now, in one sentence.
+pub(super) async fn refusal(set: &Set<'_>, cluster: &Cluster) -> Result<Option<String>, Failure> {
+    let found = set.obstacles(cluster).await?;
+    Ok((!found.is_empty())
+        .then(|| format!("stateful set {}: {}", set.named.name, found.join("; "))))
+}
+
+/// The tools of a repair, where nothing is in its way.
+pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolset, String> {
+    let asked = async { refusal(&Set::of(cluster).await?, cluster).await };
+    if let Some(why) = asked.await.map_err(|failure| failure.message)? {
+        return Err(why);
+    }
+    let tool = |path: &std::path::Path| Tool { path: path.to_owned(), version: OF_MEMBERS.into() };
+    let tools = &cluster.etcd.tools;
+    Ok(Toolset { etcd: tool(&tools.etcd), etcdutl: tool(&tools.etcdutl) })
+}
+
+/// What a repair needs of the set, tried now; the pod for a volume is only offered to the API server.
+pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
+    let fits = async {
+        tools(cluster).await?;
+        let set = Set::of(cluster).await.map_err(|failure| failure.message)?;
+        match Held::of(&set.object) {
+            None => Ok("its stateful set can be scaled and told to join".into()),
+            Some(held) => Err(format!(
+                "its stateful set is held by {}, and no pod of it starts without data. If that run is over, put back \
+                 what its annotation {HELD} says, remove that, and resume its owner and GitOps",
+                held.run
+            )),
+        }
+    };
+    let fits = fits.await;
+    let offered = async {
+        let set = Set::of(cluster).await?;
+        let Some(member) = cluster.etcd.members.first() else { return Ok(()) };
+        let mut pod = set.on_volume(member, &Json::Null, RunId(uuid::Uuid::nil()));
+        pod["metadata"]["name"] = "quorate-doctor".into();
+        set.server.create(&format!("{}?dryRun=All", set.all("pods")), &pod).await?;
+        Ok(())
+    };
+    let offered = offered.await.map(|()| "takes a pod on a member's volume".into()).map_err(
+        |failure: Failure| {
+            format!("{failure}: deploy/kubernetes/statefulset has the roles that it needs")
+        },
+    );
+    vec![
+        Finding::new(Capability::Service, &cluster.name, fits),
+        Finding::new(Capability::Kubernetes, &cluster.name, offered),
+    ]
+}

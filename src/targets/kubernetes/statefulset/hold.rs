@@ -1,0 +1,237 @@
+//! A set that a run works on: how it was is noted on the set itself, in the same change that alters it.
+//!
+//! So whoever comes after a crash, a run or a person, finds there what to put back. While it is held no pod is replaced
+//! for a change of the template, and whoever else scales it is noticed at the next step. The pods that this
+//! one gets do not start without data: by the set's own template two of them would be a cluster under the old ids.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::{
+    set::{Set, items, path, position, range},
+    template::{FIELDS, barred, shut},
+};
+use crate::{
+    domain::{
+        base::id::RunId,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::kubernetes::actions::{
+        marks::{mark, unmark},
+        subject::{Subject, annotation},
+    },
+};
+
+/// The annotation.
+pub(super) const HELD: &str = "quorate.dev/held";
+/// The operator that can be told to keep away, by its API group, and how.
+pub(super) const DRUID: &str = "druid.gardener.cloud/";
+const SUSPENDS: [(&str, &str); 2] = [
+    ("druid.gardener.cloud/suspend-etcd-spec-reconcile", "true"),
+    ("druid.gardener.cloud/disable-etcd-component-protection", "true"),
+];
+
+/// What is noted.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Held {
+    pub(super) run: RunId,
+    /// Those that held it before, and did not put it back.
+    #[serde(default)]
+    earlier: Vec<RunId>,
+    /// The ordinals that it ran before.
+    pub(super) whole: Range<u64>,
+    /// Those that the run left it with.
+    pub(super) now: Range<u64>,
+    strategy: Json,
+    /// How its container was started.
+    pub(super) container: Json,
+}
+
+impl Held {
+    /// That of whichever run.
+    pub(super) fn of(object: &Json) -> Option<Self> {
+        serde_json::from_str(annotation(object, HELD)?).ok()
+    }
+
+    /// Whether the set is still as its run left it.
+    pub(super) fn is_true_of(&self, object: &Json) -> bool {
+        range(object) == self.now && object["spec"]["updateStrategy"]["type"] == "OnDelete"
+    }
+
+    fn patch(&self, spec: &Json) -> Json {
+        json!({"metadata": {"annotations": {HELD: json!(self).to_string()}}, "spec": spec})
+    }
+}
+
+pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling it down would delete the survivor's volume: set it to Retain";
+
+pub(super) fn deletes_claims(object: &Json) -> bool {
+    object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
+}
+
+/// Whoever controls a set.
+pub(super) fn owner(object: &Json) -> Option<&Json> {
+    items(&object["metadata"]["ownerReferences"]).find(|one| one["controller"] == true)
+}
+
+fn conflict(why: String) -> Failure {
+    Failure::new(ErrorKind::Conflict, why).before_any_change()
+}
+
+impl Set<'_> {
+    async fn change(
+        &self,
+        change: impl Fn(&Json) -> Result<Option<Json>, Failure>,
+    ) -> Result<bool, Failure> {
+        self.server.change(&path(self.named), self.object.clone(), change).await
+    }
+
+    /// The object of druid that owns it.
+    async fn druid(&self) -> Result<Option<Subject>, Failure> {
+        let Some(owner) = owner(&self.object) else { return Ok(None) };
+        let [version, own] =
+            ["apiVersion", "name"].map(|key| owner[key].as_str().unwrap_or_default());
+        if !version.starts_with(DRUID) {
+            return Ok(None);
+        }
+        let path = format!("/apis/{version}/namespaces/{}/etcds/{own}", self.named.namespace);
+        let object = self.find_at(&path).await?;
+        Ok(object.map(|object| Subject { server: self.server.clone(), path, object }))
+    }
+
+    /// Holds it; what an earlier run has noted stays.
+    pub(super) async fn hold(&self, run: RunId) -> Result<(), Failure> {
+        if let Some(druid) = self.druid().await? {
+            mark(&druid, &SUSPENDS, &run.to_string()).await?;
+        }
+        let hold = |object: &Json| {
+            let own =
+                &object["spec"]["template"]["spec"]["containers"][position(object, self.named)?];
+            let mut held = Held::of(object).unwrap_or_else(|| Held {
+                run,
+                earlier: Vec::new(),
+                whole: range(object),
+                now: range(object),
+                strategy: object["spec"]["updateStrategy"].clone(),
+                container: FIELDS.iter().map(|key| ((*key).to_owned(), own[key].clone())).collect(),
+            });
+            held.earlier.extend(Some(held.run).filter(|earlier| *earlier != run));
+            let template = self.started_as(object, &barred(&held.container).map_err(conflict)?)?;
+            let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
+            let spec = json!({"updateStrategy": strategy, "template": template});
+            Ok(Some(Held { run, now: range(object), ..held }.patch(&spec)))
+        };
+        self.change(hold).await.map(drop)
+    }
+
+    /// What this run has noted, where nobody has changed the set since.
+    pub(super) fn held(&self, object: &Json, run: RunId) -> Result<Held, Failure> {
+        let own = &self.named.name;
+        let held = Held::of(object).filter(|held| held.run == run);
+        let held =
+            held.ok_or_else(|| conflict(format!("{own} is not held by this run any more")))?;
+        if deletes_claims(object) {
+            return Err(conflict(DELETES_CLAIMS.into()));
+        }
+        if !held.is_true_of(object) {
+            let (start, count) = (held.now.start, held.now.end - held.now.start);
+            return Err(conflict(format!(
+                "somebody else has scaled {own} or changed its updateStrategy. Stop that one, then put back \
+                 `replicas: {count}`, `ordinals.start: {start}` and `updateStrategy.type: OnDelete`"
+            )));
+        }
+        Ok(held)
+    }
+
+    /// Has it run the ordinals that `to` makes of those that it runs; whether these are others.
+    pub(super) async fn scale(
+        &self,
+        run: RunId,
+        to: impl Fn(Range<u64>) -> Result<Range<u64>, String>,
+    ) -> Result<bool, Failure> {
+        let scale = |object: &Json| {
+            let held = self.held(object, run)?;
+            let now = to(held.now.clone()).map_err(conflict)?;
+            let ordinals = if now.start == 0 { Json::Null } else { json!({"start": now.start}) };
+            let spec = json!({"replicas": now.end - now.start, "ordinals": ordinals});
+            Ok((now != held.now).then(|| Held { now, ..held }.patch(&spec)))
+        };
+        let changed = self.change(scale).await?;
+        // an API server that does not know `ordinals` drops it
+        let seen = self.observed().await?;
+        self.held(&seen, run).map_err(|failure| Failure { did_nothing: false, ..failure })?;
+        Ok(changed)
+    }
+
+    /// Has the pods that it makes next started as `how` makes of the way in which they were.
+    pub(super) async fn start_as(
+        &self,
+        run: RunId,
+        how: impl Fn(&Json) -> Result<Json, String>,
+    ) -> Result<bool, Failure> {
+        let change = |object: &Json| {
+            let wanted = how(&self.held(object, run)?.container).map_err(conflict)?;
+            let template = self.started_as(object, &wanted)?;
+            let is_new =
+                template["spec"]["containers"] != object["spec"]["template"]["spec"]["containers"];
+            Ok(is_new.then(|| json!({"spec": {"template": template}})))
+        };
+        self.change(change).await
+    }
+
+    /// Whether the pods that it makes next are told to join.
+    pub(super) fn is_joining(&self) -> bool {
+        let is = |other: &Json| FIELDS.iter().all(|key| other[key] == self.container()[key]);
+        Held::of(&self.object).is_some_and(|held| {
+            let own = &held.container;
+            !is(own) && ![barred(own), shut(own)].iter().flatten().any(is)
+        })
+    }
+
+    /// The part of a template in which the container of etcd is started as this one.
+    fn started_as(&self, object: &Json, wanted: &Json) -> Result<Json, Failure> {
+        let mut all = object["spec"]["template"]["spec"]["containers"].clone();
+        if let Some(own) = all[position(object, self.named)?].as_object_mut() {
+            own.retain(|key, _| !FIELDS.contains(&key.as_str()));
+            let given = FIELDS.iter().filter(|key| !wanted[key].is_null());
+            own.extend(given.map(|key| ((*key).to_owned(), wanted[key].clone())));
+        }
+        Ok(json!({"spec": {"containers": all}}))
+    }
+
+    /// Puts all back. Not while some of its pods are away: whoever scaled it up then would start them empty and as
+    /// they began, and two of those are a cluster of their own.
+    pub(super) async fn release(&self, run: RunId) -> Result<bool, Failure> {
+        let release = |object: &Json| {
+            let Some(held) = Held::of(object).filter(|held| held.run == run) else {
+                return Ok(None);
+            };
+            if range(object) != held.whole {
+                return Err(conflict(format!(
+                    "{} runs only some of its pods, so it stays held, and its owner and GitOps stay paused. Scale it up \
+                     one pod at a time, each added as a learner and started with initial-cluster-state=existing; its \
+                     annotation {HELD} says how it was, and is to be removed then",
+                    self.named.name
+                )));
+            }
+            let template = self.started_as(object, &held.container)?;
+            let spec = json!({"updateStrategy": held.strategy, "template": template});
+            Ok(Some(json!({"metadata": {"annotations": {HELD: null}}, "spec": spec})))
+        };
+        Ok(self.change(release).await? | self.resume_druid(run).await?)
+    }
+
+    /// The runs from which this one took it over, once it is whole again.
+    pub(super) fn taken_from(&self, run: RunId) -> Vec<RunId> {
+        let held = Held::of(&self.object);
+        let held = held.filter(|held| held.run == run && held.whole == range(&self.object));
+        held.map(|held| held.earlier).unwrap_or_default()
+    }
+
+    pub(super) async fn resume_druid(&self, run: RunId) -> Result<bool, Failure> {
+        let Some(druid) = self.druid().await? else { return Ok(false) };
+        unmark(&druid, &run.to_string()).await
+    }
+}

@@ -1,0 +1,203 @@
+//! The stateful set as it is now, and the objects that belong to it.
+
+use std::{ops::Range, path::Path, time::Duration};
+
+use serde_json::Value as Json;
+
+use crate::{
+    domain::{
+        inventory::{Cluster, Member, StatefulSet},
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::{
+        effect,
+        kubernetes::objects::{Server, find, name},
+    },
+};
+
+/// Between two looks at what a controller or a kubelet is to do.
+const POLL: Duration = Duration::from_millis(200);
+/// How long before its limit a wait ends by itself, to say what for.
+const MARGIN: Duration = Duration::from_secs(8);
+
+/// Where the API has it.
+pub(in crate::targets::kubernetes) fn path(named: &StatefulSet) -> String {
+    format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", named.namespace, named.name)
+}
+
+/// The set that the inventory names.
+pub(super) fn named(cluster: &Cluster) -> Result<&StatefulSet, Failure> {
+    cluster.etcd.stateful_set().ok_or_else(|| {
+        let message = format!("the members of {} are not pods of a stateful set", cluster.name);
+        Failure::new(ErrorKind::Invalid, message).before_any_change()
+    })
+}
+
+/// The ordinals that a set runs.
+pub(super) fn range(object: &Json) -> Range<u64> {
+    let start = object["spec"]["ordinals"]["start"].as_u64().unwrap_or(0);
+    start..start + object["spec"]["replicas"].as_u64().unwrap_or(1)
+}
+
+/// The items of a list that may be missing.
+pub(super) fn items(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+/// Where the container of etcd stands among those of a template.
+pub(super) fn position(object: &Json, named: &StatefulSet) -> Result<usize, Failure> {
+    let mut all = items(&object["spec"]["template"]["spec"]["containers"]);
+    let found = all.position(|one| named.container.as_ref().is_none_or(|own| one["name"] == **own));
+    found.ok_or_else(|| {
+        let own = named.container.as_deref().unwrap_or_default();
+        Failure::new(ErrorKind::Invalid, format!("{} has no container {own}", named.name))
+    })
+}
+
+/// A stateful set, and the server that told of it.
+pub(super) struct Set<'c> {
+    pub(super) named: &'c StatefulSet,
+    pub(super) server: Server,
+    pub(super) object: Json,
+}
+
+impl<'c> Set<'c> {
+    pub(super) async fn of(cluster: &'c Cluster) -> Result<Self, Failure> {
+        let named = named(cluster)?;
+        let (server, object) = find(cluster, &path(named)).await?;
+        position(&object, named)?;
+        Ok(Self { named, server, object })
+    }
+
+    /// The container of etcd in its template.
+    pub(super) fn container(&self) -> &Json {
+        let at = position(&self.object, self.named).unwrap_or_default();
+        &self.object["spec"]["template"]["spec"]["containers"][at]
+    }
+
+    /// Where the API has those of a kind of its namespace.
+    pub(super) fn all(&self, resource: &str) -> String {
+        format!("/api/v1/namespaces/{}/{resource}", self.named.namespace)
+    }
+
+    /// An object of its namespace, where it is there.
+    pub(super) async fn find(&self, resource: &str, own: &str) -> Result<Option<Json>, Failure> {
+        self.find_at(&format!("{}/{}", self.all(resource), name(own)?)).await
+    }
+
+    pub(super) async fn find_at(&self, path: &str) -> Result<Option<Json>, Failure> {
+        match self.server.get(path).await {
+            Err(refusal) if refusal.is_absent() => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+
+    pub(super) fn ordinal(&self, member: &Member) -> u64 {
+        self.named.ordinal(member.name.as_str()).unwrap_or_default().into()
+    }
+
+    /// The name of the claim that a member's data lies on; the error says where it lies instead.
+    pub(super) fn claim_of(&self, member: &Member) -> Result<String, String> {
+        let mut claims = member.dirs().map(|dir| self.template_under(dir));
+        let first = claims.next().unwrap_or(Ok(""))?;
+        if claims.any(|other| other != Ok(first)) {
+            return Err("its `wal_dir` lies on another volume than its `data_dir`".into());
+        }
+        Ok(format!("{first}-{}", member.name))
+    }
+
+    fn template_under(&self, dir: &Path) -> Result<&str, String> {
+        let at = |mount: &Json| mount["mountPath"].as_str().unwrap_or_default().to_owned();
+        let mounts = items(&self.container()["volumeMounts"]);
+        let mount = mounts.filter(|one| dir.starts_with(at(one))).max_by_key(|one| at(one).len());
+        let dir = dir.display();
+        let Some(mount) = mount else {
+            return Err(format!(
+                "{dir} lies in the container's own layer, and is lost whenever the container starts anew: give it a volumeClaimTemplate"
+            ));
+        };
+        let is_it = |name: &Json| *name == mount["name"];
+        let mut templates = items(&self.object["spec"]["volumeClaimTemplates"]);
+        if templates.any(|one| is_it(&one["metadata"]["name"])) && mount["subPathExpr"].is_null() {
+            return Ok(mount["name"].as_str().unwrap_or_default());
+        }
+        let mut volumes = items(&self.object["spec"]["template"]["spec"]["volumes"]);
+        if volumes.any(|one| is_it(&one["name"]) && one["emptyDir"].is_object()) {
+            return Err(format!(
+                "{dir} lies in an emptyDir, and is lost with its pod: give it a volumeClaimTemplate"
+            ));
+        }
+        Err(format!("{dir} does not lie on a volumeClaimTemplate, or lies there by a subPathExpr"))
+    }
+
+    /// Deletes the pod of this name that is there now, and waits until it is gone; whether there was one.
+    pub(super) async fn delete_pod(&self, own: &str) -> Result<bool, Failure> {
+        let Some(pod) = self.find("pods", own).await? else { return Ok(false) };
+        let uid = &pod["metadata"]["uid"];
+        let path = format!("{}/{own}", self.all("pods"));
+        match self.server.delete(&path, uid.as_str().unwrap_or_default()).await {
+            Err(refusal) if !refusal.is_absent() && refusal.code() != 409 => Err(refusal.into()),
+            Ok(()) | Err(_) => {
+                until(|| async {
+                    let now = self.find("pods", own).await?;
+                    let is_there = now.is_some_and(|now| now["metadata"]["uid"] == *uid);
+                    Ok(is_there.then(|| format!("pod {own} has not ended: look at its node")))
+                })
+                .await?;
+                Ok(true)
+            }
+        }
+    }
+
+    /// Waits until its controller has seen what was last changed.
+    pub(super) async fn observed(&self) -> Result<Json, Failure> {
+        let at = path(self.named);
+        until(|| async {
+            let now = self.server.get(&at).await?;
+            let seen = now["status"]["observedGeneration"].as_i64();
+            let is_behind = seen < now["metadata"]["generation"].as_i64();
+            Ok(is_behind.then(|| "the controller of stateful sets does not answer".to_owned()))
+        })
+        .await?;
+        Ok(self.server.get(&at).await?)
+    }
+}
+
+/// Asks until nothing is in the way any more; what still is at the limit of the call is its failure.
+pub(super) async fn until<F: Future<Output = Result<Option<String>, Failure>>>(
+    in_the_way: impl Fn() -> F,
+) -> Result<(), Failure> {
+    loop {
+        let why = match in_the_way().await {
+            Ok(None) => return Ok(()),
+            Ok(Some(why)) => why,
+            Err(failure) if failure.may_pass() => failure.message,
+            Err(failure) => return Err(failure),
+        };
+        if effect::left().is_some_and(|left| left < MARGIN) {
+            return Err(Failure::new(ErrorKind::Timeout, why));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// How a container of a pod stands.
+pub(super) fn status_of<'p>(pod: &'p Json, container: &Json) -> &'p Json {
+    let mut all = items(&pod["status"]["containerStatuses"]);
+    all.find(|one| one["name"] == container["name"]).unwrap_or(&Json::Null)
+}
+
+/// Why a pod does not run, as far as Kubernetes says.
+pub(super) fn why_not(pod: &Json) -> String {
+    let status = &pod["status"];
+    let containers =
+        items(&status["initContainerStatuses"]).chain(items(&status["containerStatuses"]));
+    let troubles =
+        containers.flat_map(|one| [&one["state"]["waiting"], &one["lastState"]["terminated"]]);
+    let unmet = items(&status["conditions"]).filter(|one| one["type"] == "PodScheduled");
+    let said = [status].into_iter().chain(unmet).chain(troubles);
+    let said = said.filter_map(|one| one["message"].as_str().or(one["reason"].as_str()));
+    let said: Vec<&str> = said.collect();
+    let own = pod["metadata"]["name"].as_str().unwrap_or_default();
+    format!("pod {own} does not run ({}): `kubectl describe pod {own}` says more", said.join("; "))
+}

@@ -1,0 +1,69 @@
+//! How a repair stands, on the stateful set itself. Its controller keeps no conditions of others, so they are annotations.
+
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+use tokio::sync::Mutex;
+
+use super::set::{Set, path};
+use crate::{
+    domain::{inventory::Cluster, rules::action::Failure},
+    targets::notice::Recovery,
+};
+
+/// Between two tries.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// The version that was shown last.
+#[derive(Debug, Default)]
+pub(crate) struct Status(Mutex<u64>);
+
+impl Status {
+    /// Shows it, as soon as an API server takes it, unless a later one was.
+    pub(crate) async fn show(&self, cluster: &Cluster, version: u64, recovery: &Recovery) {
+        loop {
+            let mut last = self.0.lock().await;
+            if version < *last {
+                return;
+            }
+            *last = version;
+            match write(cluster, recovery).await {
+                Err(failure) if failure.may_pass() => drop(last),
+                Err(failure) => {
+                    return tracing::warn!(cluster = %cluster.name, "its stateful set was not annotated: {failure}");
+                }
+                Ok(()) => return,
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+}
+
+async fn write(cluster: &Cluster, recovery: &Recovery) -> Result<(), Failure> {
+    let (set, wanted) = (Set::of(cluster).await?, annotations(recovery));
+    let change = |object: &Json| {
+        let mut each = wanted.as_object().into_iter().flatten();
+        let is_new = each.any(|(key, value)| object["metadata"]["annotations"][key] != *value);
+        Ok(is_new.then(|| json!({"metadata": {"annotations": wanted}})))
+    };
+    set.server.change(&path(set.named), set.object.clone(), change).await.map(drop)
+}
+
+/// None of them where there never was anything to tell.
+fn annotations(recovery: &Recovery) -> Json {
+    let Recovery { phase, run, attempts, loss, is_loss_open } = recovery;
+    let loss = loss.as_ref().map(|loss| {
+        json!({
+            "id": loss.id, "survivor": loss.survivor, "survivorMemberID": loss.survivor_id.to_string(),
+            "survivorRevision": loss.retained_revision, "raftIndex": loss.raft_index,
+            "recoveredTime": loss.at.to_string(), "message": loss.loss.in_words(),
+        })
+    });
+    let told = json!({"phase": phase, "run": run, "attempts": attempts, "dataLoss": loss});
+    let condition = |is: bool| phase.map(|_| if is { "True" } else { "False" });
+    json!({
+        "quorate.dev/recovery": phase.map(|_| told.to_string()),
+        "quorate.dev/Recovering": condition(matches!(phase, Some("Rebuilding" | "ScalingOut"))),
+        "quorate.dev/DataLossPossible": condition(*is_loss_open),
+    })
+}

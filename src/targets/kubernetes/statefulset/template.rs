@@ -1,0 +1,127 @@
+//! How the pods that a set makes next are told to join, and not to begin a cluster.
+//!
+//! etcd refuses a setting that it gets both as a flag and as a variable, so each is changed where it stands.
+
+use regex::Regex;
+use serde_json::{Value as Json, json};
+
+use super::set::items;
+
+/// The fields of a container that say how it is started.
+pub(super) const FIELDS: [&str; 3] = ["command", "args", "env"];
+
+fn words(container: &Json) -> impl Iterator<Item = &str> {
+    items(&container["command"]).chain(items(&container["args"])).filter_map(Json::as_str)
+}
+
+fn variable(flag: &str) -> String {
+    format!("ETCD_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+/// Whether a container is given a flag, or its variable, other than as `false`.
+pub(super) fn has(container: &Json, flag: &str) -> bool {
+    let is_set = |one: &Json| one["name"] == variable(flag) && one["value"] != "false";
+    let off = format!("{flag}=false");
+    words(container).any(|word| word.contains(&format!("-{flag}")) && !word.contains(&off))
+        || items(&container["env"]).any(is_set)
+}
+
+/// The same container, told to join these members; the error says why it cannot be.
+pub(super) fn joining(container: &Json, members: &str) -> Result<Json, String> {
+    if has(container, "config-file") {
+        return Err(
+            "it reads a configuration file, and etcd then takes no flag and no variable".into()
+        );
+    }
+    let mut container = container.clone();
+    set(&mut container, "initial-cluster-state", "existing")?;
+    set(&mut container, "initial-cluster", members)?;
+    Ok(container)
+}
+
+/// The same container, with which etcd starts on data and ends at once on none: it is not among the members named.
+pub(super) fn barred(container: &Json) -> Result<Json, String> {
+    joining(container, "held-by-quorate=http://held.invalid:2380")
+}
+
+/// The same container, with which etcd does not start at all: it knows no such state.
+pub(super) fn shut(container: &Json) -> Result<Json, String> {
+    let mut container = barred(container)?;
+    set(&mut container, "initial-cluster-state", "held-by-quorate")?;
+    Ok(container)
+}
+
+fn set(container: &mut Json, flag: &str, value: &str) -> Result<(), String> {
+    let in_script = Regex::new(&format!(r#"\s--{flag}[= ]+("?\$\{{?(\w+)\}}?"?(\s|$))?"#));
+    let in_script = in_script.expect("a pattern of our own");
+    let (own, mut name, mut is_flag) = (format!("--{flag}"), variable(flag), false);
+    let mut is_next = false;
+    let fields = container.as_object_mut().into_iter().flatten();
+    // a flag may end the command, and its value begin the arguments
+    let mut lists: Vec<_> = fields.filter(|(key, _)| FIELDS[..2].contains(&key.as_str())).collect();
+    lists.sort_by_key(|(key, _)| *key != "command");
+    for word in lists.into_iter().filter_map(|(_, list)| list.as_array_mut()).flatten() {
+        let text = word.as_str().unwrap_or_default().to_owned();
+        if std::mem::replace(&mut is_next, text == own) {
+            (*word, is_flag) = (json!(value), true);
+        } else if text.starts_with(&format!("{own}=")) {
+            (*word, is_flag) = (json!(format!("{own}={value}")), true);
+        } else if let Some(found) = in_script.captures(&text) {
+            let used = found.get(2).map(|used| used.as_str());
+            let used = used.filter(|used| !text.contains(&format!("{used}=")));
+            name = used.map(str::to_owned).ok_or_else(|| {
+                format!("its script makes {own} by itself: let it take that from a variable of the container")
+            })?;
+        } else if text.contains(&format!("{name}=")) {
+            return Err(format!(
+                "its script sets {name} by itself: let the container have that variable"
+            ));
+        }
+    }
+    if !is_flag {
+        // the last one of a name counts, also against those of a config map
+        let others = items(&container["env"]).filter(|one| one["name"] != name).cloned();
+        container["env"] = others.chain([json!({"name": name, "value": value})]).collect();
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: E7, E18.
+    #[test]
+    fn each_setting_is_changed_where_it_stands() {
+        let joins = |container: Json| joining(&container, "a=x,b=y");
+        let flags = json!({
+            "command": ["etcd", "--initial-cluster-token=t", "--initial-cluster"],
+            "args": ["$(ALL)", "--initial-cluster-state=new"],
+        });
+        let wanted = json!({
+            "command": ["etcd", "--initial-cluster-token=t", "--initial-cluster"],
+            "args": ["a=x,b=y", "--initial-cluster-state=existing"],
+        });
+        assert_eq!(joins(flags), Ok(wanted));
+        let variables = joins(json!({"env": [{"name": "ETCD_INITIAL_CLUSTER", "valueFrom": {}}]}));
+        let wanted = json!([
+            {"name": "ETCD_INITIAL_CLUSTER_STATE", "value": "existing"},
+            {"name": "ETCD_INITIAL_CLUSTER", "value": "a=x,b=y"},
+        ]);
+        assert_eq!(variables.unwrap()["env"], wanted);
+        let script = |text: &str| joins(json!({"command": ["sh", "-c", text]}));
+        let told = script(r#"exec etcd --initial-cluster "${ALL}" --initial-cluster-state=$STATE"#);
+        let wanted =
+            json!([{"name": "STATE", "value": "existing"}, {"name": "ALL", "value": "a=x,b=y"}]);
+        assert_eq!(told.unwrap()["env"], wanted);
+        for own in [
+            "exec etcd --initial-cluster-state new",
+            "exec etcd --initial-cluster $ONE,$TWO",
+            "ALL=$(peers); exec etcd --initial-cluster $ALL",
+            "export ETCD_INITIAL_CLUSTER_STATE=new; exec etcd",
+            "exec etcd --config-file /etc/etcd.yaml",
+        ] {
+            assert!(script(own).is_err(), "{own}");
+        }
+    }
+}

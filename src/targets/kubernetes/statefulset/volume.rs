@@ -1,0 +1,137 @@
+//! The pod that a run puts on a member's volume.
+//!
+//! It has the member's own image, user and mounts, so its etcd and etcdutl are those that wrote the data. It has none
+//! of the member's labels: no service leads to it.
+
+use serde_json::{Value as Json, json};
+
+use super::set::{Set, items, until, why_not};
+use crate::{
+    domain::{
+        base::id::RunId,
+        inventory::Member,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::action::On,
+};
+
+/// Where quorate stands in it.
+pub(in crate::targets::kubernetes) const PROGRAM: &str = "/quorate/quorate";
+const RUN: &str = "quorate.dev/run";
+/// What it has as the member's pods have it.
+const ALIKE: [&str; 9] = [
+    "dnsConfig",
+    "dnsPolicy",
+    "hostNetwork",
+    "imagePullSecrets",
+    "nodeSelector",
+    "priorityClassName",
+    "runtimeClassName",
+    "securityContext",
+    "tolerations",
+];
+
+/// Its name.
+pub(in crate::targets::kubernetes) fn pod_of(member: &str) -> String {
+    format!("quorate-{member}")
+}
+
+/// Has it running for the member of a call; `false` where that has no volume.
+pub(crate) async fn open(on: On<'_>) -> Result<bool, Failure> {
+    Set::of(on.cluster).await?.open(on.member()?, on.call.run).await
+}
+
+impl Set<'_> {
+    /// The pod for a member's volume; on the node of the member's own, where that has one.
+    pub(super) fn on_volume(&self, member: &Member, node: &Json, run: RunId) -> Json {
+        let (like, own) = (&self.object["spec"]["template"]["spec"], self.container());
+        let claims = items(&self.object["spec"]["volumeClaimTemplates"]).map(|one| {
+            let name = one["metadata"]["name"].as_str().unwrap_or_default();
+            json!({"name": name, "persistentVolumeClaim": {"claimName": format!("{name}-{}", member.name)}})
+        });
+        let is_mounted =
+            |one: &Json| items(&own["volumeMounts"]).any(|it| it["name"] == one["name"]);
+        let volumes = claims.chain(items(&like["volumes"]).cloned()).filter(is_mounted);
+        let volumes: Json = volumes.chain([json!({"name": "quorate", "emptyDir": {}})]).collect();
+        let program = json!({"name": "quorate", "mountPath": "/quorate"});
+        let mounts: Json = items(&own["volumeMounts"]).cloned().chain([program.clone()]).collect();
+        // it asks for little: a full node must not refuse it
+        let resources = json!({"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": own["resources"]["limits"]});
+        let mut spec = json!({
+            "nodeName": node, "affinity": {"nodeAffinity": like["affinity"]["nodeAffinity"]},
+            "restartPolicy": "Never", "automountServiceAccountToken": false, "enableServiceLinks": false,
+            "terminationGracePeriodSeconds": 5, "volumes": volumes,
+            "initContainers": [{
+                "name": "program", "image": self.named.agent_image, "imagePullPolicy": "IfNotPresent",
+                "command": ["cp", "/usr/bin/quorate", PROGRAM], "volumeMounts": [program],
+                "securityContext": own["securityContext"], "resources": resources,
+            }],
+            "containers": [{
+                "name": "agent", "image": own["image"], "imagePullPolicy": own["imagePullPolicy"],
+                "command": [PROGRAM, "idle"], "volumeMounts": mounts,
+                "securityContext": own["securityContext"], "resources": resources,
+            }],
+        });
+        for key in ALIKE {
+            spec[key] = like[key].clone();
+        }
+        let labels = json!({"app.kubernetes.io/name": "quorate-volume", RUN: run.to_string()});
+        json!({"metadata": {"name": pod_of(member.name.as_str()), "labels": labels}, "spec": spec})
+    }
+
+    /// Has it running; `false` where the member has no volume.
+    async fn open(&self, member: &Member, run: RunId) -> Result<bool, Failure> {
+        let claim = self.claim_of(member).map_err(|why| Failure::new(ErrorKind::Invalid, why))?;
+        let claim = self.find("persistentvolumeclaims", &claim).await?;
+        if claim.is_none_or(|claim| claim["status"]["phase"] != "Bound") {
+            return Ok(false);
+        }
+        let own = pod_of(member.name.as_str());
+        let is_of_use = |pod: Json| {
+            pod["metadata"]["labels"][RUN] == run.to_string()
+                && pod["metadata"]["deletionTimestamp"].is_null()
+                && matches!(pod["status"]["phase"].as_str(), Some("Pending" | "Running"))
+        };
+        if !self.find("pods", &own).await?.is_some_and(is_of_use) {
+            self.close(member, None).await?;
+            let beside = self.find("pods", member.name.as_str()).await?.unwrap_or_default();
+            let pod = self.on_volume(member, &beside["spec"]["nodeName"], run);
+            self.server.create(&self.all("pods"), &pod).await?;
+        }
+        until(|| async {
+            let pod = self.find("pods", &own).await?.unwrap_or_default();
+            match pod["status"]["phase"].as_str() {
+                Some("Running") => Ok(None),
+                Some("Pending") => Ok(Some(why_not(&pod))),
+                Some(_) | None => Err(Failure::new(ErrorKind::Tool, why_not(&pod))),
+            }
+        })
+        .await?;
+        Ok(true)
+    }
+
+    /// Removes that of a run, or of whichever run; whether it was there. Another's pod of that name stays.
+    pub(super) async fn close(&self, member: &Member, of: Option<RunId>) -> Result<bool, Failure> {
+        let own = pod_of(member.name.as_str());
+        let pod = self.find("pods", &own).await?.unwrap_or_default();
+        let run = pod["metadata"]["labels"][RUN].as_str();
+        if run.is_none_or(|run| of.is_some_and(|of| of.to_string() != run)) {
+            return Ok(false);
+        }
+        if let Some(claim) = self.doomed_claim(member).await? {
+            let message = format!(
+                "somebody has deleted the claim {claim}, and its volume goes with the last pod on it. Set that \
+                 volume to Retain, or copy what is on it, and then delete the pod {own}"
+            );
+            return Err(Failure::new(ErrorKind::Conflict, message).before_any_change());
+        }
+        self.delete_pod(&own).await
+    }
+
+    /// The member's claim, where that was deleted and is there only for the pods that use it.
+    pub(super) async fn doomed_claim(&self, member: &Member) -> Result<Option<String>, Failure> {
+        let Ok(own) = self.claim_of(member) else { return Ok(None) };
+        let claim = self.find("persistentvolumeclaims", &own).await?.unwrap_or_default();
+        Ok(claim["metadata"]["deletionTimestamp"].is_string().then_some(own))
+    }
+}
