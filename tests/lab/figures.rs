@@ -17,11 +17,12 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Shell, Unit,
-        Webhook, eventually,
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Pods, Quorate, Shell,
+        Unit, Webhook, eventually, repository,
     },
     nodes,
     roles::{assert_lacks, await_node, order, watching},
+    stateful_sets, static_pods,
     story::{
         CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
         await_verdict, incidents, resolve, runs,
@@ -164,6 +165,49 @@ fn of_three_machines_over_ssh() {
         assert!(Command::new(script).arg(&config).status().unwrap().success());
         figure("by_hand_ms", began.elapsed());
         assert_eq!(etcd.count_keys("m3", "k"), Some(i64::from(KEYS)));
+    });
+}
+
+/// Two members lose their data; and again, for the script.
+#[test]
+fn of_static_pods() {
+    Hosts::with(3, "figures::of_static_pods", |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, mut quorate)) = (machines.shell(), static_pods::begin(&machines));
+        for n in [2, 3] {
+            static_pods::restart_kubelet(shell, n, static_pods::LOSE_DATA);
+        }
+        alert(&quorate);
+        figure("rebuild_ms", repaired(&quorate, &await_run(&quorate, &["succeeded"])));
+        assert_rebuilt(&etcd, &quorate, 100);
+        quorate.sigterm();
+        for n in [2, 3] {
+            shell.run(n, static_pods::LOSE_DATA);
+        }
+        let (began, script) = (Instant::now(), repository("benches/by-hand-static-pods.sh"));
+        assert!(Command::new(script).arg(shell.config()).status().unwrap().success());
+        figure("by_hand_ms", began.elapsed());
+        assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+    });
+}
+
+/// Two members lose their volumes; and again, for a person.
+#[test]
+fn of_a_stateful_set() {
+    Hosts::with(1, "figures::of_a_stateful_set", |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let mut quorate = stateful_sets::watching(&pods, |setup| setup);
+        stateful_sets::lose(&pods, &["etcd-1", "etcd-2"]);
+        alert(&quorate);
+        figure("rebuild_ms", repaired(&quorate, &await_run(&quorate, &["succeeded"])));
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        quorate.sigterm();
+        stateful_sets::lose(&pods, &["etcd-1", "etcd-2"]);
+        let began = Instant::now();
+        pods.rebuild_by_hand();
+        figure("by_hand_ms", began.elapsed());
+        assert_eq!(pods.etcd.count_keys("etcd-2", "k"), Some(100));
     });
 }
 

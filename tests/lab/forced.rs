@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, TestDir, Tools, Unit, eventually,
+        By, Etcd, GENEROUS, Hosts, Layout, Machines, Planes, Quorate, Setup, TestDir, Tools, Unit,
+        eventually,
     },
     story::{
         CLUSTER, REPAIR, assert_rebuilt, automatic, await_run, await_seen, await_verdict, cli,
@@ -207,5 +208,39 @@ fn a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boot
             shell.ask(1, "pgrep -f 'force-new-[c]luster'").is_err(),
             "the flag outlived its run"
         );
+    });
+}
+
+/// Rows: E17.
+#[test]
+fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
+    let test = "forced::api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised";
+    Hosts::with(2, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(2).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 2, By::Unit);
+        let quorate = automatic(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/etcd/allow", json!([ACCEPTED]))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .set("/clusters/0/hosts/h2/control_plane", json!(true))
+            .start();
+        await_seen(&quorate, etcd.put_many("m1", "k", KEYS));
+        let before = [1, 2].map(|n| planes.pids(n));
+        etcd.stop("m2");
+        etcd.wipe("m2");
+        await_verdict(&quorate, "lost");
+        order(&quorate);
+        let asks = await_run(&quorate, &["awaiting_approval"]);
+        let id = asks["id"].as_str().unwrap();
+        cli(&quorate, &["approve", id, "--reason", "its disk is gone"]);
+        await_run(&quorate, &["succeeded"]);
+        let page = cli(&quorate, &["runs", id]);
+        for (n, before) in (1..).zip(before) {
+            assert!(planes.pids(n) != before && planes.is_ready(n), "h{n}: {page}");
+        }
+        assert!(!page.contains("by hand, it may still believe"), "{page}");
+        assert_eq!(etcd.count_keys("m2", "k"), Some(KEYS.into()));
     });
 }

@@ -20,7 +20,7 @@ fn files(shell: &Shell) -> [String; 3] {
     [1, 2, 3].map(|n| shell.run(n, all))
 }
 
-fn begin(machines: &Machines<'_>) -> (Etcd, Quorate) {
+pub(crate) fn begin(machines: &Machines<'_>) -> (Etcd, Quorate) {
     let etcd = Layout::of(3).with_tls().by_systemd(Unit::Kubeadm, machines).start();
     let revision = etcd.put_many("m1", "k", 100);
     let quorate = automatic(&etcd)
@@ -50,12 +50,13 @@ fn orphan(shell: &Shell, n: u8, meanwhile: &str) {
     restart_kubelet(shell, n, &format!("{unit} && systemctl daemon-reload && {meanwhile}"));
 }
 
-fn restart_kubelet(shell: &Shell, n: u8, meanwhile: &str) {
+pub(crate) fn restart_kubelet(shell: &Shell, n: u8, meanwhile: &str) {
     shell.run(n, &format!("systemctl stop kubelet && {meanwhile} && systemctl start kubelet"));
 }
 
 /// Its kubelet will start it again and again on the empty directory.
-const LOSE_DATA: &str = "pkill -KILL -x etcd && pidwait -x etcd; rm -r /var/lib/etcd/member";
+pub(crate) const LOSE_DATA: &str =
+    "pkill -KILL -x etcd && pidwait -x etcd; rm -r /var/lib/etcd/member";
 
 #[track_caller]
 fn await_next(quorate: &Quorate, earlier: usize) -> Value {

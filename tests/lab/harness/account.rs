@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, btree_map::Entry},
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 
 use quorate::{
@@ -15,9 +16,9 @@ use quorate::{
         etcd::loss::LossRecord,
         incident::IncidentEvent,
         journal::record::Record,
-        rules::playbook::model::{ActionCall, StepKind},
+        rules::playbook::model::{ActionCall, Destroys, StepKind},
         run::{
-            event::{EntryKey, List, RunEvent},
+            event::{EntryKey, List, Outcome, RunEvent},
             path::Path as StepPath,
             plan::Plan,
         },
@@ -37,18 +38,35 @@ pub(super) struct Account {
     pub(super) touched: Vec<String>,
     /// Every recorded loss, in revisions and as a span of time.
     pub(super) losses: Vec<String>,
+    /// Where it has tried to rebuild the cluster.
+    pub(super) rebuild: Option<Rebuild>,
+}
+
+/// The last run that was to build a cluster anew.
+#[derive(Debug)]
+pub(super) struct Rebuild {
+    pub(super) layout: String,
+    pub(super) outcome: &'static str,
+    /// From its start to its success, which is a healthy cluster.
+    pub(super) took: Option<Duration>,
 }
 
 impl Account {
     /// Of the cluster called `name`, by a quorate that logged `log` and keeps its store in `data`; `now`
     /// is the verdict that it gives where it still runs.
-    pub(super) fn of(name: &str, log: &str, data: &Path, now: Option<&str>) -> Self {
-        let mut records = Vec::new();
+    pub(super) fn of(
+        (name, layout): (&str, &str),
+        log: &str,
+        data: &Path,
+        now: Option<&str>,
+    ) -> Self {
+        let (mut records, mut times) = (Vec::new(), Vec::new());
         if let Ok(store) = inspect(data) {
             let stream = StreamName::Cluster(name.into());
             store.entries(|entry| {
                 let Some(entry) = entry.ok().filter(|entry| entry.stream == stream) else { return };
                 records.extend(Record::decode(&entry.kind, entry.ver, &entry.body));
+                times.resize(records.len(), entry.at);
             });
         }
         let mut verdicts = verdicts(name, log);
@@ -62,8 +80,31 @@ impl Account {
             _ => None,
         });
         let losses = losses.collect();
-        Self { verdicts, decisions: decisions(&records), touched: touched(&records), losses }
+        let (decisions, rebuild) = (decisions(&records), rebuild(&records, &times, layout));
+        Self { verdicts, decisions, touched: touched(&records), losses, rebuild }
     }
+}
+
+fn rebuild(records: &[Record], times: &[Time], layout: &str) -> Option<Rebuild> {
+    let (mut begun, mut found) = (None, None);
+    for (record, at) in records.iter().zip(times) {
+        let Record::Run(record) = record else { continue };
+        let (outcome, is_well) = match &record.event {
+            RunEvent::RunStarted { plan, .. } => {
+                begun = (plan.destroys == Destroys::Data).then_some(*at);
+                ("open", false)
+            }
+            RunEvent::RunParked { .. } => ("parked", false),
+            RunEvent::RunFinished { outcome, .. } => {
+                (outcome.label(), *outcome == Outcome::Succeeded)
+            }
+            _ => continue,
+        };
+        let Some(begun) = begun else { continue };
+        let took = is_well.then(|| at.since(begun));
+        found = Some(Rebuild { layout: layout.to_owned(), outcome, took });
+    }
+    found
 }
 
 fn verdicts(name: &str, log: &str) -> Vec<String> {

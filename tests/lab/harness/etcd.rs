@@ -277,8 +277,8 @@ impl Drop for Etcd {
     fn drop(&mut self) {
         if self.row.is_told() {
             // in a thread of its own: a panic in here would end the process where the test has failed
-            let lost = thread::scope(|scope| scope.spawn(|| self.lost()).join());
-            self.row.lost(lost.ok().flatten());
+            let left = thread::scope(|scope| scope.spawn(|| self.left()).join());
+            self.row.left(left.ok().flatten());
         }
         // Members, and copies that something started from this folder and did not end.
         // A process that is ending still writes: gone first, so that the folder can be removed.

@@ -38,7 +38,7 @@ impl Kubernetes {
     #[track_caller]
     pub(crate) fn on(etcd: &Etcd, nodes: &[&str]) -> Self {
         let mut kubernetes = Self::bare(etcd);
-        kubernetes.start_controllers();
+        kubernetes.start_controllers("");
         kubernetes.start_kubelets();
         kubernetes.add_nodes(nodes);
         kubernetes
@@ -94,13 +94,15 @@ impl Kubernetes {
         self.launch(&Tools::kubernetes().join("kube-scheduler"), &args)
     }
 
-    /// Nodes count as lost after 10 s and not after 50. Of the controllers only those run that a test meets.
-    pub(super) fn start_controllers(&mut self) {
+    /// Nodes count as lost after 10 s and not after 50. Of the controllers only those run that most tests meet,
+    /// and `more`, each behind a comma.
+    pub(super) fn start_controllers(&mut self, more: &str) {
         let keys = "--service-account-private-key-file=sa.key --root-ca-file=certs/apiserver.crt";
         let args = format!(
             "--kubeconfig={} --leader-elect=false --secure-port=0 {} --node-monitor-period=1s \
              --node-monitor-grace-period=10s --controllers=nodelifecycle,taint-eviction-controller,podgc,\
-             daemonset,deployment,replicaset,statefulset,disruption,serviceaccount-token",
+             daemonset,deployment,replicaset,statefulset,disruption,serviceaccount-token{more} \
+             --pvclaimbinder-sync-period=1s",
             self.kubeconfig.display(),
             if self.dir.join("sa.key").exists() { keys } else { "" }
         );
@@ -283,7 +285,7 @@ impl Kubernetes {
 
     /// Has it know one more kind of objects.
     #[track_caller]
-    fn define(&self, crd: &Value) {
+    pub(super) fn define(&self, crd: &Value) {
         self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd);
         let spec = &crd["spec"];
         let stored = spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
@@ -383,7 +385,7 @@ fn helm_releases() -> Value {
 }
 
 /// The definition of a kind that has only these fields, in its `spec` or its `status`.
-fn namespaced(api_version: &str, kind: &str, part: &str, fields: &Value) -> Value {
+pub(super) fn namespaced(api_version: &str, kind: &str, part: &str, fields: &Value) -> Value {
     let (group, version) = api_version.split_once('/').unwrap();
     let plural = format!("{}s", kind.to_lowercase());
     let object = |fields: &Value| json!({"type": "object", "properties": fields});

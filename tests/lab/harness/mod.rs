@@ -38,6 +38,7 @@ pub(crate) use self::{
     machines::Machines,
     netns::Hosts,
     planes::{By, Planes},
+    pods::{Pods, SET},
     ports::{free_port, free_ports},
     prometheus::Prometheus,
     quorate::{PROGRAM, Quorate, Setup},
@@ -66,6 +67,7 @@ mod kubernetes;
 mod machines;
 mod netns;
 mod planes;
+mod pods;
 mod ports;
 mod prometheus;
 mod quorate;

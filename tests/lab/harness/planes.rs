@@ -62,7 +62,16 @@ impl Planes {
                 let text = fs::read(planes.dir.join(name)).unwrap();
                 planes.shell.write_file(n, &format!("/etc/kubernetes/pki/{name}"), text);
             }
-            let argv = arguments(&clients.join(","), &address.to_string());
+            let mut argv = arguments(&clients.join(","), &address.to_string());
+            let of_etcd = etcd.certs().into_iter().flat_map(|certs| {
+                let own = |kind| certs.file("client", kind);
+                [("ca", certs.ca()), ("cert", own("crt")), ("key", own("key"))]
+            });
+            for (name, file) in of_etcd {
+                let path = format!("/etc/kubernetes/pki/etcd-{name}");
+                planes.shell.write_file(n, &path, fs::read(file).unwrap());
+                argv.push(format!("--etcd-{name}file={path}"));
+            }
             planes.install(n, &argv);
         }
         for n in 1..=count {
@@ -156,7 +165,7 @@ impl Planes {
     /// The same, with controllers that run until it is dropped.
     pub(crate) fn with_controllers(&self) -> Kubernetes {
         let mut kubernetes = self.first();
-        kubernetes.start_controllers();
+        kubernetes.start_controllers("");
         kubernetes
     }
 
@@ -271,7 +280,7 @@ fn arguments(etcd: &str, address: &str) -> Vec<String> {
          --service-account-issuer=https://lab --service-account-signing-key-file={pki}/sa.key \
          --service-account-key-file={pki}/sa.pub --token-auth-file={pki}/tokens \
          --authorization-mode=Node,RBAC --service-cluster-ip-range=10.96.0.0/16 \
-         --disable-admission-plugins=ServiceAccount"
+         --disable-admission-plugins=ServiceAccount --kubelet-preferred-address-types=InternalIP"
     );
     text.split_whitespace().map(str::to_owned).collect()
 }

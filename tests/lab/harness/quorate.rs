@@ -204,7 +204,10 @@ impl Setup {
         let argv = argv.iter().map(ToString::to_string).collect();
         let daemon = Daemon::new(argv, self.dir.path(), &self.dir.join("log"));
         let told = self.config["clusters"][0]["name"].as_str().map(str::to_owned);
+        let service = self.config["clusters"][0]["etcd"]["service"].as_object();
+        let layout = service.and_then(|service| service.keys().next().cloned()).unwrap_or_default();
         Quorate {
+            layout,
             daemon,
             url: format!("http://{}", self.address),
             dir: self.dir,
@@ -289,6 +292,8 @@ pub(crate) struct Quorate {
     token: Option<String>,
     /// The cluster that the row tells of.
     told: Option<String>,
+    /// What runs its members.
+    layout: String,
     row: Arc<Row>,
 }
 
@@ -298,7 +303,7 @@ impl Drop for Quorate {
         let asked = self.daemon.is_running().then(|| self.get(&format!("clusters/{cluster}")).text);
         let view: Value = serde_json::from_str(&asked.unwrap_or_default()).unwrap_or_default();
         let now = view["verdict"].as_str();
-        self.row.add(Account::of(&cluster, &self.log(), &self.path("data"), now));
+        self.row.add(Account::of((&cluster, &self.layout), &self.log(), &self.path("data"), now));
     }
 }
 

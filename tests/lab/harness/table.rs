@@ -20,6 +20,9 @@ use super::account::Account;
 /// Names the folder for the rows.
 const FOLDER: &str = "QUORATE_LAB_TABLE";
 
+/// Names the file for the table of rebuilds, which all stages share; `tests/run` has its header.
+const REBUILDS: &str = "QUORATE_LAB_REBUILDS";
+
 /// The file that is printed after those of all tests.
 const LAST: &str = "zz";
 
@@ -33,20 +36,30 @@ const COLUMNS: [(&str, usize); 6] = [
     ("true loss", 5),
 ];
 
+/// What a cluster has at the end, of what its clients wrote.
+#[derive(Debug)]
+pub(super) struct Left {
+    pub(super) version: String,
+    pub(super) keys_before: usize,
+    pub(super) keys_after: usize,
+    /// Acknowledged writes that are gone.
+    pub(super) lost: usize,
+}
+
 /// The row of one cluster, which its members and every quorate beside it share.
 #[derive(Debug)]
 pub(super) struct Row {
     test: String,
     began: Instant,
     accounts: Mutex<Vec<Account>>,
-    lost: Mutex<Option<usize>>,
+    left: Mutex<Option<Left>>,
 }
 
 impl Row {
     /// Of the test that runs now.
     pub(super) fn new() -> Self {
-        let (accounts, lost) = (Mutex::default(), Mutex::default());
-        Self { test: test(), began: Instant::now(), accounts, lost }
+        let (accounts, left) = (Mutex::default(), Mutex::default());
+        Self { test: test(), began: Instant::now(), accounts, left }
     }
 
     /// What a quorate says that it did.
@@ -59,9 +72,29 @@ impl Row {
         Arc::strong_count(self) > 1 || !locked(&self.accounts).is_empty()
     }
 
-    /// How many acknowledged writes are gone.
-    pub(super) fn lost(&self, writes: Option<usize>) {
-        *locked(&self.lost) = writes;
+    /// What the cluster has at the end.
+    pub(super) fn left(&self, left: Option<Left>) {
+        *locked(&self.left) = left;
+    }
+
+    /// Its line in the table of rebuilds, with tabs between the cells.
+    fn of_rebuild(&self) -> Option<String> {
+        let (accounts, left) = (locked(&self.accounts), locked(&self.left));
+        let (account, rebuild) =
+            accounts.iter().rev().find_map(|it| Some((it, it.rebuild.as_ref()?)))?;
+        let of_left = |cell: fn(&Left) -> String| left.as_ref().map_or("-".into(), cell);
+        let predicted = account.losses.last().and_then(|loss| loss.split(' ').next());
+        let cells = [
+            of_left(|left| left.version.clone()),
+            rebuild.layout.clone(),
+            rebuild.outcome.to_owned(),
+            rebuild.took.map_or("-".into(), |took| format!("{:.1} s", took.as_secs_f64())),
+            of_left(|left| format!("{} -> {}", left.keys_before, left.keys_after)),
+            predicted.unwrap_or("-").to_owned(),
+            of_left(|left| left.lost.to_string()),
+            self.test.replace("::", ": ").replace('_', " "),
+        ];
+        Some(cells.join("\t") + "\n")
     }
 
     fn text(&self, failed: bool) -> String {
@@ -76,7 +109,7 @@ impl Row {
             });
             cells.collect::<Vec<_>>().join("\n")
         };
-        let lost = locked(&self.lost).map_or("-".to_owned(), |lost| lost.to_string());
+        let lost = locked(&self.left).as_ref().map_or("-".to_owned(), |left| left.lost.to_string());
         line(&[
             &format!("{test} ({took} s{state})"),
             &all(&|account| &account.verdicts, ", ", "not looked at"),
@@ -93,6 +126,9 @@ impl Drop for Row {
         let failed = thread::panicking();
         if locked(&self.accounts).is_empty() && !failed {
             return; // no quorate was there
+        }
+        if let Some((file, line)) = env::var_os(REBUILDS).zip(self.of_rebuild()) {
+            drop(append(Path::new(&file), &line));
         }
         let text = self.text(failed);
         let written = env::var_os(FOLDER).map(|at| write(Path::new(&at), &self.test, &text));

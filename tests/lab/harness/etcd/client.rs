@@ -16,7 +16,9 @@ use etcd_client::{
 
 use super::Etcd;
 use crate::harness::{
-    GENEROUS, eventually_some, wait_for,
+    GENEROUS, eventually_some,
+    table::Left,
+    wait_for,
     written::{Ack, now},
 };
 
@@ -40,6 +42,8 @@ pub(crate) struct Status {
     pub(crate) term: u64,
     /// Whether it is a learner.
     pub(crate) learner: bool,
+    /// Of its program.
+    pub(crate) version: String,
 }
 
 /// A row of the member list.
@@ -88,6 +92,7 @@ impl Etcd {
             index: answer.raft_index(),
             term: answer.raft_term(),
             learner: answer.is_learner(),
+            version: answer.version().to_owned(),
         })
     }
 
@@ -156,9 +161,9 @@ impl Etcd {
         Some(keys.kvs().iter().map(|pair| pair.key_str().unwrap().to_owned()).collect())
     }
 
-    /// How many acknowledged writes are gone; `None` where nothing was written, or the cluster does not
+    /// What is left of the acknowledged writes; `None` where nothing was written, or the cluster does not
     /// serve: what stands on disks may still come back.
-    pub(super) fn lost(&self) -> Option<usize> {
+    pub(super) fn left(&self) -> Option<Left> {
         let acks = self.written().acks();
         let leads = |name: &&str| self.status(name).is_some_and(|status| status.leader.is_some());
         let options = || GetOptions::new().with_prefix().with_keys_only();
@@ -174,7 +179,13 @@ impl Etcd {
         let is_kept = |ack: &&Ack| {
             kept.get(ack.key.as_str()).is_some_and(|written| written.contains(&ack.revision))
         };
-        Some(acks.iter().filter(|ack| !is_kept(ack)).count())
+        let keys: BTreeSet<&str> = acks.iter().map(|ack| ack.key.as_str()).collect();
+        Some(Left {
+            version: self.names().find_map(|name| self.status(name))?.version,
+            keys_before: keys.len(),
+            keys_after: keys.iter().filter(|key| kept.contains_key(*key)).count(),
+            lost: acks.iter().filter(|ack| !is_kept(ack)).count(),
+        })
     }
 
     /// Writes `prefix00000` and on, each key a revision of its own; returns the last revision.

@@ -85,6 +85,33 @@ impl<'h> Layout<'h> {
         etcd
     }
 
+    /// Members `etcd-0` and on at this address, which somebody else is to start. The last digit of each port is
+    /// the ordinal.
+    pub(in crate::harness) fn of_pods(&self, address: IpAddr) -> Etcd {
+        let (dir, scheme) =
+            (TestDir::new("pods"), if self.tls.is_some() { "https" } else { "http" });
+        let certs = self.tls.map(|end| Certs::write(&dir.join("tls"), &[address], end));
+        let member = |n| Member {
+            name: format!("etcd-{n}"),
+            client: format!("{scheme}://{address}:301{n}"),
+            peer: format!("{scheme}://{address}:302{n}"),
+            metrics: format!("http://{address}:303{n}"),
+            data: "/data/etcd".into(),
+            host: format!("etcd-{n}"),
+            address,
+            prefix: String::new(),
+        };
+        unstarted(dir, (0..self.members).map(member).collect(), certs)
+    }
+
+    /// The same members, which another program has within it. The test puts its certificates in the place of these.
+    pub(crate) fn embedded(self) -> Etcd {
+        let dir = TestDir::new("embedded");
+        let members = (1..=self.members).map(|n| self.member(n, &dir)).collect();
+        let certs = Certs::write(&dir.join("tls"), &[Ipv4Addr::LOCALHOST.into()], None);
+        unstarted(dir, members, Some(certs))
+    }
+
     fn member(&self, n: u8, dir: &TestDir) -> Member {
         let name = format!("m{n}");
         let scheme = if self.tls.is_some() { "https" } else { "http" };
@@ -106,6 +133,11 @@ impl<'h> Layout<'h> {
             prefix,
         }
     }
+}
+
+fn unstarted(dir: TestDir, members: Vec<Member>, certs: Option<Certs>) -> Etcd {
+    let (password, written, row) = (OnceLock::new(), Written::default(), Arc::new(Row::new()));
+    Etcd { dir, members, args: Vec::new(), certs, password, written, row, units: None }
 }
 
 fn members_env(members: &[Member], args: &[String]) -> String {

@@ -1,0 +1,259 @@
+//! A machine joins as a node and as a member, on real etcd, API server and kubelet; or it fails to, and is taken back.
+//!
+//! The cluster has one voter before: every mistake in the order of things costs its quorum.
+
+use serde_json::{Value, json};
+
+use self::bed::{Bed, INJECTED, KUBECONFIG, NODE, etcdctl, is_over};
+use crate::{
+    harness::{GENEROUS, Unit, Webhook, eventually, eventually_some},
+    story::{CLUSTER, REPAIR, attest, await_seen, await_verdict, cli, runs},
+};
+
+mod bed;
+
+const JOIN: &str = "node-join";
+const REVERT: &str = "node-join-revert";
+const DQLITE: &str = "/var/snap/k8s/common/var/lib/k8s-dqlite";
+
+/// What was done to take a run back, in the order of its time.
+fn taken_back(run: &Value) -> Vec<&str> {
+    let steps = run["steps"].as_array().unwrap().iter();
+    let entries = steps.flat_map(|step| step["entries"].as_array().into_iter().flatten());
+    let mut done: Vec<_> = entries.filter(|entry| entry["state"] == "done").collect();
+    done.sort_by_key(|entry| entry["at"].as_str().unwrap().parse::<jiff::Timestamp>().unwrap());
+    done.iter().map(|entry| entry["does"].as_str().unwrap()).collect()
+}
+
+#[track_caller]
+fn assert_in_order(run: &Value, actions: &[&str]) {
+    let done = taken_back(run);
+    let mut rest = done.iter();
+    assert!(actions.iter().all(|one| rest.any(|does| does.contains(one))), "{actions:?}: {done:?}");
+}
+
+#[track_caller]
+fn assert_as_before(bed: &Bed<'_>, id: &str) -> Value {
+    let run = bed.await_end(id, "failed");
+    assert!(run["failure"].to_string().contains(INJECTED), "{}", bed.page(id));
+    assert!(run["leftovers"].is_null(), "{}", bed.page(id));
+    bed.assert_member_is_out(id);
+    bed.assert_node_is_out(id);
+    run
+}
+
+#[track_caller]
+fn fail_after(bed: &Bed<'_>, step: &str) -> Value {
+    assert_as_before(bed, &bed.order(JOIN, &[&format!("fail={step}")]))
+}
+
+/// Kills quorate whenever the run has come further, until that is over; how often.
+#[track_caller]
+fn kill_all_along(bed: &mut Bed<'_>, id: &str) -> usize {
+    let progress = |run: &Value| {
+        let steps = run["steps"].as_array().unwrap().iter();
+        steps.filter(|step| step["changed"] == true).count() + taken_back(run).len()
+    };
+    let (mut reached, mut kills) = (0, 0);
+    loop {
+        let run = eventually_some(REPAIR, "the run goes on", || {
+            Some(bed.follow(id)).filter(|run| is_over(run) || progress(run) != reached)
+        });
+        if is_over(&run) {
+            return kills;
+        }
+        (reached, kills) = (progress(&run), kills + 1);
+        bed.quorate.kill9();
+        bed.quorate.start();
+    }
+}
+
+#[track_caller]
+fn join(bed: &Bed<'_>) {
+    bed.await_end(&bed.order(JOIN, &[]), "succeeded");
+    bed.assert_joined();
+}
+
+/// The node that has just joined is not ready; that is alerted, and a person agrees.
+#[track_caller]
+fn revert_by_alert(bed: &Bed<'_>) {
+    let refused = bed.await_end(&bed.order(REVERT, &[]), "failed");
+    assert!(refused["failure"].to_string().contains("its join did not fail"), "{refused:#}");
+    bed.assert_joined();
+    bed.set_network(false);
+    bed.await_not_ready();
+    let refused = bed.await_end(&bed.order(REVERT, &["datastore=external"]), "failed");
+    assert!(refused["failure"].to_string().contains("has a voter of etcd"), "{refused:#}");
+    let alert = Webhook::firing("KubeNodeJoinFailed", "2026-11-21T03:33:52.24Z");
+    assert_eq!(bed.quorate.receive(&alert.label("cluster", CLUSTER).label("node", "m2")).code, 200);
+    let asks = eventually_some(GENEROUS, "a person is asked", || {
+        runs(&bed.quorate).pop().filter(|run| run["state"] == "awaiting_approval")
+    });
+    let id = asks["id"].as_str().unwrap();
+    let run = bed.await_end(id, "succeeded");
+    assert!(run["playbook"] == REVERT && run["incident"].is_string(), "{run:#}");
+    bed.assert_member_is_out(id);
+    bed.assert_node_is_out(id);
+    assert!(!bed.page(id).contains("Left to be done"), "{}", bed.page(id));
+    let data = bed.etcd.member("m2").data.display();
+    let aside = format!("ls {KUBECONFIG}.left-{id} {data}/.quorate/{id}/failed/member/wal");
+    assert!(bed.holds(&format!("{aside} && ! ls {KUBECONFIG}")), "{}", bed.page(id));
+}
+
+/// Rows: A1, A2, A3, A13, A14, A15, A20, A21, A22, A23.
+#[test]
+fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted() {
+    let test =
+        "joins::a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted";
+    Bed::with(Unit::Debian, test, |bed| {
+        fail_after(bed, "add");
+        assert_in_order(&fail_after(bed, "caught_up"), &["service.stop", "member_remove"]);
+        let last_first = ["halt", "forget_node", "member_remove", "service.stop", "data_out"];
+        assert_in_order(&fail_after(bed, "ready"), &last_first);
+        join(bed);
+        revert_by_alert(bed);
+    });
+}
+
+/// Rows: A1, A4, A14, A22.
+#[test]
+fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told() {
+    let test = "joins::wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told";
+    Bed::with(Unit::Debian, test, |bed| {
+        for step in &bed.steps {
+            fail_after(bed, step);
+        }
+        let id = bed.order(JOIN, &["fail=ready"]);
+        assert!(kill_all_along(bed, &id) > 5);
+        assert_as_before(bed, &id);
+
+        // its kubelet cannot be stopped: its node would come back, and stays
+        bed.set_network(false);
+        let id = bed.order(JOIN, &["fail=ready"]);
+        eventually(REPAIR, "the node is there", || {
+            is_over(&bed.follow(&id)) || !bed.kubernetes.get(NODE).is_null()
+        });
+        let stubborn = "/etc/systemd/system/kubelet.service.d/stubborn.conf";
+        bed.shell.write_file(2, stubborn, "[Unit]\nRefuseManualStop=yes\n");
+        bed.shell.run(2, "systemctl daemon-reload");
+        bed.set_network(true);
+        let armed = bed.await_end(&id, "parked")["parked"]["armed"].to_string();
+        assert!(armed.contains("forget_node") && armed.contains("member_remove"), "{armed}");
+        bed.assert_joined();
+        bed.shell.run(2, &format!("rm {stubborn} && systemctl daemon-reload"));
+        cli(&bed.quorate, &["resume", &id, "--reason", "it can be stopped now"]);
+        assert_as_before(bed, &id);
+
+        let id = bed.order(JOIN, &[]);
+        assert!(kill_all_along(bed, &id) > 3);
+        bed.await_end(&id, "succeeded");
+        bed.assert_joined();
+    });
+}
+
+/// Rows: A1, A14, A20, A22.
+#[test]
+fn a_machine_of_kubeadm_joins_by_its_static_pod_or_is_taken_back() {
+    let test = "joins::a_machine_of_kubeadm_joins_by_its_static_pod_or_is_taken_back";
+    Bed::with(Unit::Kubeadm, test, |bed| {
+        let manifest = "sha256sum /etc/kubernetes/manifests/*";
+        let before = bed.shell.run(2, manifest);
+        for step in ["no_pod", "kubelet_first", "caught_up", "serves_again", "ready"] {
+            fail_after(bed, step);
+        }
+        join(bed);
+        assert_eq!(bed.shell.run(2, manifest), before);
+        revert_by_alert(bed);
+    });
+}
+
+/// Somebody has started the kubelet, and its node does not become ready.
+#[track_caller]
+fn register(bed: &Bed<'_>) {
+    bed.shell.run(2, &format!("cp /opt/kubelet.conf {KUBECONFIG} && systemctl start kubelet"));
+    bed.await_not_ready();
+}
+
+/// Has it reverted; what the run tells.
+#[track_caller]
+fn revert(bed: &Bed<'_>, datastore: &str) -> (String, String) {
+    let id = bed.order(REVERT, &[&format!("datastore={datastore}")]);
+    bed.await_end(&id, "succeeded");
+    (bed.page(&id), id)
+}
+
+/// Rows: A7, A8, A10, A15, A16, A21, A23.
+#[test]
+fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for() {
+    let test = "joins::what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for";
+    Bed::with(Unit::Debian, test, |bed| {
+        let peer = format!("--peer-urls={}", bed.etcd.member("m2").peer);
+        let (certified, has_dqlite) = (format!("ls {KUBECONFIG}"), format!("ls {DQLITE}"));
+        etcdctl(bed.etcd, &["member", "add", "m2", "--learner", &peer]);
+        bed.shell.run(2, &format!("mkdir -p {DQLITE}"));
+        bed.set_network(false);
+        register(bed);
+        let unknown = format!(
+            "run {REVERT} --cluster {CLUSTER} --reason why --set host=h2 --set node=m2 --set datastore=zk"
+        );
+        let said = bed.quorate.cli(&unknown.split(' ').collect::<Vec<_>>());
+        assert!(said.code != 0 && said.stderr.contains("datastore"), "{said:?}");
+
+        let keep = |is| json!({"metadata": {"annotations": {"quorate.dev/keep-services": is}}});
+        bed.kubernetes.patch(NODE, &keep("true"));
+        let (page, _) = revert(bed, "external");
+        assert!(bed.holds(&format!("pgrep -x kubelet && {certified}")), "{page}");
+        assert!(!bed.kubernetes.get(NODE).is_null() && page.contains("kubectl delete node m2"));
+
+        bed.kubernetes.patch(NODE, &keep("false"));
+        let (page, id) = revert(bed, "external");
+        bed.assert_node_is_out(&id);
+        assert!(!bed.holds(&certified) && bed.holds(&has_dqlite), "{page}");
+        assert_eq!(bed.learners(), [false, true]);
+
+        // its pods cannot be removed, which keeps nothing else from being done
+        register(bed);
+        bed.shell.run(2, "systemctl stop containerd");
+        let (page, id) = revert(bed, "dqlite");
+        bed.assert_node_is_out(&id);
+        assert!(page.contains("Left to be done by hand: 1-pods"), "{page}");
+        assert!(!bed.holds(&certified) && !bed.holds(&has_dqlite), "{page}");
+        assert!(bed.holds(&format!("ls {DQLITE}.left-{id} && systemctl start containerd")));
+        assert_eq!(bed.learners(), [false, true]);
+
+        // it never started, so it has no name; and there is no node any more
+        bed.assert_member_is_out(&revert(bed, "etcd").1);
+
+        etcdctl(bed.etcd, &["member", "add", "m2", &peer]);
+        do_as_told_of_two_voters(bed);
+    });
+}
+
+/// The second one was added as a voter, and does not run; later it has run, and lost its data.
+#[track_caller]
+fn do_as_told_of_two_voters(bed: &Bed<'_>) {
+    let assert_told = |commands: &[&str]| {
+        let refused = bed.await_end(&bed.order(REVERT, &[]), "failed")["failure"].to_string();
+        assert!(refused.contains("Of two voters one alone is none"), "{refused}");
+        assert!(commands.iter().all(|command| refused.contains(command)), "{refused}");
+    };
+    bed.etcd.wait_leaderless("m1");
+    bed.await_look(|_| true);
+    assert_told(&["--initial-cluster-state=existing", "--force-new-cluster"]);
+    let joins = "echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd";
+    let unmask = "rm /etc/systemd/system/etcd.service.d/*-block.conf && systemctl daemon-reload";
+    bed.shell.run(2, &format!("{joins} && {unmask}"));
+    bed.etcd.start("m2");
+    await_seen(&bed.quorate, 1);
+
+    bed.etcd.stop("m2");
+    bed.etcd.wipe("m2");
+    await_verdict(&bed.quorate, "lost");
+    assert_told(&["quorate attest lab", "quorate run etcd-rebuild-hosts --cluster lab"]);
+    attest(&bed.quorate, &["m2"]);
+    let rebuild = ["run", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--reason", "as told"];
+    let said = cli(&bed.quorate, &rebuild);
+    bed.await_end(said.split(' ').next().unwrap(), "succeeded");
+    assert_eq!(bed.etcd.count_keys("m1", "k"), Some(100));
+    assert!(bed.etcd.put("m1", "writable", "again").is_ok());
+}

@@ -1,0 +1,118 @@
+//! The etcd within k3s: three real servers under systemd, without their agents.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, eventually, repository},
+    story::{
+        alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
+        await_seen, identities, step,
+    },
+};
+
+const SERVER: &str = "/var/lib/rancher/k3s/server";
+const HOOK: &str = "/etc/quorate/k3s-service";
+const KUBECTL: &str = "KUBECONFIG=/etc/rancher/k3s/k3s.yaml exec -a kubectl k3s";
+/// As its installer writes it, but for what its agent needs.
+const UNIT: &str = "[Service]\nType=notify\nKillMode=process\nTimeoutStartSec=0\nRestart=always\nRestartSec=5s\n\
+                    ExecStart=/usr/local/bin/k3s server\n";
+
+#[track_caller]
+fn built(script: &str, args: &[&str]) -> PathBuf {
+    let built = Command::new(repository(script)).args(args).output().unwrap();
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    String::from_utf8(built.stdout).unwrap().trim().into()
+}
+
+/// The first begins the cluster, and the others join it.
+#[track_caller]
+fn start(machines: &Machines<'_>, programs: &[PathBuf]) -> Etcd {
+    let (shell, hosts) = (machines.shell(), machines.hosts());
+    let etcd = Layout::of(3).with_tls().on(hosts).embedded();
+    for (n, member) in (1..).zip(etcd.members()) {
+        for program in programs {
+            let place = format!("/usr/local/bin/{}", program.file_name().unwrap().display());
+            shell.write_file(n, &place, fs::read(program).unwrap());
+        }
+        let mut config = json!({
+            "token": "lab", "node-ip": member.address, "advertise-address": member.address, "etcd-expose-metrics": true,
+            "disable-agent": true, "disable-cloud-controller": true, "disable-helm-controller": true,
+            "disable": ["coredns", "servicelb", "traefik", "local-storage", "metrics-server", "runtimes"],
+            "flannel-backend": "none", "egress-selector-mode": "disabled", "cluster-init": n == 1,
+        });
+        if n > 1 {
+            config["server"] = json!(format!("https://{}:6443", hosts.address(1)));
+        }
+        shell.write_file(n, "/etc/rancher/k3s/config.yaml", config.to_string());
+        shell.write_file(n, "/etc/systemd/system/k3s.service", UNIT);
+        shell.write_file(n, &format!("{SERVER}/db/etcd/name"), &member.name);
+        shell.write_file(n, HOOK, fs::read(repository("deploy/hooks/k3s-service")).unwrap());
+        let begin = "ip route replace default dev lo && systemctl start --no-block k3s";
+        shell.run(n, &format!("chmod +x {HOOK} /usr/local/bin/* && {begin}"));
+        await_api(shell, n);
+    }
+    let certs = etcd.certs().unwrap();
+    let (crt, key) = (certs.file("client", "crt"), certs.file("client", "key"));
+    for (own, file) in [("server-ca.crt", certs.ca()), ("client.crt", crt), ("client.key", key)] {
+        fs::write(file, shell.run(1, &format!("cat {SERVER}/tls/etcd/{own}")) + "\n").unwrap();
+    }
+    etcd
+}
+
+#[track_caller]
+fn await_api(shell: &Shell, n: u8) {
+    eventually(GENEROUS, &format!("k3s on h{n} is ready"), || {
+        shell.ask(n, "systemctl is-active k3s").is_ok()
+    });
+}
+
+/// The first server, which would begin a cluster of its own, is among the lost. The survivor was restarted, as k3s is
+/// when it loses its quorum, and is silent.
+/// Rows: E2, E7, E13.
+#[test]
+fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
+    let test = "k3s::a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other";
+    let tools = built("tests/versions/build", &["3.6"]);
+    let programs =
+        [built("tests/versions/k3s", &[]).join("k3s"), tools.join("etcd"), tools.join("etcdutl")];
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, etcd) = (machines.shell(), start(&machines, &programs));
+        shell.run(1, &format!("{KUBECTL} create configmap kept"));
+        let revision = etcd.put_many("m1", "k", 100);
+        await_member_at(&etcd, "m2", revision);
+        let verbs = ["start", "stop", "status", "mask", "unmask", "is-masked"];
+        let verbs = verbs.map(|verb| (verb.replace('-', "_"), json!([HOOK, "${member}", verb])));
+        let tools = json!({"etcd": "/usr/local/bin/etcd", "etcdutl": "/usr/local/bin/etcdutl"});
+        let quorate = automatic(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/etcd/service", json!({"command": serde_json::Map::from_iter(verbs)}))
+            .set("/clusters/0/etcd/args", json!("command"))
+            .set("/clusters/0/etcd/data_dir", json!(format!("{SERVER}/db/etcd")))
+            .set("/clusters/0/etcd/tools", tools)
+            .set("/watch/timeout", json!("4s"))
+            .grace("{for: 8s, samples: 2, max_gap: 8s}")
+            .start();
+        await_seen(&quorate, revision);
+        let before = identities(&etcd);
+        for n in [1, 3] {
+            shell.run(n, &format!("systemctl stop k3s && rm -r {SERVER}/db/etcd/*"));
+        }
+        shell.run(2, "systemctl stop k3s && systemctl start --no-block k3s");
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "save[m2].quiet_copy"), "done");
+        assert_rebuilt(&etcd, &quorate, 101); // with `k3s/apiaddresses`
+        assert_new_cluster(&etcd, &before);
+        for n in 1..=3 {
+            await_api(shell, n);
+            eventually(GENEROUS, "it is kept", || {
+                shell.ask(n, &format!("{KUBECTL} get configmap kept")).is_ok()
+            });
+            let left = "find /etc/rancher /etc/systemd/system -name 'zz-quorate.*'";
+            assert_eq!(shell.run(n, left), "");
+        }
+    });
+}
