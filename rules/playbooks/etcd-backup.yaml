@@ -11,6 +11,8 @@ spec:
   destroys: nothing
   timeout: 2h
   steps:
+    - name: on_hosts
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
     - name: each
       on_error: continue        # one full disk must not keep the others from their backups
       foreach:

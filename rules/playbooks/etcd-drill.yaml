@@ -14,6 +14,8 @@ spec:
   destroys: nothing
   timeout: 2h
   steps:
+    - name: on_hosts
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
     - name: all_there
       expect:
         that: 'etcd.verdict in ["healthy", "single"]'

@@ -22,6 +22,8 @@ spec:
     max_lag: {type: int, default: 100, min: 0}
   timeout: 1h
   steps:
+    - name: on_hosts
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
     - name: evidence
       etcd.assess: {}
     - name: no_survivor
@@ -94,7 +96,7 @@ spec:
         member: "${chosen.member}"
         snapshot: "${chosen.snapshot}"
         to: new
-        bump: "${params.bump}"
+        bump: "${params.bump + (has(chosen.behind) ? chosen.behind : 0)}"
         peers: "${chosen.peers[chosen.member]}"
       timeout: 10m
       register: restored

@@ -186,20 +186,13 @@ fn without_a_survivor_a_person_is_told_what_is_lost_and_gets_the_last_whole_back
     etcd.destroy("m1");
     etcd.destroy("m2");
     await_verdict(&quorate, "lost");
-    let await_gone = |count: usize| {
-        eventually(GENEROUS, &format!("{count} are seen to be gone"), || {
-            let view = cluster(&quorate);
-            let members = view["members"].as_array().unwrap().iter();
-            members.filter(|one| one["permanence"].is_string()).count() == count
-        });
-    };
-    await_gone(2);
+    await_gone(&quorate, 2);
     let survivor = etcd.pid("m3");
     assert_refused(&quorate, &[], "A voter lives");
     assert_eq!(etcd.pid("m3"), survivor);
 
     etcd.destroy("m3");
-    await_gone(3);
+    await_gone(&quorate, 3);
     assert_refused(&quorate, &["--set", &format!("backup={rotten}")], "1 are spoilt");
 
     cli(&quorate, &order(RESTORE, &[]));
@@ -218,5 +211,34 @@ fn without_a_survivor_a_person_is_told_what_is_lost_and_gets_the_last_whole_back
     assert_eq!(etcd.count_keys("m2", "lost"), Some(0));
     assert!(etcd.status("m2").unwrap().revision > revision + 30, "watchers would hear nothing");
     assert_eq!(quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]), Some(1.0));
-    assert_eq!(kept(&etcd, "m1"), [whole, rotten]);
+    assert_eq!(kept(&etcd, "m1"), [whole.clone(), rotten]);
+    assert_restored_again(&etcd, &quorate, &whole);
+}
+
+/// The restored cluster is lost before it has a backup of its own.
+#[track_caller]
+fn assert_restored_again(etcd: &Etcd, quorate: &Quorate, backup: &str) {
+    let revision = etcd.put_many("m1", "again", 5);
+    await_seen(quorate, revision);
+    etcd.names().for_each(|name| etcd.destroy(name));
+    await_gone(quorate, 3);
+    let soon = ["--override", "backoff", "--override", "cooldown"];
+    assert_refused(quorate, &soon, "--set backup=RUN");
+    cli(quorate, &order(RESTORE, &[&soon[..], &["--set", &format!("backup={backup}")]].concat()));
+    let run = await_run(quorate, &["awaiting_approval"]);
+    assert!(cli(quorate, &["runs", &id(&run)]).contains("cannot be counted"));
+    assert_eq!(run["ask"]["loss"]["lower"], 0);
+    cli(quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+    assert!(etcd.status("m2").unwrap().revision > revision + 1000, "revisions would come twice");
+}
+
+#[track_caller]
+fn await_gone(quorate: &Quorate, count: usize) {
+    eventually(GENEROUS, &format!("{count} are seen to be gone"), || {
+        let view = cluster(quorate);
+        let members = view["members"].as_array().unwrap().iter();
+        members.filter(|one| one["permanence"].is_string()).count() == count
+    });
 }

@@ -243,7 +243,7 @@ fn a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end() {
     });
 }
 
-/// Somebody scales the set up while its survivor is stopped.
+/// Somebody scales the set up while its survivor is stopped. It has all its pods then, and is not let go for that.
 /// Rows: E18, E19.
 #[test]
 fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
@@ -253,7 +253,7 @@ fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
         let pods = Pods::start(&machines, "Parallel");
         let next = "    - name: swap_out\n";
         let waits =
-            format!("    - {{name: waits, wait: {{until: 'false', timeout: 10m}}}}\n{next}");
+            format!("    - {{name: waits, wait: {{until: 'false', timeout: 60s}}}}\n{next}");
         let quorate = watching(&pods, |setup| {
             setup.edit_rules("playbooks", |text| text.replace(next, &waits))
         });
@@ -270,5 +270,11 @@ fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
                 pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(1)
             });
         }
+        let run = await_run(&quorate, &["parked"]);
+        cli(&quorate, &["abandon", run["id"].as_str().unwrap(), "--reason", "it is given up"]);
+        eventually(REPAIR, "it has ended", || !runs(&quorate)[0]["finished_at"].is_null());
+        let set = pods.kubernetes.get(SET);
+        assert!(set["spec"]["template"].to_string().contains("held-by-quorate"), "{set:#}");
+        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("while a run held it"));
     });
 }

@@ -34,6 +34,8 @@ pub struct Choice {
     pub discarded: Option<u64>,
     /// The revision that is kept, and whose data was read.
     pub kept: Kept,
+    /// Whether it is a backup of an earlier cluster, whose revisions say nothing of this one's.
+    pub is_earlier: bool,
     /// Members whose data could not be chosen, and why.
     pub excluded: BTreeMap<MemberName, String>,
     /// What whoever approves has to know of the choice: who was passed over and why, what is unchecked.
@@ -60,6 +62,7 @@ impl Choice {
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
             discarded: output.get("discarded").and_then(count),
             kept: Kept { revision: output.get("revision")?.as_int()?, read },
+            is_earlier: output.get("behind").is_some(),
             excluded,
             notes: notes.filter_map(|note| note.as_str().map(str::to_owned)).collect(),
         })

@@ -44,6 +44,8 @@ pub(crate) struct Candidate {
     pub(crate) compact_revision: i64,
     /// When it was taken, where it is a backup.
     pub(crate) backup_of: Option<String>,
+    /// Whether it is a backup that a person asked for: that may be from before a rebuild.
+    pub(crate) named: bool,
     /// Why it cannot be chosen.
     pub(crate) why_not: Option<String>,
 }
@@ -54,6 +56,8 @@ pub(crate) struct Past {
     /// Names of the last linearizable voter set.
     pub(crate) voters: Option<Vec<MemberName>>,
     cluster_id: Option<EtcdId>,
+    /// The highest revision that it was seen at.
+    highest: i64,
     /// The peer URLs that etcd listed, with commas between.
     peers: BTreeMap<MemberName, String>,
 }
@@ -67,6 +71,7 @@ impl Past {
         Self {
             voters: observed.get("voters").and_then(Value::as_list).map(names),
             cluster_id: observed.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse),
+            highest: observed.get("highest").and_then(Value::as_int).unwrap_or(0),
             peers: texts(observed.get("peers")).collect(),
         }
     }
@@ -120,6 +125,7 @@ fn candidate(
         hash_kv: int("hash_kv")?,
         compact_revision: int("compact_revision")?,
         backup_of: snapshot.get("backup_of").and_then(Value::as_str).map(Into::into),
+        named: snapshot.get("named").and_then(Value::as_bool) == Some(true),
         why_not: snapshot.get("why_not").and_then(Value::as_str).map(Into::into),
     })
 }
@@ -129,8 +135,12 @@ pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), F
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
             one.why_not = Some("it was not a voter when the cluster last had a leader".into());
-        } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) {
-            one.why_not = Some(format!("it belongs to another cluster, {}", one.cluster_id));
+        } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) && !one.named {
+            let advice = one.backup_of.as_ref().map(|of| {
+                format!("; if its backup of {of} is from before a rebuild, name that run: `--set backup=RUN`")
+            });
+            let (id, advice) = (one.cluster_id, advice.unwrap_or_default());
+            one.why_not = Some(format!("it belongs to another cluster, {id}{advice}"));
         }
     }
     let mut ids = standing(candidates).map(|one| (one.cluster_id, &one.member));
@@ -297,7 +307,16 @@ pub(crate) fn output(
     let peers = order
         .iter()
         .map(|name| (name.as_str(), Value::str(seen.peers.get(name).map_or("", String::as_str))));
-    Ok(Value::map([
+    let mut notes = found.notes(best);
+    // of an earlier cluster: by so much its revision has to be raised to be where this one was
+    let behind = seen.cluster_id.filter(|id| *id != best.cluster_id).map(|id| {
+        notes.push(format!(
+            "it is of the cluster {}, not of {id}: all that this one holds beyond it is lost, and cannot be counted",
+            best.cluster_id
+        ));
+        ("behind", Value::Int(seen.highest.saturating_sub(best.revision).max(0)))
+    });
+    let fields = [
         ("member", Value::str(best.member.as_str())),
         ("id", Value::str(best.id.to_string())),
         ("cluster_id", Value::str(best.cluster_id.to_string())),
@@ -311,8 +330,9 @@ pub(crate) fn output(
         ("peers", Value::map(peers)),
         ("candidates", Value::list(found.candidates.iter().map(shown).chain(unread).collect())),
         ("checked", Value::Bool(found.checked)),
-        ("notes", Value::list(found.notes(best).into_iter().map(Value::str).collect())),
-    ]))
+        ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
+    ];
+    Ok(Value::map(fields.into_iter().chain(behind)))
 }
 
 fn shown(one: &Candidate) -> Value {

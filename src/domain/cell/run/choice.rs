@@ -15,6 +15,7 @@ impl Draft {
             let voters = observed.voters.voters().map(|(name, _)| Value::str(name.as_str()));
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(observed.epoch.cluster_id.to_string())));
+            fields.push(("highest", Value::Int(observed.highest)));
             let all = observed.voters.members.iter();
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));

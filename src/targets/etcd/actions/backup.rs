@@ -141,6 +141,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
                 if spoilt == 0 { String::new() } else { format!("; {spoilt} newer are spoilt") };
             let mut told = note.snapshot;
             told["path"] = to.to_string_lossy().into();
+            told["named"] = (!wanted.is_empty()).into();
             told["backup_of"] = format!("{} ({}{newer})", note.at, note.run).into();
             return Ok(Done {
                 output: Value::from_json(&told).unwrap_or(Value::Null),

@@ -110,6 +110,7 @@ fn output() -> Type {
             ])),
         ),
         ("checked", Type::Bool),
+        ("behind", Type::Int),
         ("notes", Type::list(Type::Str)),
     ])
 }

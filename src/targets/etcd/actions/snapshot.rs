@@ -106,6 +106,7 @@ pub(super) fn output() -> Type {
         ("compact_revision", Type::Int),
         ("why_not", Type::Str),
         ("backup_of", Type::Str),
+        ("named", Type::Bool),
     ])
 }
 

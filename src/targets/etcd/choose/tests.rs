@@ -18,6 +18,7 @@ fn mk_candidate(member: &str, revision: i64) -> Candidate {
         hash_kv: 5,
         compact_revision: -1,
         backup_of: None,
+        named: false,
         why_not: None,
     }
 }

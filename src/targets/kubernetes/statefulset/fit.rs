@@ -70,7 +70,9 @@ impl Set<'_> {
         found.extend(deletes_claims(&self.object).then(|| DELETES_CLAIMS.into()));
         if held.as_ref().is_some_and(|held| !held.is_true_of(&self.object)) {
             found.push(format!(
-                "it was changed since a run left it, so what that noted is out of date: remove the annotation {HELD}"
+                "somebody has scaled it, or changed its updateStrategy, while a run held it. Put back the ordinals `now` \
+                 of its annotation {HELD}, and OnDelete. Only where all pods are members, give it the `container` and \
+                 `strategy` that are noted there, and remove that"
             ));
         }
         let mut modes = items(&self.object["spec"]["volumeClaimTemplates"])

@@ -60,6 +60,11 @@ impl Held {
         range(object) == self.now && object["spec"]["updateStrategy"]["type"] == "OnDelete"
     }
 
+    /// Whether a run has brought all pods back: those that another hand scaled up are no members.
+    fn is_whole(&self, object: &Json) -> bool {
+        self.now == self.whole && range(object) == self.whole
+    }
+
     fn patch(&self, spec: &Json) -> Json {
         json!({"metadata": {"annotations": {HELD: json!(self).to_string()}}, "spec": spec})
     }
@@ -121,7 +126,7 @@ impl Set<'_> {
             let template = self.started_as(object, &barred(&held.container).map_err(conflict)?)?;
             let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
             let spec = json!({"updateStrategy": strategy, "template": template});
-            Ok(Some(Held { run, now: range(object), ..held }.patch(&spec)))
+            Ok(Some(Held { run, ..held }.patch(&spec)))
         };
         self.change(hold).await.map(drop)
     }
@@ -208,9 +213,9 @@ impl Set<'_> {
             let Some(held) = Held::of(object).filter(|held| held.run == run) else {
                 return Ok(None);
             };
-            if range(object) != held.whole {
+            if !held.is_whole(object) {
                 return Err(conflict(format!(
-                    "{} runs only some of its pods, so it stays held, and its owner and GitOps stay paused. Scale it up \
+                    "only some of the pods of {} are members, so it stays held, and its owner and GitOps stay paused. Scale it up \
                      one pod at a time, each added as a learner and started with initial-cluster-state=existing; its \
                      annotation {HELD} says how it was, and is to be removed then",
                     self.named.name
@@ -226,7 +231,7 @@ impl Set<'_> {
     /// The runs from which this one took it over, once it is whole again.
     pub(super) fn taken_from(&self, run: RunId) -> Vec<RunId> {
         let held = Held::of(&self.object);
-        let held = held.filter(|held| held.run == run && held.whole == range(&self.object));
+        let held = held.filter(|held| held.run == run && held.is_whole(&self.object));
         held.map(|held| held.earlier).unwrap_or_default()
     }
 

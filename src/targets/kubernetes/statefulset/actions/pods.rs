@@ -129,6 +129,7 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
 
 async fn start(on: On<'_>) -> Result<Done, Failure> {
     let (set, member) = (Set::of(on.cluster).await?, on.member()?);
+    set.held(&set.object, on.call.run)?; // before anything is waited for
     let beside = on.call.text("beside").and_then(|name| on.cluster.member(name));
     if let Some(other) = beside {
         // pods without data give up only where somebody answers for the cluster: else two of them begin another one
