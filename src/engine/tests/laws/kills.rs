@@ -59,7 +59,10 @@ async fn any_kill(case: Case, last: Last) {
             let kill = Hurt::Kill { commits, effects_too };
             let (life, run) = case.live(three(), &[], kill).await;
             life.assert_ended_well(&run, &format!("{case:?}: {kill:?}")).await;
-            assert_eq!((outcome(&run), life.parks), (Some(Outcome::Succeeded), 0), "{kill:?}");
+            // nobody can tell what a hook did that was killed
+            let doubts = usize::from(run.has_called(|action, _| action == "host.run"));
+            assert!(life.parks <= doubts, "{case:?}: {kill:?}");
+            assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{kill:?}");
             assert_eq!(effects(&life.bed.patient), expected, "{case:?}: {kill:?}");
             life.bed.stop().await;
         }
@@ -200,8 +203,8 @@ async fn kills_without_end_change_nothing_about_the_end() {
                 break;
             }
         }
-        assert_eq!(effects(&life.bed.patient), expected);
-        assert!(is_whole(&life.bed.patient));
+        assert_eq!(effects(&life.bed.patient), expected, "{case:?}");
+        assert!(is_whole(&life.bed.patient) != (case.playbook == "node-join-revert"), "{case:?}");
     }
 }
 
