@@ -206,6 +206,13 @@ fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for()
         assert!(!bed.kubernetes.get(NODE).is_null() && page.contains("kubectl delete node m2"));
 
         bed.kubernetes.patch(NODE, &keep("false"));
+        bed.kubernetes.allow(&crate::roles::without(&bed::role(), "delete", "nodes"));
+        let (page, _) = revert(bed, "external");
+        assert!(
+            page.contains("cannot delete resource") && page.contains("kubectl delete node m2"),
+            "{page}"
+        );
+        bed.kubernetes.allow(&bed::role());
         let (page, id) = revert(bed, "external");
         bed.assert_node_is_out(&id);
         assert!(!bed.holds(&certified) && bed.holds(&has_dqlite), "{page}");

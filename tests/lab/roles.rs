@@ -68,7 +68,7 @@ fn is_clean(kubernetes: &Kubernetes, node: &str) -> bool {
     })
 }
 
-fn without(role: &Value, verb: &str, resource: &str) -> Value {
+pub(crate) fn without(role: &Value, verb: &str, resource: &str) -> Value {
     let mut less = role.clone();
     less["rules"].as_array_mut().unwrap().retain_mut(|rule| {
         let is_it = rule["resources"][0] == resource;
@@ -201,8 +201,10 @@ fn these_are_all_that_need_more_than_a_look_does() {
         files.map(|file| file.file_stem().unwrap().to_str().unwrap().into()).collect();
     let tried =
         ["network-apply", "network-restart", "node-drain", "node-replace", "node-restart-kubelet"];
-    let others: Vec<_> =
-        names.iter().map(String::as_str).filter(|name| !tried.contains(name)).collect();
+    // `joins` and `stateful_sets` run these with their roles alone; the first takes away the one verb that joins add
+    let elsewhere = ["etcd-rebuild-statefulset", "node-join", "node-join-revert"];
+    let is_other = |name: &&str| !tried.contains(name) && !elsewhere.contains(name);
+    let others: Vec<_> = names.iter().map(String::as_str).filter(is_other).collect();
     assert_eq!(Kubernetes::role_for(&others), least);
 }
 

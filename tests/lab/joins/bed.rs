@@ -18,6 +18,11 @@ pub(super) const KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 /// What a step says that a test has put in.
 pub(super) const INJECTED: &str = "it was made to fail";
 
+/// All that quorate may do here.
+pub(super) fn role() -> Value {
+    Kubernetes::role_for(&["node-join", "node-join-revert", "etcd-join-member"])
+}
+
 pub(super) struct Bed<'b> {
     pub(super) quorate: Quorate,
     pub(super) kubernetes: Kubernetes,
@@ -63,7 +68,10 @@ impl Bed<'_> {
                 setup = setup.set("/clusters/0/etcd/service", service);
             }
             let steps = inject(&setup.dir().join("rules/playbooks"), "node-join");
-            let (quorate, kubernetes, first) = (setup.start(), planes.first(), etcd.pid("m1"));
+            let kubernetes = planes.first();
+            kubernetes.allow(&role());
+            let setup = setup.set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.account()));
+            let (quorate, first) = (setup.start(), etcd.pid("m1"));
             let mut bed = Bed { quorate, kubernetes, etcd: &etcd, shell, steps, first };
             bed.await_look(|view| view["api"]["verdict"] == "up");
             body(&mut bed);
