@@ -8,7 +8,8 @@
 #
 # All that was written since the backup is lost: the question says from when it is, and how many revisions that is at
 # least. It is refused while any voter lives, or may come back: where data is there and of no use, stop the member and
-# say so (`quorate attest --despite-data`). That data is moved aside, not deleted.
+# say so (`quorate attest --despite-data`). That data is moved aside, not deleted. Where quorate is killed in the step
+# `restore`, the run is taken back: order another one.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, eventually, repository},
     story::{
-        alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
-        await_seen, identities, step,
+        REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
+        await_seen, identities, runs, step,
     },
 };
 
@@ -102,7 +102,13 @@ fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
         }
         shell.run(2, "systemctl stop k3s && systemctl start --no-block k3s");
         alert(&quorate);
-        let run = await_run(&quorate, &["succeeded"]);
+        let mut run = await_run(&quorate, &["succeeded", "failed"]);
+        if run["state"] == "failed" {
+            // k3s opens its data only some time after its start, and is not known to be the member until then
+            assert!(run["failure"].to_string().contains("does not use the data"), "{run:#}");
+            eventually(REPAIR, "another run begins", || runs(&quorate).len() > 1);
+            run = await_run(&quorate, &["succeeded"]);
+        }
         assert_eq!(step(&run, "save[m2].quiet_copy"), "done");
         assert_rebuilt(&etcd, &quorate, 101); // with `k3s/apiaddresses`
         assert_new_cluster(&etcd, &before);

@@ -59,6 +59,10 @@ async fn any_kill(case: Case, last: Last) {
             let kill = Hurt::Kill { commits, effects_too };
             let (life, run) = case.live(three(), &[], kill).await;
             life.assert_ended_well(&run, &format!("{case:?}: {kill:?}")).await;
+            if life.is_not_restored_twice(&run) {
+                life.bed.stop().await;
+                continue;
+            }
             // nobody can tell what a hook did that was killed
             let doubts = usize::from(run.has_called(|action, _| action == "host.run"));
             assert!(life.parks <= doubts, "{case:?}: {kill:?}");
