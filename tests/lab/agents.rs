@@ -10,7 +10,7 @@ use crate::{
     harness::{Dice, GENEROUS, Layout, Quorate, eventually},
     story::{
         CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_seen,
-        await_verdict, cli, cluster, identities, runs,
+        await_verdict, cli, cluster, identities, reason, runs,
     },
 };
 
@@ -60,8 +60,14 @@ fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
             kill_process(agent, Signal::KILL).ok();
         }
     }
+    let mut last = String::new();
     eventually(REPAIR, "a run succeeds", || {
         let run = runs(&quorate).pop().unwrap();
+        let (state, parked, failure) = (&run["state"], &run["parked"]["why"], &run["failure"]);
+        let now = format!("{} {state} {parked} {failure}; {}", run["id"], reason(&quorate));
+        if std::mem::replace(&mut last, now) != last {
+            eprintln!("{last}");
+        }
         if run["state"] == "parked" {
             cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "looked at it"]);
         }

@@ -114,6 +114,8 @@ fn said(dir: &Path) -> String {
     let kept = tempfile::NamedTempFile::new().unwrap();
     let to = kept.reopen().unwrap();
     let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(to).finish();
+    // While there is only one subscriber, a line is switched off for all by the first thread that comes to it without one.
+    let _second = tracing::Dispatch::new(tracing_subscriber::registry());
     tracing::subscriber::with_default(lines, || drop(open_embedded(dir, "1.0.0").unwrap()));
     fs::read_to_string(kept.path()).unwrap()
 }
