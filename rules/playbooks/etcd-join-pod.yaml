@@ -1,4 +1,4 @@
-# A stateful set that is held grows by one pod, which joins as a learner. Called by etcd-rebuild-statefulset.
+# A stateful set that is held grows by one pod, which joins as a learner. Called by the playbooks that hold it.
 #
 # The template is shared, so it tells a pod to join only for as long as that takes. The pod is replaced by one of the
 # set's own template while it is still a learner: then nothing is left for the set to roll out, at the cost of a quorum.
@@ -17,9 +17,9 @@ spec:
   timeout: 1h
   steps:
     - name: outside
-      expect:
-        that: 'etcd.verdict != "unknown" && !(params.member in etcd.voters)'
-        message: "${params.member} was not added: it is a voter, or ${etcd.reason}."
+      expect: {that: 'etcd.verdict != "unknown"', message: "${params.member} was not added: ${etcd.reason}."}
+    - name: no_voter
+      expect: {that: '!(params.member in etcd.voters)', message: "${params.member} was not added: it is a voter already."}
     - name: own                 # refused unless this run holds the set
       statefulset.reset_args: {}
     - name: add

@@ -39,6 +39,7 @@ spec:
       foreach:
         in: 'etcd.voters.filter(m, etcd.members[m].alive || (has(etcd.members[m].data) && etcd.members[m].data == "present"))'
         as: m
+        mode: {parallel: 5}
         do:
           - name: open
             statefulset.open: {member: "${m}"}

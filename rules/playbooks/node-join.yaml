@@ -6,9 +6,9 @@
 #
 # There is no point of no return. Whatever fails, and wherever quorate is killed, all is taken back, the last step first,
 # each with a time of its own: the kubelet is stopped, and then its node deleted; a voter is removed by its id and then
-# stopped, a learner the other way round. Where one of these fails, the run parks before what may rest on it, and lists
-# that. What stays is said in the run: the member is masked, for empty it would begin a cluster of its own, and what it had
-# got lies in .quorate/<run>/failed.
+# stopped, a learner the other way round. Where one of these fails, all is done that does not rest on it, and the run
+# parks with the rest listed. What stays is said in the run: the member is masked, for empty it would begin a cluster of
+# its own, and what it had got lies in .quorate/<run>/failed.
 #
 # Certificates, kubeconfig and manifest are put there beforehand, by kubeadm's phases or whatever you use.
 apiVersion: quorate/v1
@@ -33,6 +33,10 @@ spec:
       expect:
         that: '!steps.found.output.there'
         message: "There is a node ${params.node} already. Nothing was changed. If its join has failed: node-join-revert."
+    - name: no_other
+      expect:
+        that: '!nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
+        message: "${params.host} is a node of this cluster already, under another name. Nothing was changed."
     - name: kubelet
       host.service.diagnose: {host: "${params.host}", service: kubelet}
     - name: at_rest
@@ -82,7 +86,9 @@ spec:
       retry: {attempts: 5, delay: 5s, on: [tool, timeout, unavailable]}
       undo:
         - host.service.halt: {host: "${params.host}", service: kubelet}
-        - kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
+        - kubernetes.forget_node:       # under whichever name it has registered
+            host: "${params.host}"
+            name: "${(nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) + [params.node])[0]}"
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
     - name: join
       foreach:
@@ -115,7 +121,20 @@ spec:
       retry: {attempts: 5, delay: 5s, on: [tool, timeout, unavailable]}
       undo:
         - host.service.halt: {host: "${params.host}", service: kubelet}
-        - kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
+        - kubernetes.forget_node:       # under whichever name it has registered
+            host: "${params.host}"
+            name: "${(nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) + [params.node])[0]}"
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
+    - name: registered
+      wait:
+        until: 'params.node in nodes || nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
+        timeout: 5m
+        poll: 1s
+    - name: named
+      expect:
+        that: 'params.node in nodes'
+        message: >-
+          The kubelet of ${params.host} calls its node ${nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host).join(", ")},
+          not ${params.node}.
     - name: ready
       wait: {until: 'nodes[params.node].ready', for: 3s, timeout: 5m, poll: 1s}

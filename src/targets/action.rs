@@ -68,6 +68,11 @@ pub(crate) trait Action: Send + Sync + Debug {
         locks(self.spec())
     }
 
+    /// Whether it asks the API server of a stateful set and nobody else, and may be done again while that is away.
+    fn outlasts_restarts(&self) -> bool {
+        false
+    }
+
     /// What it comes to for a member that is a pod and has no volume, unless that is a failure.
     fn without_volume(&self) -> Option<Done> {
         None

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, join};
 
 use super::{
     AlertState, Deadline, Depth, Target, Toolset,
-    action::On,
+    action::{Action, On},
     alertmanager, carry, effect,
     etcd::{self, claims, user::Tokens},
     expiry::Certificates,
@@ -157,8 +157,10 @@ impl Target for HostsTarget {
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         let once = move || self.run(call, before, deadline);
-        let on = On { cluster: &self.cluster, call };
-        Box::pin(effect::whole(deadline, self.with(patience::with_restarts(on, deadline, once))))
+        let may_repeat = self.cluster.hosting.is_some()
+            && carry::action(call).is_ok_and(Action::outlasts_restarts);
+        let patient = patience::with_restarts(may_repeat, deadline, once);
+        Box::pin(effect::whole(deadline, self.with(patient)))
     }
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {

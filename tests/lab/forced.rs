@@ -12,7 +12,7 @@ use crate::{
     },
     story::{
         CLUSTER, REPAIR, assert_rebuilt, automatic, await_run, await_seen, await_verdict, cli,
-        identities, pids, runs, script, step as state,
+        cluster, identities, pids, runs, script, step as state,
     },
 };
 
@@ -242,5 +242,45 @@ fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
         }
         assert!(!page.contains("by hand, it may still believe"), "{page}");
         assert_eq!(etcd.count_keys("m2", "k"), Some(KEYS.into()));
+    });
+}
+
+/// Rows: E17.
+#[test]
+fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
+    let test = "forced::the_static_pods_of_a_control_plane_are_restarted_the_api_server_first";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let programs = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+        programs[1..].iter().for_each(|name| planes.add_pod(name));
+        // when each began, in ticks
+        let starts = || {
+            let ask = |name| format!("cut -d' ' -f22 /proc/$(pgrep -f '^/usr/bin/{name}')/stat");
+            programs.map(|name| shell.ask(1, &ask(name)).ok()?.parse::<u64>().ok())
+        };
+        let quorate = automatic(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .start();
+        eventually(GENEROUS, "all run", || {
+            starts().iter().all(Option::is_some) && cluster(&quorate)["api"]["verdict"] == "up"
+        });
+        let (before, manifests) = (starts(), "sha256sum /etc/kubernetes/manifests/*");
+        let written = shell.run(1, manifests);
+        cli(
+            &quorate,
+            &["run", "control-plane-restart", "--cluster", CLUSTER, "--reason", "restored"],
+        );
+        let run = await_run(&quorate, &["succeeded"]);
+        assert!(!run.to_string().contains("by hand, it may still believe"), "{run:#}");
+        eventually(GENEROUS, "all run again", || starts().iter().all(Option::is_some));
+        let after = starts();
+        let is_first = after[0] > before.into_iter().max().flatten();
+        assert!(is_first && after.iter().all(|one| *one >= after[0]), "{after:?}");
+        assert_eq!(shell.run(1, manifests), written);
     });
 }

@@ -14,8 +14,8 @@ const ARGO: &str = "/apis/argoproj.io/v1alpha1/namespaces/default/applications/n
 const FLUX: &str = "/apis/kustomize.toolkit.fluxcd.io/v1/namespaces/default/kustomizations/net";
 const AT_ONCE: [&str; 3] = ["--override=cooldown", "--override=attempts", "--override=approval"];
 
-/// The daemon set of a network, and both who deploy it.
-fn deployed(kubernetes: &Kubernetes) {
+/// Has both deploy the workload at this path.
+pub(crate) fn deployed(kubernetes: &Kubernetes, workload: &str) {
     kubernetes.define_healers();
     let source = json!({"kind": "GitRepository", "name": "g"});
     for (path, kind, spec) in [
@@ -27,13 +27,14 @@ fn deployed(kubernetes: &Kubernetes) {
             json!({"apiVersion": version, "kind": kind, "metadata": {"name": "net"}, "spec": spec});
         kubernetes.make(path.strip_suffix("/net").unwrap(), &object);
     }
-    kubernetes.patch(&daemon_set(kubernetes, "cilium"), &json!({"metadata": {
+    kubernetes.patch(workload, &json!({"metadata": {
         "annotations": {"argocd.argoproj.io/tracking-id": "net:apps/DaemonSet:kube-system/cilium"},
         "labels": {"kustomize.toolkit.fluxcd.io/name": "net", "kustomize.toolkit.fluxcd.io/namespace": "default"},
     }}));
 }
 
-fn paused(kubernetes: &Kubernetes) -> [bool; 2] {
+/// Whether each of them is.
+pub(crate) fn paused(kubernetes: &Kubernetes) -> [bool; 2] {
     let notes = &kubernetes.get(ARGO)["metadata"]["annotations"];
     [notes.to_string().contains("skip-reconcile"), kubernetes.get(FLUX)["spec"]["suspend"] == true]
 }
@@ -62,7 +63,7 @@ fn apply(kubernetes: &Kubernetes, quorate: &Quorate, image: &str) {
 fn nobody_stays_paused_however_a_repair_of_the_network_ends() {
     let etcd = Layout::of(1).start();
     let mut kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
-    deployed(&kubernetes);
+    deployed(&kubernetes, &daemon_set(&kubernetes, "cilium"));
     let mut quorate = prompt(automatic(&etcd))
         .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
         .edit_rules("playbooks", |text| text.replace("timeout: 10m", "timeout: 40s"))

@@ -6,8 +6,12 @@ use serde_json::{Value, json};
 
 use self::bed::{Bed, INJECTED, KUBECONFIG, NODE, etcdctl, is_over};
 use crate::{
-    harness::{GENEROUS, Unit, Webhook, eventually, eventually_some},
-    story::{CLUSTER, REPAIR, attest, await_seen, await_verdict, cli, runs},
+    harness::{GENEROUS, Kubernetes, Layout, Setup, Unit, Webhook, eventually, eventually_some},
+    roles::{approve, propose},
+    story::{
+        CLUSTER, REPAIR, attest, await_closed, await_run, await_seen, await_verdict, cli, cluster,
+        runs, step,
+    },
 };
 
 mod bed;
@@ -98,9 +102,10 @@ fn revert_by_alert(bed: &Bed<'_>) {
     let data = bed.etcd.member("m2").data.display();
     let aside = format!("ls {KUBECONFIG}.left-{id} {data}/.quorate/{id}/failed/member/wal");
     assert!(bed.holds(&format!("{aside} && ! ls {KUBECONFIG}")), "{}", bed.page(id));
+    await_closed(&bed.quorate, "node-join-failed");
 }
 
-/// Rows: A1, A2, A3, A13, A14, A15, A20, A21, A22, A23.
+/// Rows: A1, A2, A3, A13, A14, A15, A19, A20, A21, A22, A23.
 #[test]
 fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted() {
     let test =
@@ -109,13 +114,21 @@ fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reve
         fail_after(bed, "add");
         assert_in_order(&fail_after(bed, "caught_up"), &["service.stop", "member_remove"]);
         let last_first = ["halt", "forget_node", "member_remove", "service.stop", "data_out"];
-        assert_in_order(&fail_after(bed, "ready"), &last_first);
+        let misnamed = bed.await_end(&bed.order(JOIN, &["node=m9"]), "failed");
+        assert!(misnamed["failure"].to_string().contains("calls its node m2"), "{misnamed:#}");
+        assert_in_order(&misnamed, &last_first);
+        bed.assert_member_is_out(misnamed["id"].as_str().unwrap());
+        bed.assert_node_is_out(misnamed["id"].as_str().unwrap());
+        let fails_once = "[Service]\nRestart=no\nExecStartPre=/bin/sh -c '! mkdir /run/tried'\n";
+        bed.shell.write_file(2, "/etc/systemd/system/kubelet.service.d/once.conf", fails_once);
+        bed.shell.run(2, "systemctl daemon-reload");
         join(bed);
+        assert!(bed.holds("ls /run/tried"));
         revert_by_alert(bed);
     });
 }
 
-/// Rows: A1, A4, A14, A22.
+/// Rows: A1, A4, A6, A14, A22.
 #[test]
 fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told() {
     let test = "joins::wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told";
@@ -127,7 +140,7 @@ fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_re
         assert!(kill_all_along(bed, &id) > 5);
         assert_as_before(bed, &id);
 
-        // its kubelet cannot be stopped: its node would come back, and stays
+        // its kubelet cannot be stopped: its node would come back, and stays; its member is taken out all the same
         bed.set_network(false);
         let id = bed.order(JOIN, &["fail=ready"]);
         eventually(REPAIR, "the node is there", || {
@@ -138,8 +151,8 @@ fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_re
         bed.shell.run(2, "systemctl daemon-reload");
         bed.set_network(true);
         let armed = bed.await_end(&id, "parked")["parked"]["armed"].to_string();
-        assert!(armed.contains("forget_node") && armed.contains("member_remove"), "{armed}");
-        bed.assert_joined();
+        assert!(armed.contains("forget_node") && !armed.contains("member_remove"), "{armed}");
+        bed.assert_member_is_out(&id);
         bed.shell.run(2, &format!("rm {stubborn} && systemctl daemon-reload"));
         cli(&bed.quorate, &["resume", &id, "--reason", "it can be stopped now"]);
         assert_as_before(bed, &id);
@@ -182,7 +195,7 @@ fn revert(bed: &Bed<'_>, datastore: &str) -> (String, String) {
     (bed.page(&id), id)
 }
 
-/// Rows: A7, A8, A10, A15, A16, A21, A23.
+/// Rows: A7, A8, A10, A15, A16, A17, A21, A23.
 #[test]
 fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for() {
     let test = "joins::what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for";
@@ -190,6 +203,12 @@ fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for()
         let peer = format!("--peer-urls={}", bed.etcd.member("m2").peer);
         let (certified, has_dqlite) = (format!("ls {KUBECONFIG}"), format!("ls {DQLITE}"));
         etcdctl(bed.etcd, &["member", "add", "m2", "--learner", &peer]);
+        bed.await_look(|_| true);
+        let refused = bed.await_end(&bed.order(JOIN, &[]), "failed");
+        assert!(
+            refused["failure"].to_string().contains("another member is joining"),
+            "{refused:#}"
+        );
         bed.shell.run(2, &format!("mkdir -p {DQLITE}"));
         bed.set_network(false);
         register(bed);
@@ -263,4 +282,48 @@ fn do_as_told_of_two_voters(bed: &Bed<'_>) {
     bed.await_end(said.split(' ').next().unwrap(), "succeeded");
     assert_eq!(bed.etcd.count_keys("m1", "k"), Some(100));
     assert!(bed.etcd.put("m1", "writable", "again").is_ok());
+}
+
+/// Two voters that live are enough to take the third out. As long as that is not done, its data stays where it is.
+/// Rows: A9, A11, A12, A13.
+#[test]
+fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
+    let (etcd, below) = (Layout::of(3).start(), Layout::of(1).start());
+    let (kubernetes, data) = (Kubernetes::bare(&below), etcd.member("m3").data.join("member"));
+    let kept = json!({"quorate.dev/keep-services": "true"}); // this machine's own are nobody's to stop
+    let node = json!({
+        "metadata": {"name": "m3", "annotations": kept}, "spec": {"providerID": "lab://m3"},
+        "status": {"conditions": [{"type": "Ready", "status": "False"}]},
+    });
+    kubernetes.make("/api/v1/nodes", &node);
+    let way = json!({"kubeconfig": kubernetes.kubeconfig()});
+    let quorate = Setup::of(&etcd, CLUSTER)
+        .by_agents()
+        .set("/clusters/0/kubernetes", way)
+        .set("/clusters/0/hosts/h3/provider_id", json!("lab://m3"))
+        .edit_rules("playbooks", |text| {
+            text.replace("attempts: 20, delay: 1s", "attempts: 2, delay: 1s")
+        })
+        .start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 10));
+    eventually(GENEROUS, "its node is seen", || cluster(&quorate)["nodes"]["m3"].is_object());
+    etcd.kill9("m3");
+    await_verdict(&quorate, "degraded");
+    let revert = [REVERT, "--set=host=h3", "--set=node=m3"];
+    let asks = propose(&quorate, &revert);
+    etcd.stop("m2");
+    approve(&quorate, &asks);
+    let run = await_run(&quorate, &["parked", "failed"]);
+    assert!(data.exists() && step(&run, "out[m3].data") == "absent", "{run:#}");
+
+    etcd.start("m2");
+    await_verdict(&quorate, "degraded");
+    if run["state"] == "parked" {
+        cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "m2 is back"]);
+    } else {
+        approve(&quorate, &propose(&quorate, &revert));
+    }
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!((etcd.member_list("m1").unwrap().len(), data.exists()), (2, false));
+    assert!(etcd.put("m1", "writable", "still").is_ok());
 }

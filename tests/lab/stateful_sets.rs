@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{GENEROUS, Hosts, Layout, Machines, Pods, Quorate, SET, Setup, eventually},
+    gitops::{deployed, paused},
+    harness::{
+        GENEROUS, Hosts, Kubernetes, Layout, Machines, Pods, Quorate, SET, Setup, eventually,
+    },
     roles::{approve, propose},
     story::{
         CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_closed,
@@ -59,6 +62,7 @@ fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
         let machines = Machines::boot_for_containers(hosts);
         let pods = Pods::start(&machines, "Parallel");
         let quorate = watching(&pods, |setup| setup.set("/clusters/0/mode", json!("propose")));
+        pods.apply("policy.yaml");
         let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
         let volume = pods.volume("etcd-1");
         let old = pods.get("pods/etcd-0")["metadata"]["uid"].take();
@@ -277,4 +281,83 @@ fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
         assert!(set["spec"]["template"].to_string().contains("held-by-quorate"), "{set:#}");
         assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("while a run held it"));
     });
+}
+
+/// The lost members have no volumes, and the rebuild is given up. Somebody changes a variable while the set is held;
+/// with the shipped policy nobody can.
+/// Rows: E18, E26.
+#[test]
+fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
+    let test = "stateful_sets::a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        deployed(&pods.kubernetes, SET);
+        let start = "      statefulset.start: {member: \"${params.member}\"}\n";
+        let quorate = watching(&pods, |setup| {
+            setup.edit_rules("playbooks", |text| {
+                text.replace(start, &format!("{start}      timeout: 25s\n"))
+            })
+        });
+        let (mut wanted, lost) = (pods.kubernetes.get(SET), ["etcd-1", "etcd-2"]);
+        pods.delete_claims(&lost).iter().for_each(|volume| pods.delete_volume(volume));
+        alert(&quorate);
+        let id = await_run(&quorate, &["parked"])["id"].as_str().unwrap().to_owned();
+        cli(&quorate, &["abandon", &id, "--reason", "there are no volumes tonight"]);
+        eventually(REPAIR, "it has ended", || !runs(&quorate)[0]["finished_at"].is_null());
+        let page = cli(&quorate, &["runs", &id]);
+        assert!(page.contains("quorate run etcd-grow-statefulset --cluster lab"), "{page}");
+        assert_eq!(paused(&pods.kubernetes), [true; 2]);
+
+        let mut edited = pods.kubernetes.get(SET);
+        for set in [&mut edited, &mut wanted] {
+            let variables = set.pointer_mut("/spec/template/spec/containers/0/env").unwrap();
+            variables.as_array_mut().unwrap().push(json!({"name": "MORE", "value": "1"}));
+        }
+        pods.kubernetes.patch(SET, &json!({"spec": edited["spec"]}));
+        pods.apply("policy.yaml");
+        eventually(GENEROUS, "its own manifest is refused", || {
+            !pods.kubernetes.takes(SET, &json!({"spec": wanted["spec"]}))
+        });
+
+        lost.into_iter().for_each(|one| pods.provide(one));
+        cli(&quorate, &["run", "etcd-grow-statefulset", "--cluster", CLUSTER, "--reason", "now"]);
+        await_run(&quorate, &["succeeded"]);
+        eventually(GENEROUS, "the first pod has the variable, too", || {
+            pods.kubernetes.get(SET)["status"]["updatedReplicas"] == 3
+        });
+        assert_put_back(&pods, &wanted);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_eq!(paused(&pods.kubernetes), [false; 2]);
+    });
+}
+
+/// Rows: E19.
+#[test]
+fn data_that_ends_with_its_pod_or_its_container_is_told() {
+    let below = Layout::of(1).start();
+    let (kubernetes, labels) = (Kubernetes::bare(&below), json!({"app": "etcd"}));
+    let mounts = json!([{"name": "data", "mountPath": "/data"}]);
+    let pod = json!({
+        "containers": [{"name": "etcd", "image": "etcd", "volumeMounts": mounts}],
+        "volumes": [{"name": "data", "emptyDir": {}}],
+    });
+    let template = json!({"metadata": {"labels": labels}, "spec": pod});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    let all = "/apis/apps/v1/namespaces/default/statefulsets";
+    kubernetes.make(all, &json!({"metadata": {"name": "etcd"}, "spec": spec}));
+    for (dir, told) in
+        [("/data/etcd", "in an emptyDir"), ("/var/etcd", "the container's own layer")]
+    {
+        let section = json!({
+            "layout": "statefulset", "data_dir": dir,
+            "service": {"statefulset": {"namespace": "default", "name": "etcd", "agent_image": "quorate"}},
+            "members": [{"name": "etcd-0", "client": "http://etcd-0:2379", "peer": "http://etcd-0:2380"}],
+        });
+        let setup = Setup::of(&below, CLUSTER).unset("/clusters/0/hosts");
+        let way = json!({"kubeconfig": kubernetes.kubeconfig()});
+        let quorate =
+            setup.set("/clusters/0/etcd", section).set("/clusters/0/kubernetes", way).start();
+        eventually(GENEROUS, told, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(told));
+    }
 }

@@ -132,9 +132,10 @@ impl Cell {
 struct Etcd;
 
 impl FaultDomain for Etcd {
-    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
-        // one voter that leads itself is all there is, or all that a rebuild left
-        let is_whole = || cell.not_voting().is_empty() || cell.was_rebuilt();
+    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
+        // one voter that leads itself is all there is, or all that a rebuild or a join that failed has left
+        let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
+        let is_whole = || cell.not_voting().is_empty() || cell.was_rebuilt() || is_of_node;
         cell.look()?.judgement.is_well(is_whole)
     }
 

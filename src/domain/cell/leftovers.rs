@@ -53,6 +53,12 @@ impl Cell {
     /// started, never emptied; only one that is not in joins with nothing.
     fn missing(&self, run: &Run, member: &MemberName, why: &str, now: Time) -> Leftover {
         let what = format!("{member} is not a healthy voter: {why}");
+        if self.inventory().etcd.stateful_set().is_some() && !self.is_in(run, member) {
+            // by hand it takes a pod on each volume, and a template that changes with each step
+            let grow =
+                format!("quorate run etcd-grow-statefulset --cluster {} --reason …", self.name());
+            return Leftover { what, commands: vec![grow] };
+        }
         if !self.is_in(run, member) {
             return Leftover { what, commands: member_commands(run, self, member.as_str(), now) };
         }

@@ -145,7 +145,7 @@ impl Draft {
             self.record_loss_of_abandoned(run);
         }
         let what = if undo {
-            "is given up; what it did is taken back"
+            "is given up; what it did is taken back as far as that can be done, and the rest is listed with it"
         } else {
             "is given up; its finalizers run, and what is left to do by hand is listed with it"
         };

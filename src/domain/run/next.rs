@@ -138,9 +138,7 @@ fn back<'r>(run: &'r Run, unwind: &Unwind) -> Vec<Todo<'r>> {
     let order = order.chain(undo.map(|step| (step, List::Undo)));
     let mut not_undone = Vec::new();
     for ((row, at), list) in order.chain(outer.map(|step| (step, List::Finally))) {
-        if list == List::Undo
-            && not_undone.iter().any(|(of, _)| shares(*of, at.step.kind.member(&row.args)))
-        {
+        if list == List::Undo && not_undone.iter().any(|(of, _)| About::of(row, at).rests_on(*of)) {
             continue; // it would be taken back from under what stands there still
         }
         match lists::next(run, row, at, list) {
@@ -149,7 +147,7 @@ fn back<'r>(run: &'r Run, unwind: &Unwind) -> Vec<Todo<'r>> {
                 return vec![Todo::Park(parking(run, &[broken.why]))];
             }
             Listed::Broken(broken) if list == List::Undo => {
-                not_undone.push((at.step.kind.member(&row.args), broken.why));
+                not_undone.push((About::of(row, at), broken.why));
             }
             Listed::Clear | Listed::Broken(_) => {} // a failed entry ends its own list
         }
@@ -163,10 +161,33 @@ fn back<'r>(run: &'r Run, unwind: &Unwind) -> Vec<Todo<'r>> {
     vec![Todo::Finish(outcome, Some(unwind.failure.clone()))]
 }
 
-/// Whether the undo of one step may rest on that of the other: about the same member, or about no
-/// single one.
-fn shares(one: Option<&str>, other: Option<&str>) -> bool {
-    one.zip(other).is_none_or(|(one, other)| one == other)
+/// What a step changes.
+#[derive(Clone, Copy)]
+enum About<'r> {
+    Member(&'r str),
+    /// A service of a host that holds no data.
+    Service,
+    Anything,
+}
+
+impl<'r> About<'r> {
+    fn of(row: &'r StepRun, at: &At<'r>) -> Self {
+        match (&at.step.kind, at.step.kind.member(&row.args)) {
+            (_, Some(member)) => Self::Member(member),
+            (StepKind::Action(call), None) if call.traits.stateless => Self::Service,
+            (_, None) => Self::Anything,
+        }
+    }
+
+    /// Whether its undo may rest on that of a later step. A member is taken out whatever becomes of a kubelet; a
+    /// member that stays may need its kubelet.
+    fn rests_on(self, later: Self) -> bool {
+        match (self, later) {
+            (Self::Member(one), Self::Member(other)) => one == other,
+            (Self::Member(_), Self::Service) => false,
+            (Self::Service | Self::Anything, _) | (_, Self::Anything) => true,
+        }
+    }
 }
 
 /// Whether reality is asked about a step before it is taken back.

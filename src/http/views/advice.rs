@@ -134,7 +134,7 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
         next.push(format!("see what is armed or uncertain, and check it: quorate runs {}", run.id));
         next.push(format!("let it go on: quorate resume {} --reason …", run.id));
         let back = if run.past_return.is_none() {
-            "what it did is taken back"
+            "what it did is taken back, as far as that can be done"
         } else {
             "its finalizers run"
         };

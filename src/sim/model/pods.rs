@@ -22,7 +22,10 @@ pub(super) fn look(world: &World, call: &Call) -> Done {
     };
     let inward = turns(names.iter().rev().copied().collect());
     let [namespace, own] = ["namespace", "name"].map(|key| (key, Value::str("etcd")));
-    done([namespace, own, ("inward", inward), ("outward", turns(names))], false)
+    // here nothing but a run that was given up leaves a cluster without one of its voters
+    let lacks = world.leading().is_some_and(|id| world.voters(id).len() < world.order.len());
+    let held = ("held", Value::Bool(lacks));
+    done([namespace, own, held, ("inward", inward), ("outward", turns(names))], false)
 }
 
 pub(super) fn open(world: &mut World, call: &Call) -> Result<Done, Failure> {

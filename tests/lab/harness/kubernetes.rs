@@ -354,8 +354,12 @@ impl Kubernetes {
 
     /// Whether a change of this object would be let in.
     pub(crate) fn takes_changes(&self, path: &str) -> bool {
-        let change = json!({"metadata": {"labels": {"tried": "yes"}}});
-        self.ask(&reqwest::Method::PATCH, &format!("{path}?dryRun=All"), Some(&change)).code == 200
+        self.takes(path, &json!({"metadata": {"labels": {"tried": "yes"}}}))
+    }
+
+    /// Whether this one would.
+    pub(crate) fn takes(&self, path: &str, change: &Value) -> bool {
+        self.ask(&reqwest::Method::PATCH, &format!("{path}?dryRun=All"), Some(change)).code == 200
     }
 
     /// Another hand deletes an object.

@@ -176,7 +176,7 @@ impl Machine {
         if has_containers {
             argv.splice(..0, ["env", "CONTAINERS=yes"].map(str::to_owned));
             let from = Tools::kubernetes();
-            let of_nodes = ["kubelet", "kubeadm"];
+            let of_nodes = ["kubelet", "kubeadm", "kube-controller-manager", "kube-scheduler"];
             argv.extend(of_nodes.map(|name| format!("{}/{name}:/usr/bin/{name}", from.display())));
         }
         Self { group, power: Daemon::new(argv, Path::new("/"), &home.join("console.log")) }

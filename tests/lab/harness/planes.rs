@@ -90,7 +90,9 @@ impl Planes {
             )
         };
         let name = match self.by {
-            By::Containerd => return self.shell.write_file(n, MANIFEST, static_pod(argv)),
+            By::Containerd => {
+                return self.shell.write_file(n, MANIFEST, static_pod("kube-apiserver", argv));
+            }
             By::Unit => {
                 let unit = unit(&argv.join(" "));
                 self.shell.write_file(n, "/etc/systemd/system/kube-apiserver.service", unit);
@@ -167,6 +169,17 @@ impl Planes {
         let mut kubernetes = self.first();
         kubernetes.start_controllers("");
         kubernetes
+    }
+
+    /// Gives the first machine this program of a control plane as a further static pod. For those of `By::Containerd`.
+    pub(crate) fn add_pod(&self, name: &str) {
+        self.give_kubeconfig(1, "/etc/kubernetes/pki");
+        let command = format!(
+            "/usr/bin/{name} --kubeconfig=/etc/kubernetes/pki/kubeconfig --leader-elect=false --secure-port=0"
+        );
+        let argv: Vec<String> = command.split(' ').map(str::to_owned).collect();
+        let manifest = MANIFEST.replace("kube-apiserver", name);
+        self.shell.write_file(1, &manifest, static_pod(name, &argv));
     }
 
     fn give_kubeconfig(&self, n: u8, folder: &str) {
@@ -256,17 +269,17 @@ impl Planes {
 }
 
 /// Without a probe of its own: no kubelet restarts it when it hangs.
-fn static_pod(argv: &[String]) -> String {
+fn static_pod(name: &str, argv: &[String]) -> String {
     let shared = [("programs", "/usr/bin"), ("libraries", "/lib"), ("keys", "/etc/kubernetes/pki")];
     let container = json!({
-        "name": "kube-apiserver", "image": "lab.example/base:1", "imagePullPolicy": "Never", "command": argv,
+        "name": name, "image": "lab.example/base:1", "imagePullPolicy": "Never", "command": argv,
         "volumeMounts": shared.map(|(name, path)| json!({"name": name, "mountPath": path})),
     });
     let spec = json!({
         "hostNetwork": true, "terminationGracePeriodSeconds": 2, "containers": [container],
         "volumes": shared.map(|(name, path)| json!({"name": name, "hostPath": {"path": path}})),
     });
-    let metadata = json!({"name": "kube-apiserver", "namespace": "kube-system"});
+    let metadata = json!({"name": name, "namespace": "kube-system"});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
     serde_yaml::to_string(&pod).unwrap()
 }

@@ -76,13 +76,19 @@ impl Pods {
     fn give_roles(&self) {
         let playbooks = ["etcd-rebuild-statefulset", "etcd-join-pod", "etcd-make-writable"];
         self.kubernetes.allow(&Kubernetes::role_for(&playbooks));
-        let text = fs::read_to_string(repository("deploy/kubernetes/statefulset/roles.yaml"));
+        self.apply("roles.yaml");
+    }
+
+    /// Makes what a file of `deploy/kubernetes/statefulset` has.
+    pub(crate) fn apply(&self, file: &str) {
+        let text = fs::read_to_string(repository("deploy/kubernetes/statefulset").join(file));
         for document in serde_yaml::Deserializer::from_str(&text.unwrap()) {
             let object = Value::deserialize(document).unwrap();
             let within = object["metadata"]["namespace"].as_str();
             let within = within.map(|name| format!("/namespaces/{name}")).unwrap_or_default();
             let kind = object["kind"].as_str().unwrap().to_lowercase();
-            let path = format!("/apis/rbac.authorization.k8s.io/v1{within}/{kind}s");
+            let version = object["apiVersion"].as_str().unwrap();
+            let path = format!("/apis/{version}{within}/{kind}s").replace("policys", "policies");
             self.kubernetes.make(&path, &object);
         }
     }

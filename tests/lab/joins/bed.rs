@@ -94,7 +94,8 @@ impl Bed<'_> {
     #[track_caller]
     pub(super) fn order(&self, playbook: &str, params: &[&str]) -> String {
         let mut words = vec!["run", playbook, "--cluster", CLUSTER, "--reason", "it is wanted"];
-        words.extend(["host=h2", "node=m2"].iter().chain(params).flat_map(|one| ["--set", one]));
+        let node = params.iter().all(|one| !one.starts_with("node=")).then_some(&"node=m2");
+        words.extend(["host=h2"].iter().chain(node).chain(params).flat_map(|one| ["--set", one]));
         words.extend(["cooldown", "backoff", "attempts"].iter().flat_map(|it| ["--override", it]));
         cli(&self.quorate, &words).split(' ').next().unwrap().to_owned()
     }

@@ -18,7 +18,7 @@ pub(super) struct Case {
     mode: Mode,
 }
 
-pub(super) const CASES: [Case; 25] = [
+pub(super) const CASES: [Case; 26] = [
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
@@ -44,6 +44,7 @@ pub(super) const CASES: [Case; 25] = [
     Case { playbook: "node-join", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-restore-backup", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-statefulset", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-grow-statefulset", silent: false, mode: Mode::Auto },
 ];
 
 /// Playbooks about nodes and API servers.
@@ -71,6 +72,7 @@ impl Case {
                 (&[("m1", State::Gone), ("m2", State::Gone), ("m3", State::Gone)], "")
             }
             "node-join" => (&[("m3", State::LeftOut), ("m3", State::Gone)], ""),
+            "etcd-grow-statefulset" => (&[("m3", State::LeftOut)], ""),
             "node-join-revert" => (&[("m3", State::Learner)], ""),
             "etcd-force-new-cluster" | "etcd-rebuild-statefulset" => {
                 (&[("m2", State::Gone), ("m3", State::Gone)], "")

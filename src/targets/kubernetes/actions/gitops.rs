@@ -197,6 +197,10 @@ impl Action for Pause {
         &self.0
     }
 
+    fn outlasts_restarts(&self) -> bool {
+        true
+    }
+
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (_, workload) = find(on.cluster, &workload::path(on.call)?).await?;
@@ -237,6 +241,10 @@ impl Resume {
 impl Action for Resume {
     fn spec(&self) -> &ActionSpec {
         &self.0
+    }
+
+    fn outlasts_restarts(&self) -> bool {
+        true
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {

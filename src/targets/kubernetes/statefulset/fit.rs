@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::{
-    hold::{DELETES_CLAIMS, DRUID, HELD, Held, deletes_claims, owner},
+    hold::{DELETES_CLAIMS, DRUID, GROW, HELD, Held, deletes_claims, owner},
     set::{Set, items, range},
-    template,
+    template::{self, Start},
 };
 use crate::domain::{
     base::id::RunId,
@@ -54,7 +54,7 @@ impl Set<'_> {
     }
 
     fn in_its_spec(&self, members: &[Member]) -> Vec<String> {
-        let held = Held::of(&self.object);
+        let held = self.noted(&self.object);
         let mut found: Vec<String> =
             members.iter().filter_map(|one| self.claim_of(one).err()).collect();
         found.dedup();
@@ -84,7 +84,7 @@ impl Set<'_> {
         if template::has(container, "force-new-cluster") {
             found.push("its template has --force-new-cluster, by which each pod that starts throws the others out: take that out".into());
         }
-        let unfit = template::joining(container, "").err();
+        let unfit = Start::Barred.of(container).err();
         found.extend(unfit.map(|why| format!("its pods cannot be told to join: {why}")));
         found.extend(owner(&self.object).and_then(unpausable));
         found
@@ -130,8 +130,8 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         match Held::of(&set.object) {
             None => Ok("its stateful set can be scaled and told to join".into()),
             Some(held) => Err(format!(
-                "its stateful set is held by {}, and no pod of it starts without data. If that run is over, put back \
-                 what its annotation {HELD} says, remove that, and resume its owner and GitOps",
+                "its stateful set is held by {}, and no pod of it starts without data. If that run is over and the \
+                 cluster has a leader, {GROW}",
                 held.run
             )),
         }

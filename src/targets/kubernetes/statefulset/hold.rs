@@ -3,6 +3,7 @@
 //! So whoever comes after a crash, a run or a person, finds there what to put back. While it is held no pod is replaced
 //! for a change of the template, and whoever else scales it is noticed at the next step. The pods that this
 //! one gets do not start without data: by the set's own template two of them would be a cluster under the old ids.
+//! What somebody changes of how they are started is taken into the note at the next step, and held like the rest.
 
 use std::ops::Range;
 
@@ -11,7 +12,7 @@ use serde_json::{Value as Json, json};
 
 use super::{
     set::{Set, items, path, position, range},
-    template::{FIELDS, barred, shut},
+    template::{FIELDS, Start, merged},
 };
 use crate::{
     domain::{
@@ -47,6 +48,8 @@ pub(super) struct Held {
     strategy: Json,
     /// How its container was started.
     pub(super) container: Json,
+    /// How it is started now.
+    start: Start,
 }
 
 impl Held {
@@ -64,11 +67,11 @@ impl Held {
     fn is_whole(&self, object: &Json) -> bool {
         self.now == self.whole && range(object) == self.whole
     }
-
-    fn patch(&self, spec: &Json) -> Json {
-        json!({"metadata": {"annotations": {HELD: json!(self).to_string()}}, "spec": spec})
-    }
 }
+
+/// The way on for a set that is left held while its cluster works.
+pub(super) const GROW: &str =
+    "`quorate run etcd-grow-statefulset` brings the other pods back and lets it go";
 
 pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling it down would delete the survivor's volume: set it to Retain";
 
@@ -112,29 +115,49 @@ impl Set<'_> {
             mark(&druid, &SUSPENDS, &run.to_string()).await?;
         }
         let hold = |object: &Json| {
-            let own =
-                &object["spec"]["template"]["spec"]["containers"][position(object, self.named)?];
-            let mut held = Held::of(object).unwrap_or_else(|| Held {
+            let own = self.container_in(object)?;
+            let mut held = self.noted(object).unwrap_or_else(|| Held {
                 run,
                 earlier: Vec::new(),
                 whole: range(object),
                 now: range(object),
                 strategy: object["spec"]["updateStrategy"].clone(),
                 container: FIELDS.iter().map(|key| ((*key).to_owned(), own[key].clone())).collect(),
+                start: Start::Own,
             });
             held.earlier.extend(Some(held.run).filter(|earlier| *earlier != run));
-            let template = self.started_as(object, &barred(&held.container).map_err(conflict)?)?;
-            let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
-            let spec = json!({"updateStrategy": strategy, "template": template});
-            Ok(Some(Held { run, ..held }.patch(&spec)))
+            let spec = json!({"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}});
+            self.patch(object, &Held { run, start: Start::Barred, ..held }, spec)
         };
         self.change(hold).await.map(drop)
     }
 
-    /// What this run has noted, where nobody has changed the set since.
+    fn container_in<'o>(&self, object: &'o Json) -> Result<&'o Json, Failure> {
+        Ok(&object["spec"]["template"]["spec"]["containers"][position(object, self.named)?])
+    }
+
+    /// The note of whichever run, with what others have changed of the container since.
+    pub(super) fn noted(&self, object: &Json) -> Option<Held> {
+        let held = Held::of(object)?;
+        let both = held.start.of(&held.container).ok().zip(self.container_in(object).ok());
+        let container = both.map(|(given, now)| merged(&held.container, &given, now));
+        Some(Held { container: container.unwrap_or(held.container), ..held })
+    }
+
+    /// Makes the note this one and the template as it says, with more of the spec; nothing where both are so.
+    fn patch(&self, object: &Json, held: &Held, mut spec: Json) -> Result<Option<Json>, Failure> {
+        let wanted = held.start.of(&held.container).map_err(conflict)?;
+        spec["template"] = self.started_as(object, &wanted)?;
+        let [all, were] = [&spec, &object["spec"]].map(|it| &it["template"]["spec"]["containers"]);
+        let is_new = Held::of(object).as_ref() != Some(held) || all != were;
+        let note = json!({"annotations": {HELD: json!(held).to_string()}});
+        Ok(is_new.then(|| json!({"metadata": note, "spec": spec})))
+    }
+
+    /// What this run has noted, where nobody has scaled the set since.
     pub(super) fn held(&self, object: &Json, run: RunId) -> Result<Held, Failure> {
         let own = &self.named.name;
-        let held = Held::of(object).filter(|held| held.run == run);
+        let held = self.noted(object).filter(|held| held.run == run);
         let held =
             held.ok_or_else(|| conflict(format!("{own} is not held by this run any more")))?;
         if deletes_claims(object) {
@@ -161,7 +184,7 @@ impl Set<'_> {
             let now = to(held.now.clone()).map_err(conflict)?;
             let ordinals = if now.start == 0 { Json::Null } else { json!({"start": now.start}) };
             let spec = json!({"replicas": now.end - now.start, "ordinals": ordinals});
-            Ok((now != held.now).then(|| Held { now, ..held }.patch(&spec)))
+            self.patch(object, &Held { now, ..held }, spec)
         };
         let changed = self.change(scale).await?;
         // an API server that does not know `ordinals` drops it
@@ -170,29 +193,17 @@ impl Set<'_> {
         Ok(changed)
     }
 
-    /// Has the pods that it makes next started as `how` makes of the way in which they were.
-    pub(super) async fn start_as(
-        &self,
-        run: RunId,
-        how: impl Fn(&Json) -> Result<Json, String>,
-    ) -> Result<bool, Failure> {
+    /// Has the pods that it makes next started so.
+    pub(super) async fn start_as(&self, run: RunId, start: Start) -> Result<bool, Failure> {
         let change = |object: &Json| {
-            let wanted = how(&self.held(object, run)?.container).map_err(conflict)?;
-            let template = self.started_as(object, &wanted)?;
-            let is_new =
-                template["spec"]["containers"] != object["spec"]["template"]["spec"]["containers"];
-            Ok(is_new.then(|| json!({"spec": {"template": template}})))
+            self.patch(object, &Held { start: start.clone(), ..self.held(object, run)? }, json!({}))
         };
         self.change(change).await
     }
 
     /// Whether the pods that it makes next are told to join.
     pub(super) fn is_joining(&self) -> bool {
-        let is = |other: &Json| FIELDS.iter().all(|key| other[key] == self.container()[key]);
-        Held::of(&self.object).is_some_and(|held| {
-            let own = &held.container;
-            !is(own) && ![barred(own), shut(own)].iter().flatten().any(is)
-        })
+        Held::of(&self.object).is_some_and(|held| matches!(held.start, Start::Joining(_)))
     }
 
     /// The part of a template in which the container of etcd is started as this one.
@@ -210,14 +221,13 @@ impl Set<'_> {
     /// they began, and two of those are a cluster of their own.
     pub(super) async fn release(&self, run: RunId) -> Result<bool, Failure> {
         let release = |object: &Json| {
-            let Some(held) = Held::of(object).filter(|held| held.run == run) else {
+            let Some(held) = self.noted(object).filter(|held| held.run == run) else {
                 return Ok(None);
             };
             if !held.is_whole(object) {
                 return Err(conflict(format!(
-                    "only some of the pods of {} are members, so it stays held, and its owner and GitOps stay paused. Scale it up \
-                     one pod at a time, each added as a learner and started with initial-cluster-state=existing; its \
-                     annotation {HELD} says how it was, and is to be removed then",
+                    "only some of the pods of {} are members, so it stays held, and its owner and GitOps stay paused. Do not \
+                     scale it up. Once it has a leader, {GROW}",
                     self.named.name
                 )));
             }

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     domain::rules::action::{Done, ErrorKind, Failure},
-    targets::{Deadline, action::On},
+    targets::Deadline,
 };
 
 /// How long an API server may be away.
@@ -19,13 +19,10 @@ const LEFT: Duration = Duration::from_secs(10);
 
 /// Does a call, and again where that harms nothing. A server that has just started denies everything.
 pub(crate) async fn with_restarts<F: Future<Output = Result<Done, Failure>>>(
-    on: On<'_>,
+    may_repeat: bool,
     deadline: &Deadline,
     once: impl Fn() -> F,
 ) -> Result<Done, Failure> {
-    let action = &on.call.action;
-    let may_repeat = on.cluster.hosting.is_some()
-        && (action.starts_with("statefulset.") || action.ends_with("_gitops"));
     let (began, mut has_acted) = (Instant::now(), false);
     loop {
         let failure = match once().await {

@@ -3,6 +3,7 @@
 //! etcd refuses a setting that it gets both as a flag and as a variable, so each is changed where it stands.
 
 use regex::Regex;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::set::items;
@@ -26,29 +27,66 @@ pub(super) fn has(container: &Json, flag: &str) -> bool {
         || items(&container["env"]).any(is_set)
 }
 
-/// The same container, told to join these members; the error says why it cannot be.
-pub(super) fn joining(container: &Json, members: &str) -> Result<Json, String> {
-    if has(container, "config-file") {
-        return Err(
-            "it reads a configuration file, and etcd then takes no flag and no variable".into()
-        );
+/// How the next pods are started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Start {
+    /// As the set has it.
+    Own,
+    /// etcd starts on data, and ends at once on none: it is not among the members named.
+    Barred,
+    /// etcd does not start at all: it knows no such state.
+    Shut,
+    /// It joins these members.
+    Joining(String),
+}
+
+impl Start {
+    /// The set's own container, started so; the error says why it cannot be.
+    pub(super) fn of(&self, own: &Json) -> Result<Json, String> {
+        const NOBODY: &str = "held-by-quorate=http://held.invalid:2380";
+        let (state, members) = match self {
+            Self::Own => return Ok(own.clone()),
+            Self::Barred => ("existing", NOBODY),
+            Self::Shut => ("held-by-quorate", NOBODY),
+            Self::Joining(members) => ("existing", members.as_str()),
+        };
+        if has(own, "config-file") {
+            return Err(
+                "it reads a configuration file, and etcd then takes no flag and no variable".into(),
+            );
+        }
+        let mut container = own.clone();
+        set(&mut container, "initial-cluster-state", state)?;
+        set(&mut container, "initial-cluster", members)?;
+        Ok(container)
     }
-    let mut container = container.clone();
-    set(&mut container, "initial-cluster-state", "existing")?;
-    set(&mut container, "initial-cluster", members)?;
-    Ok(container)
 }
 
-/// The same container, with which etcd starts on data and ends at once on none: it is not among the members named.
-pub(super) fn barred(container: &Json) -> Result<Json, String> {
-    joining(container, "held-by-quorate=http://held.invalid:2380")
-}
-
-/// The same container, with which etcd does not start at all: it knows no such state.
-pub(super) fn shut(container: &Json) -> Result<Json, String> {
-    let mut container = barred(container)?;
-    set(&mut container, "initial-cluster-state", "held-by-quorate")?;
-    Ok(container)
+/// The set's own container with what another hand has changed since it was `given` as that, and is `now`.
+///
+/// A list that still has all that was put into it was edited, and gets its own items back in their place; any other
+/// was written anew, and is taken as it is.
+pub(super) fn merged(own: &Json, given: &Json, now: &Json) -> Json {
+    let field = |key: &str| {
+        let [own, given, now] = [own, given, now].map(|container| &container[key]);
+        if now == given {
+            return own.clone();
+        }
+        // a variable is known by its name, a word by its place
+        let was = |(at, item): (usize, &Json)| match item.get("name") {
+            Some(name) => items(own).find(|one| one["name"] == *name),
+            None => own.get(at),
+        };
+        let put = items(given).enumerate().map(|one| (one.1, was(one)));
+        let put: Vec<_> = put.filter(|(item, was)| Some(*item) != *was).collect();
+        if put.is_empty() || !put.iter().all(|(item, _)| items(now).any(|one| one == *item)) {
+            return now.clone();
+        }
+        let back = |item| put.iter().find(|(one, _)| *one == item).map_or(Some(item), |one| one.1);
+        items(now).filter_map(back).cloned().collect()
+    };
+    FIELDS.iter().map(|key| ((*key).to_owned(), field(key))).collect()
 }
 
 fn set(container: &mut Json, flag: &str, value: &str) -> Result<(), String> {
@@ -93,7 +131,7 @@ mod tests {
     /// Rows: E7, E18.
     #[test]
     fn each_setting_is_changed_where_it_stands() {
-        let joins = |container: Json| joining(&container, "a=x,b=y");
+        let joins = |container: Json| Start::Joining("a=x,b=y".into()).of(&container);
         let flags = json!({
             "command": ["etcd", "--initial-cluster-token=t", "--initial-cluster"],
             "args": ["$(ALL)", "--initial-cluster-state=new"],
@@ -123,5 +161,26 @@ mod tests {
         ] {
             assert!(script(own).is_err(), "{own}");
         }
+    }
+
+    /// Rows: E18.
+    #[test]
+    fn what_another_hand_changes_meanwhile_is_kept_and_nothing_of_the_hold() {
+        let variable = |name: &str, value: &str| json!({"name": name, "value": value});
+        let state = variable("ETCD_INITIAL_CLUSTER_STATE", "new");
+        let container =
+            |args: &[&str], env: &[&Json]| json!({"command": null, "args": args, "env": env});
+        let own = container(&["--initial-cluster=a=x", "--v=1"], &[&state]);
+        let given = Start::Shut.of(&own).unwrap();
+        assert_eq!(merged(&own, &given, &given), own);
+
+        let (mut edited, more) = (given.clone(), variable("MORE", "1"));
+        edited["args"][1] = json!("--v=2");
+        edited["env"].as_array_mut().unwrap().push(more.clone());
+        let wanted = container(&["--initial-cluster=a=x", "--v=2"], &[&state, &more]);
+        assert_eq!(merged(&own, &given, &edited), wanted);
+
+        let applied = container(&["--initial-cluster=b=y"], &[&more]);
+        assert_eq!(merged(&own, &given, &applied), applied);
     }
 }

@@ -54,6 +54,10 @@ impl Action for Verb {
         false
     }
 
+    fn outlasts_restarts(&self) -> bool {
+        true
+    }
+
     fn lock(&self, _: On<'_>) -> Result<Option<PathBuf>, Failure> {
         Ok(None)
     }

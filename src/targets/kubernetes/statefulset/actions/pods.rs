@@ -19,7 +19,8 @@ use crate::{
         etcd::pages::peer_answers,
         kubernetes::statefulset::{
             set::{Set, range, status_of, until, why_not},
-            template, volume,
+            template::Start,
+            volume,
         },
     },
 };
@@ -122,7 +123,7 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
     let set = Set::of(on.cluster).await?;
     if range(&set.object).is_empty() {
         // the survivor's data is exchanged next: whoever started it on that would pass the point of no return
-        set.start_as(on.call.run, template::shut).await?;
+        set.start_as(on.call.run, Start::Shut).await?;
     }
     Ok(done(set.delete_pod(member.name.as_str()).await? || changed))
 }
@@ -153,7 +154,7 @@ async fn as_its_own(
     work: impl AsyncFnOnce(&Set<'_>) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     let (run, member) = (on.call.run, on.member()?);
-    Set::of(on.cluster).await?.start_as(run, |own| Ok(own.clone())).await?;
+    Set::of(on.cluster).await?.start_as(run, Start::Own).await?;
     let made = async {
         let set = Set::of(on.cluster).await?;
         let changed = work(&set).await?;
@@ -165,7 +166,7 @@ async fn as_its_own(
         tokio::time::timeout(MADE, until(is_there)).await.unwrap_or(Ok(())).map(|()| changed)
     };
     let made: Result<bool, Failure> = made.await;
-    let barred = async { Set::of(on.cluster).await?.start_as(run, template::barred).await }.await;
+    let barred = async { Set::of(on.cluster).await?.start_as(run, Start::Barred).await }.await;
     let has_acted = |failure| Failure { did_nothing: false, ..failure };
     made.and_then(|changed| barred.map(|_| changed)).map_err(has_acted)
 }

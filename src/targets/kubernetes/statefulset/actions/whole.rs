@@ -10,7 +10,7 @@ use crate::{
         action::{On, arg, done, optional},
         kubernetes::{
             actions::gitops,
-            statefulset::{fit, set::Set, template},
+            statefulset::{fit, hold::Held, set::Set, template::Start},
         },
     },
 };
@@ -26,6 +26,7 @@ fn look_row() -> ActionSpec {
         output: Type::record([
             ("namespace", Type::Str),
             ("name", Type::Str),
+            ("held", Type::Bool),
             ("inward", in_order()),
             ("outward", in_order()),
         ]),
@@ -118,6 +119,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let output = Value::map([
         ("namespace", Value::str(set.named.namespace.as_str())),
         ("name", Value::str(set.named.name.as_str())),
+        ("held", Value::Bool(Held::of(&set.object).is_some())),
         ("inward", turns(&names)),
         ("outward", outward),
     ]);
@@ -126,8 +128,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
 
 async fn start_as(on: On<'_>, joining: Option<&str>) -> Result<Done, Failure> {
     let set = Set::of(on.cluster).await?;
-    let how =
-        |own: &_| joining.map_or_else(|| template::barred(own), |all| template::joining(own, all));
+    let how = joining.map_or(Start::Barred, |all| Start::Joining(all.into()));
     set.start_as(on.call.run, how).await.map(done)
 }
 
