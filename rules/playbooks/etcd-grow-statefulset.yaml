@@ -53,6 +53,10 @@ spec:
               message: "The voters have changed, or one of them is missing: ${etcd.reason}."
           - name: away
             statefulset.stop: {member: "${set.outward[turn]}"}
+          - name: learner_out         # emptied, it could not go on under its id
+            when: 'has(etcd.members[set.outward[turn]].started) && etcd.members[set.outward[turn]].learner'
+            etcd.member_remove: {id: "${etcd.members[set.outward[turn]].id}"}
+            retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
           - name: open
             statefulset.open: {member: "${set.outward[turn]}"}
           - name: empty

@@ -198,6 +198,12 @@ spec:
       record:
         loss: {survivor: "${chosen}", rebuilt: "${restored}"}
 
+    - name: template
+      record:
+        note: >-
+          Unless the template of ${set.name} says initial-cluster-state=existing, set that in its manifest once the set is whole
+          again, and no sooner: its members have other ids than the template gives, so pods that lose their volumes together
+          would begin an empty cluster beside this one.
     - name: writable
       call: {playbook: etcd-make-writable, with: {member: "${chosen.member}"}}
 

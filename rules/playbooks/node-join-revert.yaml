@@ -86,6 +86,11 @@ spec:
       irreversible: true
       etcd.claim: {}
       finally: [{etcd.unclaim: {}}]
+    - name: still_quorum        # without one nobody is known to be a member, and this one would be taken for gone
+      when: 'size(steps.member.output) > 0'
+      expect:
+        that: 'etcd.verdict in ["healthy", "degraded", "single"]'
+        message: "etcd has no quorum any more, so nobody was taken out, and the host is as it was. Resume when it has one."
     - name: out                 # one that cannot be taken out may need its kubelet, its pod and its certificates
       foreach:
         in: 'steps.member.output.filter(m, has(etcd.members[m].started))'

@@ -65,6 +65,14 @@ spec:
               message: "${m} runs, has data, cannot write any, or was masked by somebody. Nothing was changed. etcd-rejoin-member puts old data aside."
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: kubelet_now
+      host.service.diagnose: {host: "${params.host}", service: kubelet}
+    - name: at_rest_now
+      expect:
+        that: >-
+          !steps.kubelet_now.output.running && !(params.node in nodes)
+          && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
+        message: "Somebody else has started a kubelet on ${params.host} meanwhile, or registered ${params.node}. That is left alone."
 
     - name: held
       foreach:
@@ -88,7 +96,8 @@ spec:
         - host.service.halt: {host: "${params.host}", service: kubelet}
         - kubernetes.forget_node:       # under whichever name it has registered
             host: "${params.host}"
-            name: "${(nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) + [params.node])[0]}"
+            name: "${((has(nodes) ? nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) : []) + [params.node])[0]}"
+            only: new
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
     - name: join
       foreach:
@@ -115,6 +124,16 @@ spec:
                 member: "${m}"
                 source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
                 max_lag: "${params.max_lag}"
+    - name: kubelet_still
+      when: 'cluster.etcd.layout != "static_pods"'
+      host.service.diagnose: {host: "${params.host}", service: kubelet}
+    - name: at_rest_still
+      when: 'cluster.etcd.layout != "static_pods"'
+      expect:
+        that: >-
+          !steps.kubelet_still.output.running && !(params.node in nodes)
+          && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
+        message: "Somebody else has started a kubelet on ${params.host} meanwhile, or registered ${params.node}. That is left alone."
     - name: kubelet_last
       when: 'cluster.etcd.layout != "static_pods"'
       host.service.restart: {host: "${params.host}", service: kubelet}
@@ -123,7 +142,8 @@ spec:
         - host.service.halt: {host: "${params.host}", service: kubelet}
         - kubernetes.forget_node:       # under whichever name it has registered
             host: "${params.host}"
-            name: "${(nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) + [params.node])[0]}"
+            name: "${((has(nodes) ? nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) : []) + [params.node])[0]}"
+            only: new
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
     - name: registered
       wait:

@@ -79,10 +79,24 @@ fn recovery(cell: &Cell) -> Recovery {
     let last = state.runs.values().rfind(|run| run.plan.destroys == Destroys::Data);
     let loss = state.losses.values().next_back();
     let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+    let is_ended = |run: &Run| {
+        let mut later =
+            state.runs.values().filter(|later| later.id > run.id && later.past_return.is_some());
+        later.any(|later| matches!(later.finished, Some((Outcome::Succeeded, ..))))
+    };
+    let grows =
+        state.open_run().is_some_and(|run| run.past_return.is_some() && run.parked.is_none());
     let phase = match last.map(|run| (run, run.finished.as_ref().map(|(outcome, ..)| *outcome))) {
         Some((run, None)) if run.parked.is_some() => Some("Failed"),
         Some((run, None)) if loss.is_some_and(|loss| loss.run == run.id) => Some("ScalingOut"),
         Some((_, None)) => Some("Rebuilding"),
+        // what was given up when the cluster worked already is brought to its end by another run
+        Some((run, Some(_))) if run.past_return.is_some() && !is_down && is_ended(run) => {
+            Some("Completed")
+        }
+        Some((run, Some(_))) if run.past_return.is_some() && !is_down && grows => {
+            Some("ScalingOut")
+        }
         Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Parked))) => Some("Failed"),
         Some(_) | None if is_down && state.open_incidents().next().is_some() => Some("Detecting"),
         Some(_) | None => loss.map(|_| "Completed"),

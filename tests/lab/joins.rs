@@ -128,6 +128,34 @@ fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reve
     });
 }
 
+/// Another hand starts the kubelet while the run asks. Then the kubelet takes over a node that was there before.
+#[track_caller]
+fn leaves_what_is_not_its_own(bed: &Bed<'_>) {
+    let id = bed.order(JOIN, &["node=m9"]);
+    await_run(&bed.quorate, &["awaiting_approval"]);
+    bed.shell.run(2, "systemctl start kubelet");
+    eventually(GENEROUS, "its node is ready", || bed.kubernetes.ready("m2") == "True");
+    assert!(bed.await_end(&id, "failed").to_string().contains("Somebody else has started"));
+    assert!(bed.holds("pgrep -x kubelet && systemctl stop kubelet"));
+
+    let elsewhere =
+        json!({"status": {"nodeInfo": {"machineID": "1".repeat(32)}, "addresses": null}});
+    bed.kubernetes.patch(&format!("{NODE}/status"), &elsewhere);
+    let made = bed.kubernetes.get(NODE)["metadata"]["creationTimestamp"].take();
+    let made: jiff::Timestamp = made.as_str().unwrap().parse().unwrap();
+    bed.await_look(|view| {
+        view["nodes"]["m2"]["host"].is_null()
+            && made.duration_until(jiff::Timestamp::now()).as_secs() > 7
+    });
+    let id = bed.order(JOIN, &["node=m9"]);
+    assert!(bed.await_end(&id, "parked").to_string().contains("was there before this run"));
+    cli(&bed.quorate, &["abandon", &id, "--reason", "it is another's"]);
+    eventually(GENEROUS, "it has ended", || !bed.follow(&id)["finished_at"].is_null());
+    assert!(bed.follow(&id)["leftovers"].to_string().contains("forget_node"), "{}", bed.page(&id));
+    bed.assert_member_is_out(&id);
+    bed.kubernetes.delete(NODE);
+}
+
 /// Rows: A1, A4, A6, A14, A22.
 #[test]
 fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told() {
@@ -156,6 +184,8 @@ fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_re
         bed.shell.run(2, &format!("rm {stubborn} && systemctl daemon-reload"));
         cli(&bed.quorate, &["resume", &id, "--reason", "it can be stopped now"]);
         assert_as_before(bed, &id);
+
+        leaves_what_is_not_its_own(bed);
 
         let id = bed.order(JOIN, &[]);
         assert!(kill_all_along(bed, &id) > 3);
@@ -302,7 +332,9 @@ fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
         .set("/clusters/0/kubernetes", way)
         .set("/clusters/0/hosts/h3/provider_id", json!("lab://m3"))
         .edit_rules("playbooks", |text| {
-            text.replace("attempts: 20, delay: 1s", "attempts: 2, delay: 1s")
+            let next = "    - name: still_quorum";
+            let waits = "    - {name: waits, wait: {until: 'etcd.verdict == \"lost\"', timeout: 3m, poll: 1s}}";
+            text.replace(next, &format!("{waits}\n{next}"))
         })
         .start();
     await_seen(&quorate, etcd.put_many("m1", "k", 10));
@@ -310,19 +342,17 @@ fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
     etcd.kill9("m3");
     await_verdict(&quorate, "degraded");
     let revert = [REVERT, "--set=host=h3", "--set=node=m3"];
-    let asks = propose(&quorate, &revert);
+    approve(&quorate, &propose(&quorate, &revert));
+    eventually(GENEROUS, "it is past its last look", || {
+        step(&runs(&quorate)[0], "claim") == "done"
+    });
     etcd.stop("m2");
-    approve(&quorate, &asks);
-    let run = await_run(&quorate, &["parked", "failed"]);
-    assert!(data.exists() && step(&run, "out[m3].data") == "absent", "{run:#}");
+    let run = await_run(&quorate, &["parked"]);
+    assert!(data.exists() && step(&run, "still_quorum") == "failed", "{run:#}");
 
     etcd.start("m2");
     await_verdict(&quorate, "degraded");
-    if run["state"] == "parked" {
-        cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "m2 is back"]);
-    } else {
-        approve(&quorate, &propose(&quorate, &revert));
-    }
+    cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "m2 is back"]);
     await_run(&quorate, &["succeeded"]);
     assert_eq!((etcd.member_list("m1").unwrap().len(), data.exists()), (2, false));
     assert!(etcd.put("m1", "writable", "still").is_ok());

@@ -41,6 +41,11 @@ fn noted(pods: &Pods, key: &str) -> Value {
     pods.kubernetes.get(SET)["metadata"]["annotations"][format!("quorate.dev/{key}")].take()
 }
 
+fn phase(pods: &Pods) -> Value {
+    let told = noted(pods, "recovery");
+    serde_json::from_str::<Value>(told.as_str().unwrap_or("null")).unwrap()["phase"].take()
+}
+
 /// The set is as it was, has nothing left to roll out, and nothing of a run is beside it.
 #[track_caller]
 fn assert_put_back(pods: &Pods, before: &Value) {
@@ -88,6 +93,7 @@ fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
         assert_new_cluster(&pods.etcd, &ids);
         assert_put_back(&pods, &before);
         assert_told(&pods, &quorate, ids["etcd-1"].0);
+        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("begin an empty cluster"));
     });
 }
 
@@ -307,7 +313,12 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
         eventually(REPAIR, "it has ended", || !runs(&quorate)[0]["finished_at"].is_null());
         let page = cli(&quorate, &["runs", &id]);
         assert!(page.contains("quorate run etcd-grow-statefulset --cluster lab"), "{page}");
+        assert!(
+            !page.contains("resume Argo") && !page.contains("its own updateStrategy"),
+            "{page}"
+        );
         assert_eq!(paused(&pods.kubernetes), [true; 2]);
+        eventually(GENEROUS, "the set says so", || phase(&pods) == "Failed");
 
         let mut edited = pods.kubernetes.get(SET);
         for set in [&mut edited, &mut wanted] {
@@ -315,13 +326,23 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
             variables.as_array_mut().unwrap().push(json!({"name": "MORE", "value": "1"}));
         }
         pods.kubernetes.patch(SET, &json!({"spec": edited["spec"]}));
+        let replaced = json!({"metadata": {"annotations": null}, "spec": wanted["spec"]});
+        let scales =
+            || pods.kubernetes.takes(&format!("{SET}/scale"), &json!({"spec": {"replicas": 3}}));
+        assert!(pods.kubernetes.takes(SET, &replaced) && scales());
         pods.apply("policy.yaml");
         eventually(GENEROUS, "its own manifest is refused", || {
-            !pods.kubernetes.takes(SET, &json!({"spec": wanted["spec"]}))
+            !pods.kubernetes.takes(SET, &replaced) && !scales()
         });
+        edited["spec"]["template"]["spec"]["containers"][0]["image"] = json!("another");
+        assert!(pods.kubernetes.takes(SET, &json!({"spec": edited["spec"]})));
 
-        lost.into_iter().for_each(|one| pods.provide(one));
-        cli(&quorate, &["run", "etcd-grow-statefulset", "--cluster", CLUSTER, "--reason", "now"]);
+        for member in lost {
+            pods.provide(member);
+        }
+        let grow = ["run", "etcd-grow-statefulset", "--cluster", CLUSTER, "--reason", "now"];
+        cli(&quorate, &grow);
+        eventually(REPAIR, "the set says that it grows", || phase(&pods) == "ScalingOut");
         await_run(&quorate, &["succeeded"]);
         eventually(GENEROUS, "the first pod has the variable, too", || {
             pods.kubernetes.get(SET)["status"]["updatedReplicas"] == 3
@@ -329,12 +350,15 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
         assert_put_back(&pods, &wanted);
         assert_rebuilt(&pods.etcd, &quorate, 100);
         assert_eq!(paused(&pods.kubernetes), [false; 2]);
+        eventually(GENEROUS, "the set says that it is whole", || phase(&pods) == "Completed");
+        cli(&quorate, &[&grow[..], &["--override=cooldown"]].concat());
+        assert!(await_run(&quorate, &["failed"]).to_string().contains("No run has left"));
     });
 }
 
-/// Rows: E19.
+/// Rows: E18, E19.
 #[test]
-fn data_that_ends_with_its_pod_or_its_container_is_told() {
+fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
     let below = Layout::of(1).start();
     let (kubernetes, labels) = (Kubernetes::bare(&below), json!({"app": "etcd"}));
     let mounts = json!([{"name": "data", "mountPath": "/data"}]);
@@ -346,6 +370,15 @@ fn data_that_ends_with_its_pod_or_its_container_is_told() {
     let spec = json!({"selector": {"matchLabels": labels}, "template": template});
     let all = "/apis/apps/v1/namespaces/default/statefulsets";
     kubernetes.make(all, &json!({"metadata": {"name": "etcd"}, "spec": spec}));
+    let target = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "etcd"});
+    let scaler =
+        json!({"metadata": {"name": "more"}, "spec": {"scaleTargetRef": target, "maxReplicas": 5}});
+    kubernetes.make("/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers", &scaler);
+    let placed = json!({"nodeName": "n1", "containers": [{"name": "etcd", "image": "etcd"}]});
+    kubernetes.make(
+        "/api/v1/namespaces/default/pods",
+        &json!({"metadata": {"name": "etcd-0"}, "spec": placed}),
+    );
     for (dir, told) in
         [("/data/etcd", "in an emptyDir"), ("/var/etcd", "the container's own layer")]
     {
@@ -358,6 +391,11 @@ fn data_that_ends_with_its_pod_or_its_container_is_told() {
         let way = json!({"kubeconfig": kubernetes.kubeconfig()});
         let quorate =
             setup.set("/clusters/0/etcd", section).set("/clusters/0/kubernetes", way).start();
-        eventually(GENEROUS, told, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(told));
+        eventually(GENEROUS, told, || {
+            let page = quorate.cli(&["doctor", CLUSTER]).stdout;
+            [told, "the autoscaler", "whose kubelet is not heard"]
+                .iter()
+                .all(|it| page.contains(it))
+        });
     }
 }

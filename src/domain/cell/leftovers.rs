@@ -21,7 +21,7 @@ use crate::domain::{
     run::{
         event::{EntryKey, List},
         parking,
-        state::Run,
+        state::{Run, Unwind},
     },
 };
 
@@ -38,15 +38,18 @@ impl Cell {
     /// What a run that was given up left to be done by hand; empty once the cluster was seen whole.
     pub fn leftovers(&self, run: &Run, now: Time) -> Vec<Leftover> {
         if !self.leaving().any(|id| id == run.id) {
-            return Vec::new();
+            return not_taken_back(run);
         }
         let armed = armed(run).map(|(key, entry)| Leftover {
             what: format!("step {} left {} undone", key.step, entry.call.action),
             commands: entry_commands(run, self, &key, entry, now),
         });
         let missing = self.not_whole();
+        // who lets a set go that lacks members has their pods begin a second cluster
+        let is_held = self.inventory().etcd.stateful_set().is_some()
+            && missing.keys().any(|member| !self.is_in(run, member));
         let missing = missing.iter().map(|(member, why)| self.missing(run, member, why, now));
-        armed.chain(missing).collect()
+        armed.filter(|_| !is_held).chain(missing).collect()
     }
 
     /// A member that is no healthy voter. On one that is in stands what clients wrote since: it is
@@ -57,6 +60,8 @@ impl Cell {
             // by hand it takes a pod on each volume, and a template that changes with each step
             let grow =
                 format!("quorate run etcd-grow-statefulset --cluster {} --reason …", self.name());
+            let what =
+                format!("{what}; do not scale its set, apply to it, or resume its owner or GitOps");
             return Leftover { what, commands: vec![grow] };
         }
         if !self.is_in(run, member) {
@@ -118,6 +123,17 @@ impl Cell {
         });
         missing.collect()
     }
+}
+
+/// Of a run that was given up before its point of no return. Without commands: what was right then may do harm now.
+fn not_taken_back(run: &Run) -> Vec<Leftover> {
+    let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
+    if !is_given_up || run.finished.is_none() || run.past_return.is_some() {
+        return Vec::new();
+    }
+    let told =
+        |armed| Leftover { what: format!("not done when it ended: {armed}"), commands: Vec::new() };
+    parking::armed(run).into_iter().map(told).collect()
 }
 
 /// The finalizers that a run has not done.

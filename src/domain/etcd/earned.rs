@@ -219,11 +219,12 @@ fn forgetful(
     // as long as it is behind, that tells more
     let set = evidence.voters.as_ref().filter(|set| set.revision >= row.voters.revision)?;
     let ours = row.voters.history();
-    let was_behind = row.other.as_deref() == Some(&ours) && set.history() == ours;
+    let was_behind = row.other.as_deref() == Some(&ours) && set.cluster_id == row.voters.cluster_id;
     let has_moved = |name: &MemberName| {
-        let data = evidence.members.get(name)?.data.value()?;
-        let is_other = data.mark.as_ref()? != row.marks.get(name)?;
-        Some(is_other && (data.unopened || was_behind))
+        let known = row.marks.get(name)?;
+        // one look that is believed makes theirs the history that all others are held against
+        let Some(data) = evidence.members.get(name)?.data.value() else { return Some(was_behind) };
+        Some(data.mark.as_ref()? != known && (data.unopened || was_behind))
     };
     let moved = set.voters().filter(|(name, now)| {
         row.voters.members.get(*name).is_some_and(|then| then.id == now.id)
@@ -231,7 +232,8 @@ fn forgetful(
             && !words.get(*name).is_some_and(|word| word.is_given(evidence.at))
     });
     let moved: Vec<&str> = moved.map(|(name, _)| name.as_str()).collect();
-    (moved.len() > set.voters().count() / 2).then(|| {
+    // whoever takes the one with the old data for dead removes it; one that is left alone on purpose is no majority
+    (moved.len() > set.voters().count().max(row.voters.voters().count()) / 2).then(|| {
         format!(
             "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \
              they acknowledge is lost when a member with the old data leads. Stop the clients and save what is on \

@@ -170,6 +170,9 @@ impl Observed {
             let id = |set: &VoterSet| set.members.get(name).map(|listed| listed.id);
             id(then).is_some() && id(then) == id(now)
         };
+        // members with our own ids that were seen behind are suspected until most were believed with their data in sight
+        let is_cleared = self.marks.len() > now.voters().count() / 2;
+        let other = before.other.clone().filter(|other| !is_cleared || **other != then.history());
         fill(&mut self.marks, &before.marks, same_id);
         fill(&mut self.versions, &before.versions, same_id);
         fill(&mut self.clients, &before.clients, same_id);
@@ -183,7 +186,7 @@ impl Observed {
             self.busiest = self.busiest.max(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest = self.highest.max(before.highest);
-        (self.reads, self.other) = (before.reads, before.other);
+        (self.reads, self.other) = (before.reads, other);
     }
 
     /// Of reads that found the same revision the latest one says most.

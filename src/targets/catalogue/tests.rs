@@ -72,7 +72,7 @@ const GOLDEN: &[&str] = &[
     "kubernetes.delete(what, node, uid?) nodes; Probe final",
     "kubernetes.diff(file, sha256, conflicts?) nothing; Rerun",
     "kubernetes.drain(node, uid?, allow?) nodes; Rerun",
-    "kubernetes.forget_node(host, name) nodes; Rerun final",
+    "kubernetes.forget_node(host, name, only?) nodes; Rerun final",
     "kubernetes.network(also?) nothing; Rerun",
     "kubernetes.node(host, name) nothing; Rerun",
     "kubernetes.pause_gitops(kind, namespace, name) nodes; Rerun",

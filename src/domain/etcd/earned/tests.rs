@@ -450,4 +450,14 @@ fn a_cluster_that_began_anew_under_the_old_ids_is_not_believed_once_it_has_caugh
     seen.other = Some(Arc::new(seen.voters.history()));
     assert_eq!(judged(marked("old"), &seen).quorum, Quorum::Healthy);
     assert_eq!(judged(marked("new"), &seen).quorum, Quorum::Unknown);
+    let without = marked("new").reads(voters(&ALL[1..], 100));
+    let reason = judged(without, &seen).reason;
+    assert!(reason.contains("vote under their old ids"), "nor once m1 is removed: {reason}");
+    let mut unread = serving();
+    unread.0.data.answer = Answer::Unknown { cause: Cause::Auth, detail: "denied".into() };
+    assert_eq!(
+        judged(healthy(&unread), &seen).quorum,
+        Quorum::Unknown,
+        "nor while its data is not seen"
+    );
 }

@@ -3,12 +3,14 @@
 //! When a join is planned there is no such node, so no uid pins it. What does is the machine: a node that another one
 //! has registered under that name is never deleted.
 
+use std::time::Duration;
+
 use serde_json::Value as Json;
 
 use super::subject::{annotation, kubectl, word};
 use crate::{
     domain::{
-        base::time::Time,
+        base::{id::RunId, time::Time},
         rules::{
             action::{
                 ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
@@ -17,7 +19,7 @@ use crate::{
         },
     },
     targets::{
-        action::{Action, Doing, On, arg, done},
+        action::{Action, Doing, On, arg, done, optional},
         host::remote::{connect, machine},
         kubernetes::objects::{Server, find, name},
     },
@@ -25,6 +27,20 @@ use crate::{
 
 /// On a node whose services and certificates stay when its join is taken back.
 const KEEPS: &str = "quorate.dev/keep-services";
+
+const ONLY_NEW: &str = "`new`: refuse a node that was there before this run.";
+/// How far the API server's clock may be behind ours.
+const SKEW: Duration = Duration::from_secs(5);
+
+fn made_at(node: &Json) -> Option<Time> {
+    node["metadata"]["creationTimestamp"].as_str()?.parse().ok()
+}
+
+/// A kubelet takes the node of its name over, whoever's that was, and writes its own machine into it.
+fn is_older(node: &Json, run: RunId) -> bool {
+    let began = run.0.get_timestamp().and_then(|at| i64::try_from(at.to_unix().0).ok());
+    made_at(node).zip(began).is_none_or(|(made, began)| made.after(SKEW) < Time(began * 1000))
+}
 
 fn args() -> Vec<ArgSpec> {
     vec![
@@ -99,8 +115,7 @@ impl Action for Read {
                 ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
                 ("keeps_services", annotation(&node, KEEPS) == Some("true")),
             ];
-            let made = node["metadata"]["creationTimestamp"].as_str();
-            let made = made.and_then(|at| at.parse::<Time>().ok());
+            let made = made_at(&node);
             let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
             let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
             Ok(Done { output, changed: false })
@@ -115,7 +130,7 @@ pub(super) struct Forget(ActionSpec);
 impl Forget {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: args(),
+            args: [args(), vec![optional("only", ArgType::Word(&["new"]), ONLY_NEW)]].concat(),
             is_final: true,
             verbs: &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] }],
             ..ActionSpec::new(
@@ -138,6 +153,12 @@ impl Action for Forget {
             let Some((server, path, node)) = read(on).await? else { return Ok(done(false)) };
             if !is_on_host(on, &node).await? {
                 let message = format!("{path} is not on {}: it was not deleted", on.host()?);
+                return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+            }
+            if on.call.text("only").is_some() && is_older(&node, on.call.run) {
+                let message = format!(
+                    "{path} was there before this run, and was not deleted: look whose it is"
+                );
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
             }
             match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {

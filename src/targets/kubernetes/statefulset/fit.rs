@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::{
-    hold::{DELETES_CLAIMS, DRUID, GROW, HELD, Held, deletes_claims, owner},
-    set::{Set, items, range},
+    hold::{DELETES_CLAIMS, DRUID, FORCES, GROW, Held, deletes_claims, owner},
+    set::{HELD, Set, items, range},
     template::{self, Start},
 };
 use crate::domain::{
@@ -18,6 +18,10 @@ use crate::domain::{
     inventory::{Cluster, Member},
     rules::action::Failure,
 };
+
+const BEGINS_ANEW: &str = "pods of its stateful set that lose their volumes together begin an empty cluster that takes writes, \
+     after a rebuild also beside a member that runs: give its template initial-cluster-state=existing. Where that has happened, \
+     save what they took, delete their claims and volumes, and let them have none until a rebuild holds the set";
 
 impl Set<'_> {
     /// All that is in the way, each with what to do.
@@ -71,8 +75,8 @@ impl Set<'_> {
         if held.as_ref().is_some_and(|held| !held.is_true_of(&self.object)) {
             found.push(format!(
                 "somebody has scaled it, or changed its updateStrategy, while a run held it. Put back the ordinals `now` \
-                 of its annotation {HELD}, and OnDelete. Only where all pods are members, give it the `container` and \
-                 `strategy` that are noted there, and remove that"
+                 of its annotation {HELD}, and OnDelete. Only where all pods are members, remove that annotation, and give \
+                 the set the `container` and `strategy` that were noted there"
             ));
         }
         let mut modes = items(&self.object["spec"]["volumeClaimTemplates"])
@@ -82,7 +86,7 @@ impl Set<'_> {
         }
         let container = held.as_ref().map_or(self.container(), |held| &held.container);
         if template::has(container, "force-new-cluster") {
-            found.push("its template has --force-new-cluster, by which each pod that starts throws the others out: take that out".into());
+            found.push(FORCES.into());
         }
         let unfit = Start::Barred.of(container).err();
         found.extend(unfit.map(|why| format!("its pods cannot be told to join: {why}")));
@@ -128,9 +132,10 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         tools(cluster).await?;
         let set = Set::of(cluster).await.map_err(|failure| failure.message)?;
         match Held::of(&set.object) {
+            None if template::begins_anew(set.container()) => Err(BEGINS_ANEW.into()),
             None => Ok("its stateful set can be scaled and told to join".into()),
             Some(held) => Err(format!(
-                "its stateful set is held by {}, and no pod of it starts without data. If that run is over and the \
+                "its stateful set is held by {}: do not scale it, nor apply to it. If that run is over and the \
                  cluster has a leader, {GROW}",
                 held.run
             )),

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{
-    set::{Set, items, path, position, range},
-    template::{FIELDS, Start, merged},
+    set::{HELD, Set, items, path, position, range},
+    template::{self, FIELDS, Start, merged},
 };
 use crate::{
     domain::{
@@ -25,8 +25,6 @@ use crate::{
     },
 };
 
-/// The annotation.
-pub(super) const HELD: &str = "quorate.dev/held";
 /// The operator that can be told to keep away, by its API group, and how.
 pub(super) const DRUID: &str = "druid.gardener.cloud/";
 const SUSPENDS: [(&str, &str); 2] = [
@@ -46,7 +44,10 @@ pub(super) struct Held {
     /// Those that the run left it with.
     pub(super) now: Range<u64>,
     strategy: Json,
-    /// How its container was started.
+    /// What its container is called.
+    #[serde(default)]
+    name: Json,
+    /// How that was started.
     pub(super) container: Json,
     /// How it is started now.
     start: Start,
@@ -74,6 +75,8 @@ pub(super) const GROW: &str =
     "`quorate run etcd-grow-statefulset` brings the other pods back and lets it go";
 
 pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling it down would delete the survivor's volume: set it to Retain";
+
+pub(super) const FORCES: &str = "its template has --force-new-cluster, by which each pod that starts throws the others out: take that out";
 
 pub(super) fn deletes_claims(object: &Json) -> bool {
     object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
@@ -123,6 +126,7 @@ impl Set<'_> {
                 now: range(object),
                 strategy: object["spec"]["updateStrategy"].clone(),
                 container: FIELDS.iter().map(|key| ((*key).to_owned(), own[key].clone())).collect(),
+                name: own["name"].clone(),
                 start: Start::Own,
             });
             held.earlier.extend(Some(held.run).filter(|earlier| *earlier != run));
@@ -163,6 +167,9 @@ impl Set<'_> {
         if deletes_claims(object) {
             return Err(conflict(DELETES_CLAIMS.into()));
         }
+        if template::has(&held.container, "force-new-cluster") {
+            return Err(conflict(FORCES.into()));
+        }
         if !held.is_true_of(object) {
             let (start, count) = (held.now.start, held.now.end - held.now.start);
             return Err(conflict(format!(
@@ -193,10 +200,13 @@ impl Set<'_> {
         Ok(changed)
     }
 
-    /// Has the pods that it makes next started so.
+    /// Has the pods that it makes next started so. They are barred also where somebody has scaled it: then most of all.
     pub(super) async fn start_as(&self, run: RunId, start: Start) -> Result<bool, Failure> {
         let change = |object: &Json| {
-            self.patch(object, &Held { start: start.clone(), ..self.held(object, run)? }, json!({}))
+            let noted = self.noted(object).filter(|held| held.run == run && start == Start::Barred);
+            let noted = noted.filter(|held| held.start != Start::Shut);
+            let held = noted.map_or_else(|| self.held(object, run), Ok)?;
+            self.patch(object, &Held { start: start.clone(), ..held }, json!({}))
         };
         self.change(change).await
     }
@@ -219,11 +229,29 @@ impl Set<'_> {
 
     /// Puts all back. Not while some of its pods are away: whoever scaled it up then would start them empty and as
     /// they began, and two of those are a cluster of their own.
-    pub(super) async fn release(&self, run: RunId) -> Result<bool, Failure> {
+    pub(super) async fn release(&self, run: RunId, members: usize) -> Result<bool, Failure> {
+        // whatever was cut off, what stays held starts no pod without data
+        let bar = |object: &Json| match self.noted(object).filter(|held| held.run == run) {
+            Some(held) if held.start != Start::Shut && !held.is_whole(object) => {
+                self.patch(object, &Held { start: Start::Barred, ..held }, json!({}))
+            }
+            Some(_) | None => Ok(None),
+        };
+        self.change(bar).await?;
         let release = |object: &Json| {
+            if Held::of(object).is_none() && range(object).count() < members {
+                return Err(conflict(format!(
+                    "somebody has removed the annotation {HELD}, and {} does not run all its pods: its owner and GitOps \
+                     stay paused, for they would start the others empty",
+                    self.named.name
+                )));
+            }
             let Some(held) = self.noted(object).filter(|held| held.run == run) else {
                 return Ok(None);
             };
+            if template::has(&held.container, "force-new-cluster") {
+                return Err(conflict(FORCES.into()));
+            }
             if !held.is_whole(object) {
                 return Err(conflict(format!(
                     "only some of the pods of {} are members, so it stays held, and its owner and GitOps stay paused. Do not \

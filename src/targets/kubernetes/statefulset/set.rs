@@ -15,6 +15,8 @@ use crate::{
     },
 };
 
+/// The annotation in which a run notes how the set was.
+pub(super) const HELD: &str = "quorate.dev/held";
 /// Between two looks at what a controller or a kubelet is to do.
 const POLL: Duration = Duration::from_millis(200);
 /// How long before its limit a wait ends by itself, to say what for.
@@ -44,12 +46,15 @@ pub(super) fn items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
-/// Where the container of etcd stands among those of a template.
+/// Where the container of etcd stands among those of a template: one that is added while it is held may come first.
 pub(super) fn position(object: &Json, named: &StatefulSet) -> Result<usize, Failure> {
     let mut all = items(&object["spec"]["template"]["spec"]["containers"]);
-    let found = all.position(|one| named.container.as_ref().is_none_or(|own| one["name"] == **own));
+    let noted = object["metadata"]["annotations"][HELD].as_str().unwrap_or_default();
+    let noted: Json = serde_json::from_str(noted).unwrap_or_default();
+    let own = named.container.as_deref().or(noted["name"].as_str());
+    let found = all.position(|one| own.is_none_or(|own| one["name"] == own));
     found.ok_or_else(|| {
-        let own = named.container.as_deref().unwrap_or_default();
+        let own = own.unwrap_or_default();
         Failure::new(ErrorKind::Invalid, format!("{} has no container {own}", named.name))
     })
 }
@@ -200,4 +205,23 @@ pub(super) fn why_not(pod: &Json) -> String {
     let said: Vec<&str> = said.collect();
     let own = pod["metadata"]["name"].as_str().unwrap_or_default();
     format!("pod {own} does not run ({}): `kubectl describe pod {own}` says more", said.join("; "))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rows: E18.
+    #[test]
+    fn a_container_that_is_added_to_a_held_set_is_not_taken_for_etcd() {
+        let (namespace, name, agent_image) = (String::new(), String::new(), String::new());
+        let named = StatefulSet { namespace, name, container: None, agent_image };
+        let containers = json!([{"name": "sidecar"}, {"name": "etcd"}]);
+        let mut object = json!({"spec": {"template": {"spec": {"containers": containers}}}});
+        assert_eq!(position(&object, &named), Ok(0));
+        object["metadata"]["annotations"][HELD] = json!(r#"{"name": "etcd"}"#);
+        assert_eq!(position(&object, &named), Ok(1));
+    }
 }

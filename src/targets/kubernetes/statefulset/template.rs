@@ -27,6 +27,13 @@ pub(super) fn has(container: &Json, flag: &str) -> bool {
         || items(&container["env"]).any(is_set)
 }
 
+/// Whether a pod without data would begin a cluster, as far as the container's own words tell.
+pub(super) fn begins_anew(container: &Json) -> bool {
+    let values = items(&container["env"]).filter_map(|one| one["value"].as_str());
+    container["envFrom"].is_null()
+        && !words(container).chain(values).any(|word| word.contains("existing"))
+}
+
 /// How the next pods are started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -65,8 +72,8 @@ impl Start {
 
 /// The set's own container with what another hand has changed since it was `given` as that, and is `now`.
 ///
-/// A list that still has all that was put into it was edited, and gets its own items back in their place; any other
-/// was written anew, and is taken as it is.
+/// What was put in and is still there gets the set's own item back in its place. Only `existing` may be meant by whoever
+/// wrote the list anew, and stays then.
 pub(super) fn merged(own: &Json, given: &Json, now: &Json) -> Json {
     let field = |key: &str| {
         let [own, given, now] = [own, given, now].map(|container| &container[key]);
@@ -79,8 +86,12 @@ pub(super) fn merged(own: &Json, given: &Json, now: &Json) -> Json {
             None => own.get(at),
         };
         let put = items(given).enumerate().map(|one| (one.1, was(one)));
-        let put: Vec<_> = put.filter(|(item, was)| Some(*item) != *was).collect();
-        if put.is_empty() || !put.iter().all(|(item, _)| items(now).any(|one| one == *item)) {
+        let mut put: Vec<_> = put.filter(|(item, was)| Some(*item) != *was).collect();
+        if !put.iter().all(|(item, _)| items(now).any(|one| one == *item)) {
+            let text = |item: &Json| item.get("value").unwrap_or(item).as_str().map(str::to_owned);
+            put.retain(|(item, _)| !text(item).is_some_and(|text| text.ends_with("existing")));
+        }
+        if !put.iter().any(|(item, _)| items(now).any(|one| one == *item)) {
             return now.clone();
         }
         let back = |item| put.iter().find(|(one, _)| *one == item).map_or(Some(item), |one| one.1);
@@ -182,5 +193,11 @@ mod tests {
 
         let applied = container(&["--initial-cluster=b=y"], &[&more]);
         assert_eq!(merged(&own, &given, &applied), applied);
+
+        // an apply goes by the names of variables, and leaves ours that it does not know
+        let all = variable("ETCD_INITIAL_CLUSTER", "a=x");
+        let own = container(&[], &[&all]);
+        let given = Start::Shut.of(&own).unwrap();
+        assert_eq!(merged(&own, &given, &container(&[], &[&all, &given["env"][0]])), own);
     }
 }

@@ -143,7 +143,7 @@ async fn release(on: On<'_>) -> Result<Done, Failure> {
         gitops::resume(on, earlier).await?;
         set.resume_druid(earlier).await?;
     }
-    set.release(on.call.run).await.map(done)
+    set.release(on.call.run, on.cluster.etcd.members.len()).await.map(done)
 }
 
 async fn close(on: On<'_>) -> Result<Done, Failure> {
