@@ -5,6 +5,7 @@
 //! boundary and closes the store. A second signal ends the process at once: everything needed to go
 //! on is in the journal at any moment.
 
+mod notify;
 mod reload;
 mod settings;
 
@@ -16,7 +17,7 @@ use tokio::{
     net::TcpListener,
     runtime,
     signal::unix::{SignalKind, signal},
-    sync::{mpsc, oneshot},
+    sync::{mpsc, oneshot, watch},
     task::JoinHandle,
 };
 use tokio_util::sync::CancellationToken;
@@ -134,19 +135,33 @@ impl App {
         let (counted, ticking, asking) = (metrics.clone(), clock.clone(), reload.clone());
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
         let router = http::router(api.clone());
-        let serving = tokio::spawn(http::serve(listener, router, intake.clone()));
-        let port = address.port();
+        let serving = tokio::spawn(http::serve(listener, api.clone(), router, intake.clone()));
+        let (port, (channels, named)) = (address.port(), watch::channel(config.notify.clone()));
+        let notifying = notify::run(handle.clone(), api.clone(), named);
+        cells.spawn(intake.clone().run_until_cancelled_owned(notifying));
         let reloader = Reloader {
             origin,
             catalogue,
             targets,
             in_force: Arc::new(InForce { config, rules, clusters }),
-            reach: Reach { handle: handle.clone(), api: api.clone(), metrics, clock, port },
+            reach: Reach {
+                handle: handle.clone(),
+                api: api.clone(),
+                metrics,
+                clock,
+                port,
+                channels,
+            },
             sources: Some(sources),
             is_changing: false,
         };
         let reloading = tokio::spawn(reloader.run(asked, intake.clone()));
         let (clusters, responses, playbooks) = counts;
+        if clusters == 0 {
+            tracing::warn!(
+                "there is no cluster, so nothing is ever repaired: name some under `clusters` in quorate.yaml"
+            );
+        }
         tracing::info!(listen = %address, clusters, responses, playbooks, version = VERSION, "ready");
         let store = kept;
         Ok(Self { address, handle, api, store, intake, work, reload, reloading, serving, working })

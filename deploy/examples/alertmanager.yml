@@ -5,11 +5,15 @@ route:
   group_by: [cluster, alertname]
   routes:
     - receiver: quorate
-      matchers: ['alertname=~"etcd.*|Kube(Node|API).*"']
+      matchers: ['alertname=~"[eE]tcd.*|Kube(rnetes)?(Node|API|Api|Etcd).*|ApiServerNotReachable"']
       group_wait: 5s
       group_interval: 1m
       repeat_interval: 4h
       continue: true
+    - receiver: quorate
+      matchers: ['alertname="QuorateHeartbeat"']
+      group_interval: 1m
+      repeat_interval: 4m
 receivers:
   - name: oncall
   - name: quorate

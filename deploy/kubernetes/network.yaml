@@ -23,3 +23,4 @@ spec:
         - {port: 6443}                     # API servers
         - {port: 9090}                     # Prometheus
         - {port: 9093}                     # Alertmanager
+        # - {port: 443}                    # Slack and PagerDuty, where `notify` names them

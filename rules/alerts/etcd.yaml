@@ -20,6 +20,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdmembersdown
           summary: etcd members are down.
           description: >-
             {{ $labels.job }}: {{ $value }} member(s) are down. With a majority left nothing is lost: repair the
@@ -33,6 +34,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdinsufficientmembers
           summary: etcd has too few members for a quorum.
           description: >-
             {{ $labels.job }}: only {{ $value }} member(s) answer. Try to bring the others back with their data
@@ -43,6 +45,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdnoleader
           summary: An etcd member has no leader.
           description: >-
             {{ $labels.job }}: {{ $labels.instance }} sees no leader. One member alone is cut off from a healthy
@@ -61,6 +64,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdhighnumberofleaderchanges
           summary: An etcd cluster changes its leader again and again.
           description: >-
             {{ $labels.job }}: {{ $value | humanize }} leader changes within 15 minutes. Each stops all writes for a
@@ -76,6 +80,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcddatabasequotalowspace
           summary: An etcd member's database is nearly as large as its quota.
           description: >-
             {{ $labels.job }}: the database of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its quota.
@@ -89,18 +94,20 @@ groups:
         expr: vector(1)
         labels: {severity: none}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateheartbeat
           summary: Fires always, so that quorate can tell silence from deafness.
           description: >-
             Route it to quorate's webhook with a repeat_interval of 5m or less, and to nobody's pager.
 
       - alert: QuorateRunParked
-        expr: quorate_runs_in_state{state="parked"} > 0
+        expr: quorate_runs_waiting{state="parked"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterunparked
           summary: A repair has stopped half way and waits for a person.
           description: >-
-            {{ $labels.instance }}: {{ $value }} run(s) parked. `quorate runs` names them, `quorate runs RUN` shows
+            {{ $labels.cluster }}: `quorate runs --state parked` names the run, `quorate runs RUN` shows
             the step, what it said, and whether the point of no return was passed. Set right what the message asks
             for, then `quorate resume RUN --reason …`. `quorate abandon RUN --reason …` gives the run up: before the
             point of no return everything is taken back (the members' data goes home, the members are started);
@@ -112,6 +119,7 @@ groups:
         expr: quorate_cluster_warnings{about="held"} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterepairheld
           summary: An etcd cluster has no quorum, and a parked repair keeps quorate from bringing it back.
           description: >-
             {{ $labels.cluster }} stays down until somebody ends that run: quorate could not take it back by itself, or a
@@ -119,19 +127,31 @@ groups:
             quorum follows by itself.
 
       - alert: QuorateApprovalWaiting
-        expr: quorate_runs_in_state{state="awaiting_approval"} > 0
+        expr: quorate_runs_waiting{state="awaiting_approval"} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateapprovalwaiting
           summary: A repair waits for approval; the cluster is down until someone decides.
           description: >-
-            {{ $labels.instance }}: {{ $value }} run(s) wait. `quorate runs RUN` shows the evidence, the survivor,
+            {{ $labels.cluster }}: `quorate runs` names the run, `quorate runs RUN` shows the evidence, the survivor,
             the expected loss and the exact commands. Ask first whether a lost member can come back with its data.
             Then `quorate approve RUN --reason …` or `quorate deny RUN --reason …`: the offer has a time limit.
+
+      - alert: QuorateEscalated
+        expr: quorate_incidents_escalated > 0
+        labels: {severity: critical}
+        annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateescalated
+          summary: quorate has given up on an incident, and leaves it to a person.
+          description: >-
+            {{ $labels.cluster }}, {{ $labels.response }}: `quorate why {{ $labels.cluster }}` says what was tried, and what
+            is in the way.
 
       - alert: QuorateDataLossOpen
         expr: quorate_data_loss_possible > 0
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedatalossopen
           summary: A repair may have lost writes, and nobody has acknowledged it.
           description: >-
             {{ $labels.cluster }}: `quorate losses` gives the bounds in revisions and the time they span, and names the
@@ -142,6 +162,7 @@ groups:
         expr: quorate_watch_findings{kind!="marks"} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratewatchfinding
           summary: After a rebuild, something is not as it was proven.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says what was found. Kind zombies: old
@@ -155,6 +176,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratemarksleft
           summary: A cordon, a taint or the pause of another healer outlives its repair.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the run. quorate takes it off by itself
@@ -165,6 +187,7 @@ groups:
         expr: quorate_cluster_stopped > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateclusterstopped
           summary: quorate does not work on a cluster any more; a lost quorum there would not be answered.
           description: >-
             {{ $labels.cluster }}: a fault of quorate's own stopped its work on this cluster alone. Restart quorate: it
@@ -175,6 +198,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratestorefails
           summary: quorate cannot write its journal; alerts are refused and nothing is repaired.
           description: >-
             The disk of quorate's store is full, fails or does not answer; its log says which. It goes on by itself once
@@ -186,6 +210,7 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenotcapable
           summary: A repair of an etcd cluster would fail tonight; something that it needs is missing.
           description: >-
             {{ $labels.cluster }}, {{ $labels.what }}: `quorate doctor {{ $labels.cluster }}` tries everything again now
@@ -196,6 +221,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecannotread
           summary: quorate cannot read an etcd cluster or a member of it; a lost quorum would not be answered.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who refuses quorate or does not answer,
@@ -206,6 +232,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratevantagedenied
           summary: quorate looks for a member in the wrong place; a lost quorum would wait for a person.
           description: >-
             {{ $labels.cluster }}: a member serves, and its host, its metrics URL or Prometheus says that it does not.
@@ -216,6 +243,7 @@ groups:
         expr: quorate_cluster_warnings{about="force_new_cluster"} > 0
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateforcenewcluster
           summary: An etcd member runs with --force-new-cluster; its next start breaks the cluster up.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member and where the flag is.
@@ -226,6 +254,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecertificateexpires
           summary: A certificate that an etcd cluster rests on expires soon, or has.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names it and its end. With expired peer
@@ -236,6 +265,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterepairleftovers
           summary: A repair was given up past its point of no return, and the cluster is not whole yet.
           description: >-
             {{ $labels.cluster }}: {{ $value }} thing(s) are left to be done by hand. `quorate runs` names the run that
@@ -249,6 +279,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratebackupold
           summary: The last backup of an etcd cluster is older than two turns of its schedule, or there is none.
           description: >-
             {{ $labels.cluster }}: `quorate runs` shows the last tries and why they failed. None is made while the cluster is
@@ -259,6 +290,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedrillfailed
           summary: The rehearsal of a rebuild has failed, and so might a rebuild.
           description: >-
             {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
@@ -272,8 +304,24 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedeaf
           summary: quorate hears nothing, or is not there; a lost quorum would not be answered.
           description: >-
             No alert has reached quorate for 15 minutes although QuorateHeartbeat fires always, or quorate is not
             scraped. Ask `/-/ready` of quorate, then look in Alertmanager for failed notifications to its webhook
             (alertmanager_notifications_failed_total) and for a silence or route that holds the heartbeat back.
+
+      # Only of clusters whose heartbeat has arrived within a week: a restart of quorate forgets the last one.
+      - alert: QuorateClusterDeaf
+        expr: |
+          time() - max by (cluster) (max_over_time(quorate_last_heartbeat_timestamp_seconds[7d])) > 900
+          and on (cluster)
+          quorate_cluster_verdict
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateclusterdeaf
+          summary: The alerts of one cluster do not reach quorate any more; a lost quorum there would not be answered.
+          description: >-
+            {{ $labels.cluster }}: its QuorateHeartbeat has not arrived for 15 minutes. Look at its Prometheus,
+            its Alertmanager and the route to quorate.

@@ -10,7 +10,7 @@ spec:
   subject: [cluster]
   signals:
     instance: '{alertname="KubeAPIInstanceUnreachable"}'
-    outage: '{alertname="KubeAPIDown"}'
+    outage: '{alertname=~"KubeAPIDown|KubernetesApiserverDown|ApiServerNotReachable"}'
   when: 'signals.instance.firing > 0 && signals.outage.firing == 0'
   memory: 30m
   stale_after: 8h5m

@@ -9,8 +9,8 @@ spec:
   about: api
   subject: [cluster]
   signals:
-    api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable"}'
-    outage: '{alertname="KubeAPIDown"}'
+    api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable|KubernetesApiserverDown|ApiServerNotReachable"}'
+    outage: '{alertname=~"KubeAPIDown|KubernetesApiserverDown|ApiServerNotReachable"}'   # kubermatic, Gardener
   when: 'signals.api.firing > 0'
   memory: 30m
   stale_after: 8h5m

@@ -9,7 +9,7 @@ spec:
   about: etcd
   subject: [cluster]
   signals:
-    no_leader: '{alertname="etcdNoLeader"}'
+    no_leader: '{alertname=~"[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'
     changes: '{alertname="etcdHighNumberOfLeaderChanges"}'
   when: 'signals.no_leader.firing + signals.changes.firing > 0'
   memory: 30m

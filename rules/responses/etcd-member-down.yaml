@@ -9,7 +9,7 @@ spec:
   about: etcd
   subject: [cluster]
   signals:
-    members: '{alertname=~"etcdMembersDown|etcdNoLeader"}'      # etcdNoLeader is said by one member
+    members: '{alertname=~"etcdMembersDown|[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'      # etcdNoLeader is said by one member
   when: 'signals.members.firing > 0 && cluster.etcd.layout != "statefulset"'    # every rung needs a host
   memory: 30m
   stale_after: 8h5m

@@ -12,6 +12,9 @@ spec:
     quorum:                                   # any of these; InsufficientMembers with a `pod` is a broken rule
       - '{alertname="etcdInsufficientMembers", pod=""}'
       - '{alertname=~"etcdNoLeader|etcdMembersDown"}'
+      # kubermatic, Gardener, etcd's rules before its mixin. Not EtcdInsufficientMembers: to some that is an even number.
+      - '{alertname=~"EtcdNoLeader|KubeEtcdMainDown|KubeEtcd3MainNoLeader"}'
+      - '{alertname=~"NoLeader|InsufficientMembers", job=~".*etcd.*"}'
     nodes: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable"}'
     api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable"}'
   when: 'signals.quorum.firing > 0'

@@ -8,7 +8,7 @@ spec:
   about: network
   subject: [cluster]
   signals:
-    not_ready: '{alertname="KubeNodeNotReady", node!=""}'
+    not_ready: '{alertname=~"KubeNodeNotReady|KubernetesNodeNotReady", node!=""}'
   when: 'signals.not_ready.firing > 2'
   memory: 30m
   stale_after: 8h5m

@@ -7,7 +7,7 @@ spec:
   about: node
   subject: [cluster, node]          # KubeNode* alerts carry the node in `node`; `instance` is kube-state-metrics
   signals:
-    not_ready: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable", node!=""}'
+    not_ready: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable|KubernetesNodeNotReady", node!=""}'
   when: 'signals.not_ready.firing > 0'
   memory: 30m
   stale_after: 8h5m

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::mpsc, task::spawn_blocking};
+use tokio::{
+    sync::{mpsc, watch},
+    task::spawn_blocking,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::settings::{Targets, api_settings, declare, engine_settings};
@@ -27,7 +30,7 @@ use crate::{
         self, ApiState,
         reload::{Asked, Outcome},
     },
-    targets::Target,
+    targets::{Target, notify::Channel},
     telemetry::metrics::Metrics,
 };
 
@@ -65,6 +68,7 @@ pub(super) struct Reach {
     pub(super) clock: Clock,
     /// The port that is listened on.
     pub(super) port: u16,
+    pub(super) channels: watch::Sender<Vec<Channel>>,
 }
 
 /// The one that reloads.
@@ -184,6 +188,7 @@ impl Reloader {
         let taken = self.reach.handle.reload(reload).await;
         taken.map_err(|error| refused(chain(&error)))?;
         self.reach.api.replace_settings(api);
+        self.reach.channels.send_replace(config.notify.clone());
         declare(&self.reach.metrics, &clusters, &rules);
         if let Some(sources) = sources {
             self.sources = Some(sources);
@@ -267,10 +272,11 @@ fn pin(config: &mut Config, in_force: &Config) -> Option<String> {
         return None;
     }
     config.listen = in_force.listen;
-    config.webhook.bearer_file.clone_from(&in_force.webhook.bearer_file);
+    config.tls.clone_from(&in_force.tls);
+    config.webhook.auth.clone_from(&in_force.webhook.auth);
     config.tokens.clone_from(&in_force.tokens);
     Some(
-        "webhook.auth and api.tokens stay as they are until the restart: they belong to the new \
+        "tls, webhook.auth and api.tokens stay as they are until the restart: they belong to the new \
           `listen`"
             .into(),
     )

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use rustix::process::{Resource, getrlimit};
 
 use crate::{
-    config::{self, Config, Token as TokenFile},
+    config::{self, Config, Token as TokenFile, WebhookAuth},
     domain::{
         base::id::{ClusterName, PlaybookName, ResponseName},
         inventory::{Cluster, Member},
@@ -17,6 +17,8 @@ use crate::{
         auth::{Access, Token},
         local::LocalToken,
         secret::Secret,
+        sender::Sender,
+        tls::Tls,
     },
     targets::Target,
     telemetry::metrics::Metrics,
@@ -77,13 +79,40 @@ pub(super) fn engine_settings(
 }
 
 pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<http::Settings> {
+    let sender = match &config.webhook.auth {
+        WebhookAuth::None => Sender::Anybody,
+        WebhookAuth::Bearer(file) => Sender::Bearer(Secret::open(file)?),
+        WebhookAuth::Basic(user, file) => Sender::Basic(user.clone(), Secret::open(file)?),
+        WebhookAuth::Mtls => Sender::Certified,
+        WebhookAuth::Hmac(file) => Sender::Signed(Secret::open(file)?),
+    };
+    let access = access(config, port)?;
+    warn_of_shared(&sender, &access);
     Ok(http::Settings {
-        webhook_bearer: config.webhook.bearer_file.as_deref().map(Secret::open).transpose()?,
+        tls: config.tls.clone().map(Tls::open).transpose()?.map(Arc::new),
+        sender,
+        audit: config.store.join(http::audit::FILE),
         webhook_is_local: config.listen.ip().is_loopback(),
         webhook_body_max: config.webhook.max_body,
         webhook_bodies_max: config.webhook.bodies_max,
-        access: access(config, port)?,
+        access,
     })
+}
+
+/// Whoever holds a secret that opens two doors comes in by either.
+fn warn_of_shared(sender: &Sender, access: &Access) {
+    let Access::Tokens(tokens) = access else { return };
+    let mut all: Vec<_> = tokens.iter().map(|token| (token.name.as_str(), &token.secret)).collect();
+    if let Sender::Bearer(secret) | Sender::Basic(_, secret) | Sender::Signed(secret) = sender {
+        all.push(("the webhook", secret));
+    }
+    for (at, (one, secret)) in all.iter().enumerate() {
+        for (other, _) in all[..at].iter().filter(|(_, other)| other.is_shared_with(secret)) {
+            tracing::warn!(
+                "{other} and {one} have the same secret, so each can act as the other: give each its own"
+            );
+        }
+    }
 }
 
 pub(super) fn tell_access(access: &Access) {

@@ -1,12 +1,20 @@
 //! The verbs and their arguments.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::LazyLock};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use crate::app::{REVISION, VERSION};
+
+/// With the commit that it was built from.
+pub(super) fn version() -> &'static str {
+    static TEXT: LazyLock<String> = LazyLock::new(|| format!("{VERSION} ({REVISION})"));
+    &TEXT
+}
+
 /// Answers Prometheus alerts about quorum and node readiness with repairs it can prove safe.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", disable_version_flag = true, max_term_width = 100)]
+#[command(name = "quorate", version = version(), max_term_width = 100)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) server: Server,
@@ -17,15 +25,12 @@ pub(crate) struct Cli {
 /// Which server is asked, and as whom.
 #[derive(Debug, Args)]
 pub(crate) struct Server {
-    /// The server to ask.
-    #[arg(
-        long = "server",
-        global = true,
-        env = "QUORATE_SERVER",
-        default_value = "http://127.0.0.1:9912",
-        value_name = "URL"
-    )]
-    pub(crate) url: String,
+    /// The server to ask; else that of the current context, or `http://127.0.0.1:9912`.
+    #[arg(long = "server", global = true, env = "QUORATE_SERVER", value_name = "URL")]
+    pub(crate) url: Option<String>,
+    /// Ask the server that has this name in ~/.config/quorate/contexts.yaml.
+    #[arg(long, global = true, value_name = "NAME")]
+    pub(crate) context: Option<String>,
     /// A file that holds your API token. An order to a server on this machine that has no tokens
     /// configured finds the server's own, where you may read it.
     #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
@@ -41,6 +46,11 @@ pub(crate) enum Verb {
     Serve(Serve),
     /// Check responses, playbooks and configurations: all problems at once.
     Check(Check),
+    /// Say what a diagnostic, a reason or an action means; without one, all of them.
+    Explain {
+        /// As `Q217`, `permanence` or `etcd.restore`.
+        name: Option<String>,
+    },
     /// Print the least role that quorate needs in a cluster's Kubernetes, for these rules.
     Rbac(Rbac),
     /// Show the clusters and their verdicts, or one with every member's readings.
@@ -50,13 +60,21 @@ pub(crate) enum Verb {
     /// Show the incidents, or one with its timeline.
     Incidents(One),
     /// Show the runs, or one with its steps and what it asks.
-    Runs(One),
+    Runs {
+        #[command(flatten)]
+        one: One,
+        /// Of a run that asks, also its steps so far and the checks between its commands.
+        #[arg(long)]
+        full: bool,
+    },
     /// Show what may have been lost.
     Losses(One),
-    /// Tell the whole story of an incident, run, loss or alert, and what to do next.
+    /// Tell the whole story of an incident, run, loss, alert or cluster, and what to do next.
     Why {
-        /// An id (inc_…, run_…, loss_…) or an alert's fingerprint.
+        /// An id (inc_…, run_…, loss_…) or how it begins, an alert's fingerprint, or a cluster.
         id: String,
+        #[command(flatten)]
+        again: Again,
         #[command(flatten)]
         shown: Shown,
     },
@@ -102,6 +120,8 @@ pub(crate) enum Verb {
     /// Look into a store's folder, also one that no start accepts. Changes nothing.
     #[command(subcommand)]
     Store(StoreVerb),
+    /// Show the orders that a server was given, refused ones too.
+    Audit(Audit),
     /// Answer a quorate on another machine, over standard input and output. It starts this by itself.
     Agent(Agent),
     /// Print the version.
@@ -110,6 +130,11 @@ pub(crate) enum Verb {
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
+    },
+    /// Write the man pages into a folder.
+    Man {
+        /// The folder.
+        folder: PathBuf,
     },
     /// Started by the server itself, in place of a tool or a service's command.
     #[command(hide = true)]
@@ -171,6 +196,24 @@ pub(crate) enum StoreVerb {
     Check(Folder),
     /// Print everything that can be read as JSON, one line each.
     Export(Folder),
+    /// Copy the store as it is at one moment, also beside a server that runs.
+    Backup {
+        /// The folder of the copy, which is made. A server can start on it.
+        #[arg(long, value_name = "FOLDER")]
+        to: PathBuf,
+        #[command(flatten)]
+        from: Folder,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Audit {
+    /// The store's folder, or an audit log that was rotated.
+    #[arg(default_value = "./data")]
+    pub(crate) path: PathBuf,
+    /// Only those given with the token of this name.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) by: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -182,7 +225,7 @@ pub(crate) struct Folder {
 
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// The configuration. Without it: loopback, the rules in ./rules, the store in ./data.
+    /// The configuration. Without it ./quorate.yaml; else loopback, the rules in ./rules, the store in ./data.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// What is logged, as `info` or `quorate=debug,info`.
@@ -201,8 +244,11 @@ pub(crate) enum LogFormat {
 
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// Files and folders; without any ./rules and ./quorate.yaml.
+    /// Files and folders, and - for standard input; without any ./rules and ./quorate.yaml.
     pub(crate) paths: Vec<PathBuf>,
+    /// Rule files of Prometheus, or folders of them, to hold the signals of responses against.
+    #[arg(long, value_name = "PATH", num_args = 1..)]
+    pub(crate) alerts: Vec<PathBuf>,
     /// How problems are printed.
     #[arg(long, value_enum, default_value = "full")]
     pub(crate) format: CheckFormat,
@@ -225,6 +271,8 @@ pub(crate) enum CheckFormat {
     Concise,
     /// A JSON array.
     Json,
+    /// SARIF 2.1.0.
+    Sarif,
 }
 
 #[derive(Debug, Args)]
@@ -232,6 +280,13 @@ pub(crate) struct Shown {
     /// How the answer is printed.
     #[arg(short, long, value_enum, default_value = "table")]
     pub(crate) output: Output,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Again {
+    /// Go on asking, and print the answer again whenever it is another.
+    #[arg(short, long)]
+    pub(crate) watch: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -246,10 +301,12 @@ pub(crate) enum Output {
 
 #[derive(Debug, Args)]
 pub(crate) struct One {
-    /// Only this one, with everything about it.
+    /// Only this one, with everything about it; of an id its beginning is enough.
     pub(crate) id: Option<String>,
     #[command(flatten)]
     pub(crate) page: Paging,
+    #[command(flatten)]
+    pub(crate) again: Again,
     #[command(flatten)]
     pub(crate) shown: Shown,
 }
@@ -265,7 +322,7 @@ pub(crate) struct Paging {
     /// Only those of one cluster.
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// Only those in one state (verdict, phase).
+    /// Only those in one state, as the list prints it.
     #[arg(long, value_name = "WORD")]
     pub(crate) state: Option<String>,
 }
@@ -274,6 +331,8 @@ pub(crate) struct Paging {
 pub(crate) struct Alerts {
     #[command(flatten)]
     pub(crate) page: Paging,
+    #[command(flatten)]
+    pub(crate) again: Again,
     #[command(flatten)]
     pub(crate) shown: Shown,
 }

@@ -1,56 +1,92 @@
 //! The verbs that ask a server.
 
+use std::{thread, time::Duration};
+
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
 
 use super::{
     Failed,
     args::{
-        Approve, Attest, Because, OfRun, One, Output, Paging, Pause, Plan, Run, Server, Shown, Verb,
+        Alerts, Approve, Attest, Because, OfRun, One, Output, Paging, Pause, Plan, Run, Server,
+        Shown, Verb,
     },
     client::Asker,
+    contexts::Context,
     lists,
     out::{Out, clean, complain},
     story,
 };
-use crate::http::views::{AlertView, DoctorView, Done, Page, PlanView, WhyView};
+use crate::http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView};
+
+/// Between two questions of `--watch`.
+const WATCH_EVERY: Duration = Duration::from_secs(2);
 
 /// Does one verb.
-pub(super) fn ask(verb: Verb, server: &Server, out: &mut Out) -> Result<(), Failed> {
-    let asker = Asker::new(server)?;
+pub(super) fn ask(verb: &Verb, server: &Server, out: &mut Out) -> Result<(), Failed> {
+    let asker = Asker::new(&Context::of(server)?)?;
+    once(verb, &asker, out)?;
+    let mut trouble = String::new();
+    while is_watched(verb) && !out.is_closed() {
+        thread::sleep(WATCH_EVERY);
+        // a server that is restarted is waited for
+        let now = match once(verb, &asker, out) {
+            Err(Failed::Unreachable(why)) => why,
+            other => other.map(|()| String::new())?,
+        };
+        if now != trouble && !now.is_empty() {
+            complain(&now);
+        }
+        trouble = now;
+    }
+    Ok(())
+}
+
+fn is_watched(verb: &Verb) -> bool {
+    match verb {
+        Verb::Clusters(one) | Verb::Incidents(one) | Verb::Runs { one, .. } | Verb::Losses(one) => {
+            one.again.watch
+        }
+        Verb::Alerts(Alerts { again, .. }) | Verb::Why { again, .. } => again.watch,
+        _ => false,
+    }
+}
+
+fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
     match verb {
         Verb::Clusters(one) => {
-            show(&asker, "clusters", &one, out, lists::clusters, story::cluster::text)
+            show(asker, "clusters", one, out, lists::clusters, story::cluster::text)
         }
-        Verb::Alerts(alerts) => {
-            let (page, shown) = (&alerts.page, &alerts.shown);
-            list::<AlertView>(&asker, "alerts", page, shown, out, lists::alerts)
+        Verb::Alerts(Alerts { page, shown, .. }) => {
+            list::<AlertView>(asker, "alerts", page, shown, out, lists::alerts)
         }
         Verb::Incidents(one) => {
-            show(&asker, "incidents", &one, out, lists::incidents, story::incident::text)
+            show(asker, "incidents", one, out, lists::incidents, story::incident::text)
         }
-        Verb::Runs(one) => show(&asker, "runs", &one, out, lists::runs, story::run::text),
-        Verb::Losses(one) => show(&asker, "losses", &one, out, lists::losses, story::loss::text),
-        Verb::Why { id, shown } => {
-            let json = asker.get(&["why", &id], &[])?;
-            print::<WhyView>(json, &shown, out, |view| story::why::text(&view))
+        Verb::Runs { one, full } => {
+            show(asker, "runs", one, out, lists::runs, |run| story::run::text(run, *full))
         }
-        Verb::Plan(plan) => self::plan(&asker, &plan, out),
-        Verb::Doctor { cluster, shown } => doctor(&asker, cluster, &shown, out),
-        Verb::Run(run) => self::run(&asker, &run, out),
-        Verb::Approve(approve) => self::approve(&asker, &approve, out),
-        Verb::Deny(of) => of_run(&asker, "deny", &of, out),
-        Verb::Resume(of) => of_run(&asker, "resume", &of, out),
-        Verb::Abandon(of) => of_run(&asker, "abandon", &of, out),
+        Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, story::loss::text),
+        Verb::Why { id, shown, .. } => why(asker, id, shown, out),
+        Verb::Plan(plan) => self::plan(asker, plan, out),
+        Verb::Doctor { cluster, shown } => doctor(asker, cluster.clone(), shown, out),
+        Verb::Run(run) => self::run(asker, run, out),
+        Verb::Approve(approve) => self::approve(asker, approve, out),
+        Verb::Deny(of) => of_run(asker, "deny", of, out),
+        Verb::Resume(of) => of_run(asker, "resume", of, out),
+        Verb::Abandon(of) => of_run(asker, "abandon", of, out),
         Verb::Ack { loss, because } => {
-            order(&asker, &["losses", &loss, "ack"], &body(&because), out)
+            order(asker, &["losses", &whole(asker, loss)?, "ack"], &body(because), out)
         }
-        Verb::Attest(attest) => self::attest(&asker, &attest, out),
-        Verb::Pause(pause) => self::pause(&asker, &pause, out),
+        Verb::Attest(attest) => self::attest(asker, attest, out),
+        Verb::Pause(pause) => self::pause(asker, pause, out),
         Verb::Unpause { cluster, because } => {
-            order(&asker, &["clusters", &cluster, "unpause"], &body(&because), out)
+            order(asker, &["clusters", cluster, "unpause"], &body(because), out)
         }
-        Verb::Serve(_)
+        Verb::Explain { .. }
+        | Verb::Audit(_)
+        | Verb::Man { .. }
+        | Verb::Serve(_)
         | Verb::Check(_)
         | Verb::Rbac(_)
         | Verb::Store(_)
@@ -61,6 +97,52 @@ pub(super) fn ask(verb: Verb, server: &Server, out: &mut Out) -> Result<(), Fail
         | Verb::Pod(_)
         | Verb::Idle => Ok(()),
     }
+}
+
+/// The list that ids of this beginning stand in.
+fn kind_of(id: &str) -> Option<&'static str> {
+    let kinds = [("inc_", "incidents"), ("run_", "runs"), ("loss_", "losses")];
+    kinds.into_iter().find(|(begins, _)| id.starts_with(begins)).map(|(_, kind)| kind)
+}
+
+/// The one id that begins so. What is whole, or no id, stays as it is.
+fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
+    let is_part = id
+        .split_once('_')
+        .is_some_and(|(_, rest)| (1..uuid::fmt::Hyphenated::LENGTH).contains(&rest.len()));
+    let Some(kind) = kind_of(id).filter(|_| is_part) else { return Ok(id.into()) };
+    let page = asker.get(&[kind], &[("prefix", id), ("limit", "5")])?;
+    let found = page["items"].as_array().into_iter().flatten().filter_map(|one| one["id"].as_str());
+    match found.collect::<Vec<_>>()[..] {
+        [] => Err(Failed::No(format!("no id begins with {id}"))),
+        [one] => Ok(one.into()),
+        ref several => {
+            Err(Failed::Usage(format!("several ids begin with {id}: {}", several.join(", "))))
+        }
+    }
+}
+
+/// Of a cluster: its newest incident that is open, else its last one, else how it stands.
+fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Failed> {
+    let mut id = whole(asker, id)?;
+    if Question::parse(&id).is_none() {
+        let cluster = asker.get(&["clusters", &id], &[])?;
+        let page = asker.get(&["incidents"], &[("cluster", &id), ("limit", "1000")])?;
+        let all = || page["items"].as_array().into_iter().flatten();
+        let open = all().filter(|one| one["outcome"].is_null());
+        // one that is held back by another tells less than that one
+        let first = open
+            .min_by_key(|one| one["decision"]["reason"] == "inhibited")
+            .or_else(|| all().next());
+        match first.and_then(|one| one["id"].as_str()) {
+            Some(incident) => incident.clone_into(&mut id),
+            None => {
+                return print(cluster, shown, out, |view| story::cluster::text(&view)).map(drop);
+            }
+        }
+    }
+    print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| story::why::text(&view))
+        .map(drop)
 }
 
 /// One item with everything about it, or a list.
@@ -75,8 +157,8 @@ fn show<T: DeserializeOwned>(
     match &one.id {
         None => list(asker, kind, &one.page, &one.shown, out, table),
         Some(id) => {
-            let json = asker.get(&[kind, id], &[])?;
-            print::<T>(json, &one.shown, out, |view| story(&view))
+            let json = asker.get(&[kind, &whole(asker, id)?], &[])?;
+            print::<T>(json, &one.shown, out, |view| story(&view)).map(drop)
         }
     }
 }
@@ -95,37 +177,29 @@ fn list<T: DeserializeOwned>(
     query.extend(rest.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     let json = asker.get(&[kind], &query)?;
     let next = json.get("next").and_then(Json::as_str).map(str::to_owned);
-    print::<Page<T>>(json, shown, out, |page| {
+    let is_new = print::<Page<T>>(json, shown, out, |page| {
         if page.items.is_empty() { format!("no {kind}\n") } else { table(&page.items) }
     })?;
-    if let Some(next) = next.filter(|_| shown.output == Output::Table) {
+    if let Some(next) = next.filter(|_| is_new && shown.output == Output::Table) {
         complain(format!("there are more: --after {next}"));
     }
     Ok(())
 }
 
+/// Whether it was not the last answer again.
 fn print<T: DeserializeOwned>(
     json: Json,
     shown: &Shown,
     out: &mut Out,
     text: impl FnOnce(T) -> String,
-) -> Result<(), Failed> {
-    let unexpected = |what: String| Failed::Unreachable(format!("an unexpected answer: {what}"));
-    match shown.output {
-        Output::Json => {
-            let pretty = serde_json::to_string_pretty(&json);
-            out.line(pretty.map_err(|error| unexpected(error.to_string()))?);
-        }
-        Output::Yaml => {
-            let yaml = serde_yaml::to_string(&json);
-            out.text(yaml.map_err(|error| unexpected(error.to_string()))?);
-        }
-        Output::Table => {
-            let view = serde_json::from_value(json);
-            out.text(text(view.map_err(|error| unexpected(error.to_string()))?));
-        }
-    }
-    Ok(())
+) -> Result<bool, Failed> {
+    let text = match shown.output {
+        Output::Json => Ok(format!("{json:#}\n")),
+        Output::Yaml => serde_yaml::to_string(&json).map_err(|error| error.to_string()),
+        Output::Table => serde_json::from_value(json).map(text).map_err(|error| error.to_string()),
+    };
+    Ok(out
+        .answer(text.map_err(|what| Failed::Unreachable(format!("an unexpected answer: {what}")))?))
 }
 
 fn body(because: &Because) -> Json {
@@ -141,7 +215,7 @@ fn order(asker: &Asker, path: &[&str], body: &Json, out: &mut Out) -> Result<(),
 }
 
 fn of_run(asker: &Asker, verb: &str, of: &OfRun, out: &mut Out) -> Result<(), Failed> {
-    order(asker, &["runs", &of.run, verb], &body(&of.because), out)
+    order(asker, &["runs", &whole(asker, &of.run)?, verb], &body(&of.because), out)
 }
 
 fn approve(asker: &Asker, approve: &Approve, out: &mut Out) -> Result<(), Failed> {
@@ -152,7 +226,7 @@ fn approve(asker: &Asker, approve: &Approve, out: &mut Out) -> Result<(), Failed
     if let Some(max_loss) = approve.max_loss {
         body["max_loss"] = json!(max_loss);
     }
-    order(asker, &["runs", &approve.of.run, "approve"], &body, out)
+    order(asker, &["runs", &whole(asker, &approve.of.run)?, "approve"], &body, out)
 }
 
 fn attest(asker: &Asker, attest: &Attest, out: &mut Out) -> Result<(), Failed> {
@@ -238,5 +312,5 @@ fn plan(asker: &Asker, plan: &Plan, out: &mut Out) -> Result<(), Failed> {
     let params = params(&plan.params)?;
     let body = json!({ "playbook": plan.playbook, "cluster": plan.cluster, "params": params });
     let json = asker.post(&["plans"], &body)?;
-    print::<PlanView>(json, &plan.shown, out, |view| story::plan::text(&view))
+    print::<PlanView>(json, &plan.shown, out, |view| story::plan::text(&view)).map(drop)
 }

@@ -5,7 +5,7 @@ use std::{fs, net::IpAddr, path::Path, time::Duration};
 use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url};
 use serde_json::Value as Json;
 
-use super::{Failed, args::Server};
+use super::{Failed, contexts::Context};
 use crate::http::{LOOK_WITHIN, local, views::ErrorBody};
 
 /// A server answers within 9 s or not at all.
@@ -25,21 +25,27 @@ pub(crate) struct Asker {
 }
 
 impl Asker {
-    pub(crate) fn new(server: &Server) -> Result<Self, Failed> {
+    pub(super) fn new(server: &Context) -> Result<Self, Failed> {
         let usage = |text: String| Failed::Usage(text);
         let base: Url = server
-            .url
+            .server
             .parse()
-            .map_err(|error| usage(format!("--server {:?}: {error}", server.url)))?;
+            .map_err(|error| usage(format!("--server {:?}: {error}", server.server)))?;
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
-            return Err(usage(format!("--server {:?} is not an http or https URL", server.url)));
+            return Err(usage(format!("--server {:?} is not an http or https URL", server.server)));
         }
         let token = match &server.token_file {
             None => None,
             Some(path) => {
                 let text = fs::read_to_string(path);
                 let text = text.map_err(|error| usage(format!("{}: {error}", path.display())))?;
-                Some(text.trim_end_matches(['\r', '\n']).to_owned())
+                // while it is exchanged, the server's own file has two
+                Some(
+                    text.lines()
+                        .rfind(|line| !line.trim().is_empty())
+                        .unwrap_or_default()
+                        .to_owned(),
+                )
             }
         };
         let mut client = Client::builder().timeout(TIMEOUT);
@@ -125,7 +131,7 @@ impl Asker {
         });
         answer.map_err(|error| {
             let why = crate::engine::chain(&error.without_url());
-            Failed::Unreachable(format!("{} cannot be reached: {why}", self.base))
+            Failed::Unreachable(format!("{} cannot be reached: {why}\nStart it (`quorate serve`), or give --server or --context.", self.base))
         })
     }
 }
@@ -171,7 +177,10 @@ fn refusal(base: &Url, status: StatusCode, text: &str) -> Failed {
     };
     match status {
         StatusCode::BAD_REQUEST => Failed::Usage(message),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Failed::Denied(message),
+        StatusCode::UNAUTHORIZED => {
+            Failed::Denied(format!("{message}\nGive yours with --token-file."))
+        }
+        StatusCode::FORBIDDEN => Failed::Denied(message),
         status if status.is_server_error() => Failed::Unreachable(message),
         _ => Failed::No(message),
     }

@@ -58,10 +58,12 @@ pub(super) fn alerts(items: &[AlertView]) -> String {
         let several = !one.ambiguous.is_empty();
         let cluster = if several { "several".into() } else { or_none(one.cluster.as_ref()) };
         let changed = time(one.changed_at);
-        vec![one.fingerprint.clone(), state, cluster, changed, name, rest.join(" ")]
+        let heard =
+            if one.responses.is_empty() { "nobody".into() } else { one.responses.join(",") };
+        vec![one.fingerprint.clone(), state, cluster, changed, name, heard, rest.join(" ")]
     };
     let rows: Vec<_> = items.iter().map(row).collect();
-    table(&["FINGERPRINT", "STATE", "CLUSTER", "SINCE", "ALERT", "LABELS"], &rows)
+    table(&["FINGERPRINT", "STATE", "CLUSTER", "SINCE", "ALERT", "HEARD BY", "LABELS"], &rows)
 }
 
 pub(super) fn incidents(items: &[IncidentView]) -> String {

@@ -1,4 +1,4 @@
-//! The verbs that ask no server: `serve`, `check`, `agent`, and `child` and `pod`, which only those call.
+//! The verbs that ask no server: `serve`, `agent`, and `child` and `pod`, which only those call.
 
 use std::{
     fs::File,
@@ -12,9 +12,9 @@ use std::{
 
 use super::{
     Failed,
-    args::{Agent, Check, CheckFormat, Child, LogFormat, Pod, Serve},
-    out::{Out, complain_frames},
-    render::diagnostics::{Format, diagnostics, first, summary},
+    args::{Agent, Child, LogFormat, Pod, Serve},
+    out::complain_frames,
+    render::diagnostics::{first, summary},
 };
 use crate::{
     app::{self, Origin},
@@ -24,7 +24,7 @@ use crate::{
         rules::{
             Rules,
             action::{ErrorKind, Failure},
-            diagnostic::{Diagnostic, Severity},
+            diagnostic::Diagnostic,
         },
     },
     targets::{self, catalogue::catalogue},
@@ -48,9 +48,13 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     };
     log::init(format, &serve.log).map_err(|error| Failed::Usage(error.to_string()))?;
     app::raise_open_files();
-    let (config, rules) = read(serve)?;
+    // a link that leads nowhere is meant, too: without its file anybody on the machine would be let in
+    let usual = Path::new("quorate.yaml");
+    let file =
+        serve.config.clone().or_else(|| usual.symlink_metadata().is_ok().then(|| usual.into()));
+    let (config, rules) = read(file.as_deref())?;
     targets::bind_children_by(OURSELVES.into());
-    let origin = Origin { file: serve.config.clone(), folder: ".".into() };
+    let origin = Origin { file, folder: ".".into() };
     app::serve(origin, config, rules).map_err(|error| Failed::No(format!("{error:#}")))
 }
 
@@ -87,8 +91,8 @@ fn nothing_allowed(found: &[Diagnostic]) -> Failure {
 }
 
 /// What to serve. The texts and problems are dropped here: an inventory may have thousands of files.
-fn read(serve: &Serve) -> Result<(Config, Rules), Failed> {
-    let opened = config::open(serve.config.as_deref(), Path::new("."), &catalogue());
+fn read(file: Option<&Path>) -> Result<(Config, Rules), Failed> {
+    let opened = config::open(file, Path::new("."), &catalogue());
     let found = &opened.checked.found;
     if !found.is_empty() {
         let colour = io::stderr().is_terminal();
@@ -108,40 +112,6 @@ pub(super) fn child(child: &Child) -> ExitCode {
             targets::child::stay(limit, &child.argv)
         }
     }
-}
-
-/// Prints every problem of the files.
-pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
-    let missing = check.paths.iter().find(|path| !path.exists());
-    if let Some(path) = missing {
-        return Err(Failed::Usage(format!("{} is not there", path.display())));
-    }
-    let checked = config::check_paths(&check.paths, Path::new("."), &catalogue());
-    let format = match check.format {
-        CheckFormat::Full => Format::Full,
-        CheckFormat::Concise => Format::Concise,
-        CheckFormat::Json => Format::Json,
-    };
-    let text_of = |file: &str| checked.text(file);
-    out.text(diagnostics(&checked.found, text_of, format, out.is_terminal()));
-    if checked.files.is_empty() && checked.found.is_empty() {
-        return Err(Failed::Usage("there is nothing to check here; name files or folders".into()));
-    }
-    if check.format != CheckFormat::Json {
-        let summary = summary(&checked.found);
-        let files = match checked.files.len() {
-            1 => "1 file".to_owned(),
-            count => format!("{count} files"),
-        };
-        out.line(if summary.is_empty() {
-            format!("{files}: no problems")
-        } else {
-            format!("{files}: {summary}")
-        });
-    }
-    let failing = checked.count(Severity::Error) > 0
-        || (check.strict && checked.count(Severity::Warning) > 0);
-    if failing { Err(Failed::No(String::new())) } else { Ok(()) }
 }
 
 /// `quorate pod`.

@@ -1,6 +1,6 @@
 //! The command line: verbs and what they print.
 //!
-//! `serve`, `check`, `rbac` and `store` read files; every other verb asks a server over HTTP and changes nothing by
+//! `serve`, `check`, `rbac`, `store` and `audit` read files; every other verb asks a server over HTTP and changes nothing by
 //! itself. Standard output carries the answer, standard error what went wrong.
 //!
 //! | exit code | means |
@@ -13,7 +13,11 @@
 
 mod args;
 mod ask;
+mod audit;
+mod check;
 mod client;
+mod contexts;
+mod explain;
 mod lists;
 mod local;
 mod out;
@@ -92,7 +96,12 @@ pub fn main() -> ExitCode {
 fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
     match cli.verb {
         Verb::Serve(serve) => local::serve(&serve),
-        Verb::Check(check) => local::check(&check, out),
+        Verb::Check(check) => check::check(&check, out),
+        Verb::Explain { name } => explain::explain(name.as_deref(), out),
+        Verb::Audit(audit) => audit::audit(&audit, out),
+        Verb::Man { folder } => clap_mangen::generate_to(Cli::command(), &folder)
+            .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),
+        Verb::Store(StoreVerb::Backup { from, to }) => store::backup(&from.path, &to, out),
         Verb::Rbac(rbac) => rbac::rbac(&rbac, out),
         Verb::Store(StoreVerb::Check(folder)) => store::check(&folder.path, out),
         Verb::Store(StoreVerb::Export(folder)) => store::export(&folder.path, out),
@@ -100,7 +109,7 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         Verb::Pod(pod) => local::pod(pod),
         Verb::Idle => local::idle(),
         Verb::Version => {
-            out.line(format!("quorate {} ({})", crate::app::VERSION, crate::app::REVISION));
+            out.line(format!("quorate {}", args::version()));
             Ok(())
         }
         Verb::Completions { shell } => {
@@ -109,6 +118,6 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
             out.text(String::from_utf8_lossy(&script));
             Ok(())
         }
-        verb => ask::ask(verb, &cli.server, out),
+        verb => ask::ask(&verb, &cli.server, out),
     }
 }

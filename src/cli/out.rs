@@ -14,16 +14,33 @@ use crate::telemetry::log::is_harmful;
 pub(crate) struct Out {
     to: io::StdoutLock<'static>,
     closed: bool,
+    /// The last answer.
+    last: String,
 }
 
 impl Out {
     pub(crate) fn stdout() -> Self {
-        Self { to: io::stdout().lock(), closed: false }
+        Self { to: io::stdout().lock(), closed: false, last: String::new() }
     }
 
     /// Whether people look at it.
     pub(crate) fn is_terminal(&self) -> bool {
         self.to.is_terminal()
+    }
+
+    /// Whether nobody reads it any more.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed
+    }
+
+    /// Prints an answer, unless it is the last one again; whether it did.
+    pub(crate) fn answer(&mut self, text: String) -> bool {
+        let is_new = text != self.last;
+        if is_new {
+            self.text(&text);
+            self.last = text;
+        }
+        is_new
     }
 
     /// Prints a line.

@@ -9,7 +9,8 @@ use std::{
 };
 
 use super::{
-    Loaded, field::real, inventory, load::load_asking, names::Names, pace, rules_files, schedule,
+    Loaded, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
+    rules_files, schedule,
 };
 use crate::domain::rules::{
     self, Rules,
@@ -30,6 +31,8 @@ pub struct Checked {
     pub found: Vec<Diagnostic>,
     /// The rules without those that have errors.
     pub rules: Rules,
+    /// Files that were not checked, and why.
+    pub skipped: Vec<(String, &'static str)>,
 }
 
 impl Checked {
@@ -43,6 +46,18 @@ impl Checked {
         let named = self.found.iter().map(|one| &one.file);
         let all: BTreeSet<&String> = self.files.keys().chain(named).collect();
         all.into_iter().map(PathBuf::from).collect()
+    }
+
+    /// Adds what works and is hardly meant. `alerts` are the texts of Prometheus' rule files, which signals are held
+    /// against where there are any.
+    pub fn lint(&mut self, alerts: &[(String, String)]) {
+        let known: Vec<_> = alerts.iter().flat_map(|(_, text)| lints::Rule::all_of(text)).collect();
+        let known = (!alerts.is_empty()).then_some(&known[..]);
+        let each =
+            self.files.iter().flat_map(|(name, text)| lints::check(name, text, &self.rules, known));
+        self.found.extend(each);
+        self.found
+            .sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
     }
 
     /// The text of a file.
@@ -73,7 +88,24 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
         let usual = ["rules", "quorate.yaml"].map(|name| folder.join(name));
         paths.extend(usual.into_iter().filter(|path| path.exists()));
     }
-    let (files, mut found) = rules_files(&paths);
+    let mut checked = check_files(rules_files(&paths), catalogue, asked);
+    let others = files::others(&paths).into_iter().map(|path| path.display().to_string());
+    checked.skipped.extend(others.map(|name| (name, "its name does not end in .yaml or .yml")));
+    checked
+}
+
+/// Checks a text of this name together with folders and files.
+pub fn check_text(name: &str, text: String, paths: &[PathBuf], catalogue: &Catalogue) -> Checked {
+    let (mut files, found) = rules_files(paths);
+    files.push((name.to_owned(), text));
+    check_files((files, found), catalogue, &Names::of_the_system())
+}
+
+fn check_files(
+    (files, mut found): (Vec<(String, String)>, Vec<Diagnostic>),
+    catalogue: &Catalogue,
+    asked: &Names,
+) -> Checked {
     let known: BTreeSet<_> = files.iter().map(|(name, _)| real(Path::new(name))).collect();
     let mut by_content = ByContent::default();
     for (name, text) in files {
@@ -118,6 +150,7 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
         }
     }
     found.sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
+    checked.skipped.extend(alerts.iter().map(|(name, _)| (name.clone(), "it is for Prometheus")));
     let configured = configs.into_iter().chain(clusters).filter(is_other);
     checked.files.extend(configured.chain(rules).chain(alerts));
     Checked { found, rules: all, ..checked }

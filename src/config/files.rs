@@ -34,13 +34,25 @@ pub fn rules_files(paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<Diagnostic>
 pub(super) fn names(paths: &[PathBuf]) -> (Vec<PathBuf>, Vec<Diagnostic>) {
     let (mut names, mut problems) = (Vec::new(), Vec::new());
     for path in paths {
-        if let Err(error) = walk(path, &mut names) {
+        if let Err(error) = walk(path, &is_yaml, &mut names) {
             problems.push(unreadable(path, &error));
         }
     }
     names.sort();
     names.dedup();
     (names, problems)
+}
+
+/// The files in these folders that are neither YAML nor for people to read.
+pub(super) fn others(paths: &[PathBuf]) -> Vec<PathBuf> {
+    let is_other =
+        |path: &Path| !is_yaml(path) && path.extension().is_none_or(|ending| ending != "md");
+    let mut names = Vec::new();
+    for folder in paths.iter().filter(|path| path.is_dir()) {
+        walk(folder, &is_other, &mut names).unwrap_or_default(); // told where the others are read
+    }
+    names.sort();
+    names
 }
 
 /// The text of one file.
@@ -85,7 +97,11 @@ pub(super) fn is_hidden(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
 }
 
-fn walk(path: &Path, names: &mut Vec<PathBuf>) -> io::Result<()> {
+fn walk(
+    path: &Path,
+    is_wanted: &dyn Fn(&Path) -> bool,
+    names: &mut Vec<PathBuf>,
+) -> io::Result<()> {
     if !fs::metadata(path)?.is_dir() {
         names.push(path.to_path_buf());
         return Ok(());
@@ -97,8 +113,8 @@ fn walk(path: &Path, names: &mut Vec<PathBuf>) -> io::Result<()> {
             continue;
         }
         if entry.file_type()?.is_dir() {
-            walk(&path, names)?;
-        } else if is_yaml(&path) {
+            walk(&path, is_wanted, names)?;
+        } else if is_wanted(&path) {
             names.push(path);
         }
     }

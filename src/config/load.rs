@@ -3,12 +3,14 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Poll, Token, Webhook,
+    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth,
     field::{Folder, plain, real, size, target},
     files,
     here::Known,
     inventory::{self, Inventory},
+    listener,
     names::Names,
+    notify,
     shared::Shared,
 };
 use crate::domain::rules::{
@@ -87,7 +89,7 @@ fn read<'t>(
         config.listen = address;
     }
     if let Some(items) = fields.get("rules").and_then(|node| list(node, sink)) {
-        config.rules = items.iter().filter_map(|item| folder.path(item, sink)).collect();
+        config.rules = items.iter().filter_map(|item| rules(item, folder, sink)).collect();
     }
     if let Some(path) = fields.get("store").and_then(|node| store(node, folder, sink)) {
         config.store = path;
@@ -132,7 +134,10 @@ fn read<'t>(
     let targets = targets.unwrap_or_default().iter().filter_map(|item| target(item, sink));
     let control_targets: Vec<String> = targets.collect();
     let clusters = fields.get("clusters").and_then(|node| list(node, sink));
-    fields.unsupported(&["tls", "notify"], sink);
+    config.tls = fields.get("tls").and_then(|node| listener::tls(node, folder, sink));
+    listener::check_mtls(root, sink);
+    config.notify =
+        fields.get("notify").and_then(|node| notify::read(node, folder, sink)).unwrap_or_default();
     fields.finish(sink);
     let shared = Shared {
         folder,
@@ -144,6 +149,20 @@ fn read<'t>(
         alone: true,
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
+}
+
+fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {
+    let path = folder.path(node, sink)?;
+    if !path.exists() {
+        let help = "a path that is not absolute begins at the folder of this file";
+        sink.add_help(
+            &codes::FILE_MISSING,
+            &node.span,
+            format!("{} is not there", path.display()),
+            help,
+        );
+    }
+    Some(path)
 }
 
 fn listen(node: &Node, sink: &mut Sink<'_>) -> Option<SocketAddr> {
@@ -196,21 +215,12 @@ fn webhook(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sin
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);
     }
     fields.finish(sink);
-    let mut decided = auth.is_some();
-    let mut bearer_file = None;
-    if let Some(node) = auth {
-        if node.as_str().is_some() {
-            decided = word(node, &["none"], sink).is_some();
-        } else if let Some(mut fields) = Fields::of(node, sink) {
-            fields.unsupported(&["basic", "mtls", "hmac"], sink);
-            let file = fields.need("bearer_file", sink);
-            bearer_file = file.and_then(|node| folder.file(node, sink));
-            fields.finish(sink);
-        }
-    }
+    let way = auth.and_then(|node| listener::auth(node, folder, sink));
+    // a wrong word decides nothing, and a wrong file is one problem
+    let is_decided = way.is_some() || auth.is_some_and(|node| node.as_str().is_none());
     let bodies_max = bodies_max.unwrap_or_else(|| BODIES_MAX.max(max_body));
-    config.webhook = Webhook { bearer_file, max_body, bodies_max };
-    decided
+    config.webhook = Webhook { auth: way.unwrap_or(WebhookAuth::None), max_body, bodies_max };
+    is_decided
 }
 
 fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {

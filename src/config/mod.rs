@@ -11,7 +11,11 @@ use std::{
     time::Duration,
 };
 
-use crate::domain::{inventory::Cluster, rules::response::Role};
+use crate::{
+    domain::{inventory::Cluster, rules::response::Role},
+    http::tls,
+    targets::notify::Channel,
+};
 
 mod agent;
 mod check;
@@ -23,8 +27,11 @@ mod here;
 mod hosts;
 mod inventory;
 mod kubernetes;
+mod lints;
+mod listener;
 mod load;
 mod names;
+mod notify;
 mod open;
 mod pace;
 mod reload;
@@ -37,7 +44,7 @@ mod stateful_set;
 mod whereabouts;
 
 pub use agent::agent;
-pub use check::{Checked, check_paths};
+pub use check::{Checked, check_paths, check_text};
 pub use files::rules_files;
 pub use load::{Loaded, load};
 pub use open::{Opened, open};
@@ -56,10 +63,14 @@ pub struct Config {
     pub store: PathBuf,
     /// How long finished incidents and runs are kept; default 90 d, at least 1 h.
     pub retention_finished: Duration,
+    /// TLS of the listener; none by default.
+    pub tls: Option<tls::Files>,
     /// Intake.
     pub webhook: Webhook,
     /// Who may use the API; none by default.
     pub tokens: Vec<Token>,
+    /// Where people are called; nowhere by default.
+    pub notify: Vec<Channel>,
     /// The look at every cluster.
     pub poll: Poll,
     /// Runs at once; default 16, 1 to 1000: each holds tools and copies on the hosts.
@@ -75,9 +86,8 @@ pub struct Config {
 /// Intake of alerts.
 #[derive(Clone, Debug)]
 pub struct Webhook {
-    /// A file that holds the bearer token; without one everybody may post (loopback, or `none` was
-    /// written).
-    pub bearer_file: Option<PathBuf>,
+    /// What those who post have to show.
+    pub auth: WebhookAuth,
     /// Largest body in bytes; default 10 MiB, 1 KiB to 256 MiB: an Alertmanager group of 10,000
     /// alerts has about 8 MiB.
     pub max_body: u64,
@@ -85,6 +95,21 @@ pub struct Webhook {
     /// 1 KiB to 4 GiB, no less than `max_body`: six of the largest at once, or thousands of usual
     /// ones. Beyond it 503, and Alertmanager tries again.
     pub bodies_max: u64,
+}
+
+/// What those who post alerts have to show, and the file that holds the secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WebhookAuth {
+    /// Nothing: on loopback, or where `none` was written.
+    None,
+    /// A bearer token.
+    Bearer(PathBuf),
+    /// This user's name and password.
+    Basic(String, PathBuf),
+    /// A certificate of `tls.client_ca_file`.
+    Mtls,
+    /// The time and the body, signed.
+    Hmac(PathBuf),
 }
 
 /// All bodies in flight together where nothing is said.
@@ -121,8 +146,14 @@ impl Config {
             rules: ["rules/responses", "rules/playbooks"].map(|path| folder.join(path)).into(),
             store: folder.join("data"),
             retention_finished: Duration::from_hours(90 * 24),
-            webhook: Webhook { bearer_file: None, max_body: 10 << 20, bodies_max: BODIES_MAX },
+            tls: None,
+            webhook: Webhook {
+                auth: WebhookAuth::None,
+                max_body: 10 << 20,
+                bodies_max: BODIES_MAX,
+            },
             tokens: Vec::new(),
+            notify: Vec::new(),
             poll: Poll {
                 every: Duration::from_secs(10),
                 timeout: Duration::from_secs(8),

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-use super::{Checked, Config, Poll, Token, Webhook, open};
+use super::{Checked, Config, Poll, Token, Webhook, WebhookAuth, open};
 use crate::domain::{
     base::time::format_duration,
     inventory::Cluster,
@@ -211,8 +211,10 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         rules,
         store,
         retention_finished,
-        webhook: Webhook { bearer_file, max_body, bodies_max },
+        tls,
+        webhook: Webhook { auth, max_body, bodies_max },
         tokens,
+        notify,
         poll: Poll { every, timeout, concurrent },
         runs_concurrent,
         shutdown_grace,
@@ -226,16 +228,25 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let token = |Token { name, role, file }: &Token| {
         format!("{name} ({}, {})", role.label(), file.display())
     };
-    let bearer = bearer_file.as_deref().map_or("no token".into(), path);
+    let auth = match auth {
+        WebhookAuth::None => "no token".into(),
+        WebhookAuth::Bearer(file) => path(file),
+        WebhookAuth::Basic(user, file) => format!("basic ({user}, {})", path(file)),
+        WebhookAuth::Mtls => "mtls".into(),
+        WebhookAuth::Hmac(file) => format!("hmac ({})", path(file)),
+    };
+    let tls = tls.iter().flat_map(|tls| [&tls.cert, &tls.key].into_iter().chain(&tls.client_ca));
     vec![
         ("listen", listen.to_string()),
         ("store", path(store)),
         ("rules", paths(rules)),
         ("retention.finished", format_duration(*retention_finished)),
-        ("webhook.auth", bearer),
+        ("tls", paths(&tls.cloned().collect::<Vec<_>>())),
+        ("webhook.auth", auth),
         ("webhook.max_body", format!("{max_body} bytes")),
         ("webhook.bodies_max", format!("{bodies_max} bytes")),
         ("api.tokens", format!("[{}]", tokens.iter().map(token).collect::<Vec<_>>().join(", "))),
+        ("notify", format!("{notify:?}")),
         ("watch.every", format_duration(*every)),
         ("watch.timeout", format_duration(*timeout)),
         ("watch.concurrent", concurrent.to_string()),

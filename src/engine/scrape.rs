@@ -10,6 +10,7 @@ use crate::{
         etcd::{
             capability::Capability,
             loss::{LossRecord, LossState},
+            reading::Cause,
             warnings::Concern,
         },
         journal::record::FollowUpKind,
@@ -54,6 +55,7 @@ impl State {
                 scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
             }
             scrape_nodes(cell, &mut scrape);
+            scrape_calls(cell, &mut scrape);
             let left = cell.leftovers_count(now);
             if left > 0 {
                 scrape.repair_leftovers.push((name.clone(), left as u64));
@@ -88,6 +90,29 @@ impl State {
         }
         scrape.runs_in_state = runs.into_iter().collect();
         scrape
+    }
+}
+
+/// What people are called for, and which probes they would look at first.
+fn scrape_calls(cell: &Cell, scrape: &mut Scrape) {
+    let (name, state) = (cell.name(), &cell.state);
+    let waits = state.open_run().filter(|run| run.parked.is_some() || run.is_asking());
+    scrape.runs_waiting.extend(waits.map(|run| (name.clone(), run.state())));
+    let escalated = state.open_incidents().filter(|incident| incident.is_escalated());
+    scrape.escalated.extend(escalated.map(|one| (name.clone(), one.subject.response.clone())));
+    for (member, read) in cell.look().into_iter().flat_map(|look| look.evidence.members.iter()) {
+        let probes = [
+            ("client", read.client.cause()),
+            ("peer", read.peer.cause()),
+            ("metrics", read.metrics.cause()),
+            ("process", read.process.cause()),
+            ("data", read.data.cause()),
+        ];
+        let failed = probes.into_iter().filter_map(|(probe, cause)| {
+            let cause = cause.filter(|cause| *cause != Cause::NotConfigured)?;
+            Some((name.clone(), member.clone(), probe, cause.label()))
+        });
+        scrape.probes_failed.extend(failed);
     }
 }
 

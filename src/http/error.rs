@@ -123,6 +123,11 @@ pub(super) fn shown(value: &str) -> Cow<'_, str> {
     cut(value, SHOWN_MAX)
 }
 
+/// A text from outside, as long as a message may be.
+pub(super) fn told(text: &str) -> Cow<'_, str> {
+    cut(text, MESSAGE_MAX)
+}
+
 fn cut(text: &str, most: usize) -> Cow<'_, str> {
     if text.len() <= most {
         return Cow::Borrowed(text);

@@ -9,20 +9,18 @@ use std::sync::Arc;
 
 use axum::{
     extract::{Request, State},
-    http::{HeaderMap, Method},
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use tokio::time::Instant;
 
 use super::{
     ApiState, Settings,
     auth::{self, Access, Caller},
     error::{Refusal, shown},
-    orders,
     places::{Class, Place},
-    serve::Client,
-    webhook,
+    sender::Sender,
+    serve::{Certified, Client},
+    webhook, witness,
 };
 
 /// The middleware of a class of routes.
@@ -31,9 +29,8 @@ pub(super) async fn pass(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let (began, path) = (Instant::now(), shown(request.uri().path()).into_owned());
-    let client = request.extensions().get::<Client>().copied();
-    let place = admit(&api, class, request.method(), request.headers()).and_then(|caller| {
+    let is_order = matches!(class, Class::Order | Class::Reload);
+    let place = admit(&api, class, &request).and_then(|caller| {
         if let Some(caller) = caller {
             request.extensions_mut().insert(caller);
         }
@@ -44,23 +41,22 @@ pub(super) async fn pass(
             // who answers for longer than its handler runs keeps a hold on it
             let place = Arc::new(place);
             request.extensions_mut().insert(Place(Arc::clone(&place)));
-            if class == Class::Order {
-                orders::answered(request, next).await
+            if is_order {
+                witness::answered(&api, request, next).await
             } else {
                 next.run(request).await
             }
         }
-        Err(refusal) if class == Class::Webhook => webhook::refused(&api, refusal, began, client),
+        Err(refusal) if class == Class::Webhook => webhook::refused(&api, refusal, &request),
         // the command line asking where the token is, which it sends next
         Err(refusal @ Refusal::Locked { proof: Some(_), .. }) => refusal.into_response(),
-        Err(refusal) if class == Class::Order => {
-            if let Some(line) = api.refusals.line("order", &refusal) {
-                let reason = orders::reason_of_refused(request).await;
-                line.write(Some(&path), client, reason.as_deref());
-            }
+        Err(refusal) if is_order => {
+            witness::refused(&api, request, &refusal).await;
             refusal.into_response()
         }
         Err(refusal) => {
+            let (path, client) =
+                (shown(request.uri().path()), request.extensions().get::<Client>().copied());
             api.refusals.log("request", Some(&path), client, &refusal);
             refusal.into_response()
         }
@@ -68,16 +64,11 @@ pub(super) async fn pass(
 }
 
 /// Whether the sender of this may come in, and who that is.
-fn admit(
-    api: &ApiState,
-    class: Class,
-    method: &Method,
-    headers: &HeaderMap,
-) -> Result<Option<Caller>, Refusal> {
-    let settings = api.settings();
-    let Settings { webhook_bearer, webhook_is_local, access, .. } = settings.as_ref();
+fn admit(api: &ApiState, class: Class, request: &Request) -> Result<Option<Caller>, Refusal> {
+    let (settings, method, headers) = (api.settings(), request.method(), request.headers());
+    let Settings { sender, webhook_is_local, access, .. } = settings.as_ref();
     let is_open = match class {
-        Class::Webhook => *webhook_is_local && webhook_bearer.is_none(),
+        Class::Webhook => *webhook_is_local && matches!(sender, Sender::Anybody),
         Class::Order | Class::Read | Class::Plan | Class::Stream | Class::Reload => {
             matches!(access, Access::Local(_))
         }
@@ -94,12 +85,10 @@ fn admit(
         }
     }
     match class {
-        Class::Webhook => match webhook_bearer {
-            Some(secret) if !secret.is(auth::bearer(headers)?) => {
-                Err(Refusal::Unauthorized("unknown token".into()))
-            }
-            Some(_) | None => Ok(None),
-        },
+        Class::Webhook => {
+            let is_certified = request.extensions().get::<Certified>().is_some();
+            sender.check_head(headers, is_certified, api.clock.now()).map(|()| None)
+        }
         Class::Order | Class::Reload => access.commander(headers).map(Some),
         Class::Read | Class::Plan | Class::Stream => access.caller(headers).map(Some),
         Class::Scrape | Class::Probe => Ok(None),

@@ -24,7 +24,7 @@ use crate::{
         cell::Cell,
         etcd::loss::LossRecord,
         incident::Incident,
-        run::state::Run,
+        run::{event::Outcome, state::Run},
     },
     engine::{
         alerts::table::{Belongs, Filter},
@@ -45,6 +45,8 @@ pub(super) struct Paging {
     after: Option<String>,
     cluster: Option<String>,
     state: Option<String>,
+    /// How ids begin.
+    prefix: Option<String>,
 }
 
 type Asked = Result<Query<Paging>, axum::extract::rejection::QueryRejection>;
@@ -73,9 +75,14 @@ impl Paging {
         after.map(|after| parse(after).ok_or_else(|| wrong(after))).transpose()
     }
 
-    fn wants(&self, cluster: &str, state: &str) -> bool {
-        let fits = |wanted: &Option<String>, is: &str| wanted.as_deref().is_none_or(|w| w == is);
-        fits(&self.cluster, cluster) && fits(&self.state, state)
+    /// `states` are all that is said of how it stands.
+    fn wants(&self, cluster: &str, states: &[&str]) -> bool {
+        self.cluster.as_deref().is_none_or(|wanted| wanted == cluster)
+            && self.state.as_deref().is_none_or(|wanted| states.contains(&wanted))
+    }
+
+    fn begins(&self, id: &impl ToString) -> bool {
+        self.prefix.as_deref().is_none_or(|prefix| id.to_string().starts_with(prefix))
     }
 
     /// A page of views; `key` is what names an item.
@@ -107,7 +114,7 @@ pub(super) async fn clusters(
         let cells = state.cells_after(after.as_ref(), usize::MAX);
         let cells = cells.iter().filter(|cell| {
             let verdict = cell.look().map_or("unknown", |look| look.judgement.quorum.label());
-            paging.wants(cell.name().as_str(), verdict)
+            paging.wants(cell.name().as_str(), &[verdict])
         });
         let name = |cell: &&Arc<Cell>| cell.name().to_string();
         paging.page(cells, name, |cell| ClusterView::line(state, cell))
@@ -137,17 +144,21 @@ pub(super) async fn alerts(
     })?;
     let firing = match paging.state.as_deref() {
         None => None,
-        Some("firing") => Some(true),
+        Some("firing" | "silenced") => Some(true),
         Some("resolved") => Some(false),
         Some(_) => return Ok(Json(Page { items: Vec::new(), next: None })),
     };
     let owner = paging.cluster.as_deref().map(|name| match name {
-        "" | "none" => Belongs::ToNobody,
+        "" | "-" | "none" => Belongs::ToNobody,
         name => Belongs::To(name.into()),
     });
     let state = api.handle.state();
     let found = state.alerts.page(after, paging.limit(), &Filter { owner, firing }).await;
-    let items = found.alerts.iter().map(|(_, alert)| AlertView::new(state, alert)).collect();
+    let all = found
+        .alerts
+        .iter()
+        .filter(|(_, alert)| alert.silenced || paging.state.as_deref() != Some("silenced"));
+    let items = all.map(|(_, alert)| AlertView::new(state, alert)).collect();
     let next = found.next.map(|Key { print, id }| format!("{print:016x}-{id}"));
     Ok(Json(Page { items, next }))
 }
@@ -175,7 +186,11 @@ pub(super) async fn incidents(
     let after = paging.after(IncidentId::parse)?;
     let page = move |state: &Engine| {
         let take = |cell: &Cell, one: &Incident| {
-            let wanted = paging.wants(one.subject.cluster.as_str(), one.phase());
+            let (phase, outcome) =
+                (one.phase(), one.closed.map_or("open", |(outcome, _)| outcome.label()));
+            let states = [phase, outcome, &format!("{phase}: {outcome}")];
+            let wanted =
+                paging.wants(one.subject.cluster.as_str(), &states) && paging.begins(&one.id);
             wanted.then(|| (one.id, IncidentView::line(cell, one)))
         };
         let cluster = paging.cluster.as_deref();
@@ -211,7 +226,12 @@ pub(super) async fn runs(
     let after = paging.after(RunId::parse)?;
     let page = move |state: &Engine| {
         let take = |_: &Cell, one: &Run| {
-            let wanted = paging.wants(one.plan.cluster.as_str(), one.state());
+            let ended = one.finished.as_ref().map_or(one.state(), |(outcome, ..)| match outcome {
+                Outcome::Parked => "given up",
+                other => other.label(),
+            });
+            let wanted = paging.wants(one.plan.cluster.as_str(), &[one.state(), ended])
+                && paging.begins(&one.id);
             wanted.then(|| (one.id, RunView::line(one)))
         };
         let cluster = paging.cluster.as_deref();
@@ -247,8 +267,10 @@ pub(super) async fn losses(
     let page = move |state: &Engine| {
         let take = |_: &Cell, one: &LossRecord| {
             let word = if one.is_open() { "possible" } else { "acknowledged" };
-            let wanted = paging.wants(one.cluster.as_str(), word);
-            wanted.then(|| (one.id, LossView::new(one)))
+            let view = LossView::new(one);
+            let wanted =
+                paging.wants(one.cluster.as_str(), &[word, &view.state]) && paging.begins(&one.id);
+            wanted.then_some((one.id, view))
         };
         let cluster = paging.cluster.as_deref();
         let found = state.losses(after, cluster, take, paging.limit() + 1);

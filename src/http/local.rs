@@ -78,7 +78,8 @@ impl LocalToken {
     pub(super) fn wanted(&self, headers: &HeaderMap) -> Refusal {
         let nonce = headers.get(NONCE).and_then(|nonce| nonce.to_str().ok());
         let nonce = nonce.filter(|nonce| nonce.len() <= NONCE_MAX);
-        let proof = nonce.map(|nonce| proof(&self.secret.digest(), nonce, self.port));
+        let known = nonce.zip(self.secret.digests().pop());
+        let proof = known.map(|(nonce, digest)| proof(&digest, nonce, self.port));
         Refusal::Locked { path: self.path.display().to_string(), proof }
     }
 }

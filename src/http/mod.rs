@@ -10,12 +10,14 @@
 //! (its client went away) never takes its alerts with it: what was handed to the engine is waited
 //! for by a task of its own, so that a commit that fails is always noticed.
 
+pub mod audit;
 pub mod auth;
 mod bodies;
 mod bounds;
 mod doctor;
 pub mod error;
 mod gate;
+mod heard;
 mod lists;
 pub mod local;
 mod ops;
@@ -27,26 +29,30 @@ mod refusals;
 pub mod reload;
 mod seats;
 pub mod secret;
+pub mod sender;
 mod serve;
 mod state;
 mod stream;
+pub mod tls;
 pub mod views;
 mod webhook;
 mod why;
+mod witness;
 
 use std::sync::Arc;
 
 use axum::{
     Router,
-    http::{Method, Uri},
+    extract::{Request, State},
     middleware::from_fn_with_state,
+    response::{IntoResponse as _, Response},
     routing::{get, post},
 };
 
 pub use self::{
     bounds::{ANSWER_WITHIN, API_BODY_MAX},
     plans::LOOK_WITHIN,
-    serve::serve,
+    serve::{Entrance, serve},
     state::{ApiState, Settings},
 };
 use self::{error::Refusal, places::Class};
@@ -57,7 +63,8 @@ pub fn router(api: Arc<ApiState>) -> Router {
         routes.route_layer(from_fn_with_state((Arc::clone(&api), class), gate::pass))
     };
     let webhook = post(webhook::receive).put(webhook::receive);
-    let webhook = Router::new().route("/api/v1/webhook", webhook);
+    let webhook =
+        Router::new().route(webhook::PATH, webhook).route(webhook::POSTED, post(webhook::receive));
     let probes =
         Router::new().route("/-/healthy", get(ops::healthy)).route("/-/ready", get(ops::ready));
     let scrapes = Router::new().route("/metrics", get(ops::metrics));
@@ -109,7 +116,15 @@ fn orders() -> Router<Arc<ApiState>> {
         .route("/api/v1/clusters/{name}/unpause", post(orders::unpause))
 }
 
-/// What is not there, and what is there but not with this method.
-async fn nothing(method: Method, uri: Uri) -> Refusal {
-    Refusal::NotFound(format!("there is no {method} {}", uri.path()))
+/// What is not there, and what is there but not with this method. Alerts that knock at a wrong door are counted.
+async fn nothing(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    let (method, path) = (request.method(), request.uri().path());
+    let is_alert = path == "/" || ["hook", "alert"].iter().any(|word| path.contains(word));
+    let missing = format!("there is no {method} {}", error::shown(path));
+    if method.is_safe() || !is_alert {
+        return Refusal::NotFound(missing).into_response();
+    }
+    let right =
+        format!("webhooks go to {}, alerts of Prometheus to {}", webhook::PATH, webhook::POSTED);
+    webhook::refused(&api, Refusal::NotFound(format!("{missing}: {right}")), &request)
 }

@@ -9,27 +9,16 @@
 //! | attest | approver: it settles that data may be given up |
 //! | deny, resume, abandon, ack, pause, unpause | operator |
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json,
     body::Body,
     extract::{FromRequest, Path, Request, State},
-    middleware::Next,
-    response::Response,
 };
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{
-    API_BODY_MAX, ApiState,
-    auth::Caller,
-    error::{Message, Refusal, shown},
-    serve::Client,
-    views::Done,
-};
+use super::{API_BODY_MAX, ApiState, auth::Caller, error::Refusal, views::Done, witness::Heard};
 use crate::{
     domain::{
         base::{
@@ -70,56 +59,6 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
         }
         serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
     }
-}
-
-/// The reason that came with an order, for the log: also of one that is refused.
-#[derive(Clone, Debug, Default)]
-struct Heard(Arc<OnceLock<String>>);
-
-impl Heard {
-    fn hear(&self, body: &[u8]) {
-        #[derive(Deserialize)]
-        struct Given {
-            reason: String,
-        }
-        if let Ok(given) = serde_json::from_slice::<Given>(body) {
-            self.0.get_or_init(|| shown(&given.reason).into_owned());
-        }
-    }
-}
-
-/// Most bytes that are read of an order whose sender may not come in, and for how long.
-const REFUSED_MAX: usize = 16 * 1024;
-const REFUSED_WITHIN: Duration = Duration::from_secs(1);
-
-/// The reason in an order whose sender may not come in, as far as it is small and there at once.
-pub(super) async fn reason_of_refused(request: Request) -> Option<String> {
-    let body = axum::body::to_bytes(request.into_body(), REFUSED_MAX);
-    let heard = Heard::default();
-    heard.hear(&tokio::time::timeout(REFUSED_WITHIN, body).await.ok()?.ok()?);
-    heard.0.get().cloned()
-}
-
-/// Has an order answered; one that is refused is logged with who gave it and why. What is done is
-/// logged once it is durable.
-pub(super) async fn answered(mut request: Request, next: Next) -> Response {
-    let (heard, path) = (Heard::default(), shown(request.uri().path()).into_owned());
-    let by = request.extensions().get::<Caller>().map(|caller| caller.name.clone());
-    let client = request.extensions().get::<Client>().copied();
-    request.extensions_mut().insert(heard.clone());
-    let response = next.run(request).await;
-    if let Some(Message(message)) = response.extensions().get() {
-        let reason = heard.0.get().map_or("", String::as_str);
-        tracing::warn!(
-            by,
-            reason,
-            http.status = response.status().as_u16(),
-            http.path = path,
-            http.client = client.map(|client| tracing::field::display(client.0)),
-            "order refused: {message}"
-        );
-    }
-    response
 }
 
 /// Only a reason.

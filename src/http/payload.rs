@@ -9,15 +9,17 @@ mod raw;
 mod tests;
 
 pub(super) use self::raw::ALERTS_MAX;
-use self::raw::{LABELS_BYTES_MAX, LABELS_MAX, Raw, RawAlert, RawLabels, Scalar};
+use self::raw::{LABELS_BYTES_MAX, LABELS_MAX, List, Raw, RawAlert, RawLabels, Scalar};
 use super::error::{Refusal, shown};
 use crate::domain::{
     alert::{Incoming, labels::Labels},
     base::time::Time,
 };
 
-/// Alertmanager's version of the format.
+/// Alertmanager's version of the format, which is Mimir's and Cortex's, too.
 const VERSION: &str = "4";
+/// Grafana's, which has all that is read here in the same places.
+pub(super) const GRAFANA: &str = "1";
 
 /// The end that senders write for an alert without one.
 const NO_END: &str = "0001-01-01T00:00:00Z";
@@ -50,16 +52,30 @@ impl From<Invalid> for Refusal {
     }
 }
 
-/// Reads a body. `now` is the end of a resolved alert without one.
+/// Reads the body of a webhook. `now` is the end of a resolved alert without one.
 pub(super) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
+    Ok(delivery(json(body, "object")?, |alert| alert.of_webhook(now)))
+}
+
+/// Reads what Prometheus and vmalert post to an Alertmanager: a list of alerts without a status.
+pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
+    let alerts = Some(json::<List<'_>>(body, "list")?);
+    let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
+    Ok(delivery(raw, |alert| alert.incoming(None, now)))
+}
+
+fn json<'b, T: serde::Deserialize<'b>>(body: &'b [u8], what: &str) -> Result<T, Refusal> {
     // checked as a whole, no text in it has to be checked by itself
-    let raw =
+    let read =
         str::from_utf8(body).map_or_else(|_| serde_json::from_slice(body), serde_json::from_str);
-    let raw: Raw<'_> = raw.map_err(|error| Refusal::Unusable {
-        message: format!("the body is not a JSON object: {error}"),
+    read.map_err(|error| Refusal::Unusable {
+        message: format!("the body is not a JSON {what}: {error}"),
         field: None,
         position: Some(format!("line {} column {}", error.line(), error.column())),
-    })?;
+    })
+}
+
+fn delivery(raw: Raw<'_>, read: impl Fn(RawAlert<'_>) -> Result<Incoming, Wrong>) -> Delivery {
     let mut delivery = Delivery {
         version: raw.version.and_then(Scalar::text).unwrap_or_default().into_owned(),
         alerts: Vec::new(),
@@ -71,12 +87,12 @@ pub(super) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
     let list = raw.alerts.map_or(Vec::new(), |alerts| alerts.list);
     delivery.alerts.reserve_exact(list.len());
     for (index, alert) in list.into_iter().enumerate() {
-        match alert.incoming(now) {
+        match read(alert) {
             Ok(alert) => delivery.alerts.push(alert),
             Err((field, message)) => delivery.invalid.push(Invalid { index, field, message }),
         }
     }
-    Ok(delivery)
+    delivery
 }
 
 impl Delivery {
@@ -91,17 +107,13 @@ impl Delivery {
             position: None,
         };
         match self.version.as_str() {
-            VERSION => {}
+            VERSION | GRAFANA => {}
             "" => return Err(missing("version", "`version`")),
             other => {
                 let other = shown(other);
-                let message = if other == "1" {
-                    "version \"1\" is Grafana's format, which is not supported yet; let \
-                     Alertmanager (version \"4\") send"
-                        .to_owned()
-                } else {
-                    format!("version {other:?} is not known; Alertmanager's is \"4\"")
-                };
+                let message = format!(
+                    "version {other:?} is not known; Alertmanager's is \"4\", Grafana's \"1\""
+                );
                 let field = Some("version".into());
                 return Err(Refusal::Unusable { message, field, position: None });
             }
@@ -122,44 +134,47 @@ impl Delivery {
 type Wrong = (&'static str, String);
 
 impl RawAlert<'_> {
-    fn incoming(self, now: Time) -> Result<Incoming, Wrong> {
-        if self.is_no_object {
-            return Err(("labels", "an alert must be an object with labels".into()));
-        }
-        let status = self.status.and_then(Scalar::text);
-        let firing = match status.as_deref() {
+    fn of_webhook(mut self, now: Time) -> Result<Incoming, Wrong> {
+        let firing = match self.status.take().and_then(Scalar::text).as_deref() {
             Some("firing") => true,
             Some("resolved") => false,
             Some(other) => return Err(("status", format!("{:?} is not a status", shown(other)))),
+            None if self.is_no_object => return self.incoming(None, now),
             None => return Err(("status", "`firing` or `resolved` is needed".into())),
         };
+        self.incoming(Some(firing), now)
+    }
+
+    /// Without a status its end says whether it fires, and it may lack a start.
+    fn incoming(self, firing: Option<bool>, now: Time) -> Result<Incoming, Wrong> {
+        if self.is_no_object {
+            return Err(("labels", "an alert must be an object with labels".into()));
+        }
         let labels = self.labels.ok_or(("labels", "is missing".to_owned()))?;
         let labels = labels.labels().map_err(|message| ("labels", message))?;
         let starts_at = time("startsAt", self.starts_at)?;
-        let starts_at = starts_at.ok_or(("startsAt", "is missing".to_owned()))?;
-        let ends_at = time("endsAt", self.ends_at)?;
-        Ok(Incoming::new(labels, Some(firing), starts_at, ends_at, now))
+        let ends_at = if firing == Some(true) { None } else { time("endsAt", self.ends_at)? };
+        let at_least = firing.is_none().then(|| ends_at.map_or(now, |end| end.min(now)));
+        let starts_at = starts_at.or(at_least).ok_or(("startsAt", "is missing".to_owned()))?;
+        Ok(Incoming::new(labels, firing, starts_at, ends_at, now))
     }
 }
 
 fn time(field: &'static str, given: Option<Scalar<'_>>) -> Result<Option<Time>, Wrong> {
-    match given {
-        None => Ok(None),
-        Some(given) => {
-            let text = given.text().ok_or((field, "must be a text".to_owned()))?;
-            if field == "endsAt" && (text.is_empty() || text == NO_END) {
-                return Ok(None);
-            }
-            let read = shown(&text).parse::<Time>();
-            read.map(Some).map_err(|error| (field, error.to_string()))
-        }
+    let Some(given) = given.filter(|given| !matches!(given, Scalar::Null)) else { return Ok(None) };
+    let text = given.text().ok_or((field, "must be a text".to_owned()))?;
+    // the last year that can be written, and any beyond it, stand for "never"
+    let year = || text.trim_start_matches('+').split('-').next()?.parse::<u64>().ok();
+    if field == "endsAt" && (text.is_empty() || text == NO_END || year() >= Some(9999)) {
+        return Ok(None);
     }
+    shown(&text).parse::<Time>().map(Some).map_err(|error| (field, error.to_string()))
 }
 
 impl RawLabels<'_> {
     fn labels(self) -> Result<Labels, String> {
         if let Some(wrong) = self.wrong {
-            return Err(wrong.into());
+            return Err(wrong);
         }
         if self.count > LABELS_MAX {
             return Err(format!("{} labels are more than {LABELS_MAX}", self.count));

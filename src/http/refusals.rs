@@ -31,7 +31,7 @@ struct Kind {
 pub(super) struct Line<'r> {
     what: &'static str,
     refusal: &'r Refusal,
-    suppressed: u64,
+    pub(super) suppressed: u64,
 }
 
 impl Line<'_> {

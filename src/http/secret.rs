@@ -1,7 +1,7 @@
 //! Secrets in files, and how files are read that might be something else.
 //!
 //! A secret is never kept as such, only its digest: two of them compare in constant time whatever
-//! their lengths, and none can be logged.
+//! their lengths, and none can be logged. A file may hold two, a line each, while one takes the other's place.
 
 use std::{
     fmt,
@@ -9,10 +9,11 @@ use std::{
     io::{self, Read},
     os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Mutex, MutexGuard, PoisonError},
     time::SystemTime,
 };
 
+use ring::hmac;
 use rustix::fs::OFlags;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
@@ -29,14 +30,20 @@ pub struct Secret {
     kept: Mutex<Kept>,
 }
 
-/// The digest stands for the secret: two of them compare in constant time whatever the lengths.
 struct Kept {
     stamp: Option<Stamp>,
+    /// None while the file is empty or gone.
+    lines: Vec<Line>,
+}
+
+/// What stands for one secret.
+struct Line {
     digest: [u8; 32],
+    key: hmac::Key,
 }
 
 /// What tells one version of a file from the next, also when a link to it is moved.
-type Stamp = (Option<SystemTime>, u64, u64);
+pub(super) type Stamp = (Option<SystemTime>, u64, u64);
 
 /// A secret that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -56,39 +63,67 @@ pub enum SecretError {
         /// The file.
         path: PathBuf,
     },
+    /// The file has more lines than a rotation needs: it is some other file, and each line of it would let in.
+    #[error("{path} has more than two lines: it holds one secret, or the old and the new one", path = path.display())]
+    Many {
+        /// The file.
+        path: PathBuf,
+    },
 }
 
 impl Secret {
     /// Reads the file; a trailing line break is no part of the secret.
     pub fn open(path: &Path) -> Result<Self, SecretError> {
-        let (stamp, digest) = (stamp(path), read(path)?);
+        let (stamp, lines) = (stamp(path), read(path)?);
         if fs::metadata(path).is_ok_and(|meta| meta.mode() & OTHERS_READ != 0) {
             let file = path.display();
             tracing::warn!(%file, "every user of this machine can read this secret; chmod o-r it");
         }
-        Ok(Self { path: path.into(), kept: Mutex::new(Kept { stamp, digest }) })
+        Ok(Self { path: path.into(), kept: Mutex::new(Kept { stamp, lines }) })
     }
 
-    /// Its SHA-256, as last read.
-    pub(super) fn digest(&self) -> [u8; 32] {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).digest
+    /// The SHA-256 of each.
+    pub(super) fn digests(&self) -> Vec<[u8; 32]> {
+        self.now().lines.iter().map(|line| line.digest).collect()
     }
 
-    /// Whether this is the secret. A file that cannot be read any more leaves the last one in force.
+    /// Whether the same secret opens both.
+    pub fn is_shared_with(&self, other: &Self) -> bool {
+        let own = self.digests();
+        other.digests().iter().any(|digest| own.contains(digest))
+    }
+
+    /// Whether this is the secret.
     pub fn is(&self, given: &str) -> bool {
+        let given = digest(given.as_bytes());
+        self.now().lines.iter().fold(false, |is, line| is | bool::from(given.ct_eq(&line.digest)))
+    }
+
+    /// Whether this is the HMAC-SHA256 of these parts by the secret.
+    pub(super) fn has_signed(&self, parts: &[&[u8]], signature: &[u8]) -> bool {
+        let keys: Vec<hmac::Key> = self.now().lines.iter().map(|line| line.key.clone()).collect();
+        keys.iter().any(|key| {
+            let mut signed = hmac::Context::with_key(key);
+            for part in parts {
+                signed.update(part);
+            }
+            signed.sign().as_ref().ct_eq(signature).into()
+        })
+    }
+
+    /// As the file has it now: who empties or removes that means to shut somebody out.
+    fn now(&self) -> MutexGuard<'_, Kept> {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let stamp = stamp(&self.path);
-        if stamp != kept.stamp {
-            kept.stamp = stamp;
-            match read(&self.path) {
-                Ok(digest) => kept.digest = digest,
-                Err(error) => {
-                    let error = crate::engine::chain(&error);
-                    tracing::warn!(error, "the secret read before stays in force");
-                }
+        // what could not be read may be readable now: no file was left to open, or it had another owner
+        if stamp != kept.stamp || kept.lines.is_empty() {
+            let read = read(&self.path);
+            if let Some(error) = read.as_ref().err().filter(|_| stamp != kept.stamp) {
+                tracing::warn!(error = crate::engine::chain(error), "nobody is let in by it");
             }
+            *kept = Kept { stamp, lines: read.unwrap_or_default() };
         }
-        digest(given.as_bytes()).ct_eq(&kept.digest).into()
+        kept
     }
 }
 
@@ -98,19 +133,23 @@ impl fmt::Debug for Secret {
     }
 }
 
-fn stamp(path: &Path) -> Option<Stamp> {
+pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     let meta = fs::metadata(path).ok()?;
     Some((meta.modified().ok(), meta.len(), meta.ino()))
 }
 
-fn read(path: &Path) -> Result<[u8; 32], SecretError> {
+fn read(path: &Path) -> Result<Vec<Line>, SecretError> {
     let text = read_regular(path, SECRET_BYTES_MAX);
     let text = text.map_err(|source| SecretError::Unreadable { path: path.into(), source })?;
-    let secret = text.trim_end_matches(['\r', '\n']);
-    if secret.is_empty() {
-        return Err(SecretError::Empty { path: path.into() });
+    let secrets = text.lines().filter(|line| !line.trim().is_empty()).map(str::as_bytes);
+    let line =
+        |secret| Line { digest: digest(secret), key: hmac::Key::new(hmac::HMAC_SHA256, secret) };
+    let lines: Vec<Line> = secrets.take(3).map(line).collect();
+    match lines.len() {
+        0 => Err(SecretError::Empty { path: path.into() }),
+        1 | 2 => Ok(lines),
+        _ => Err(SecretError::Many { path: path.into() }),
     }
-    Ok(digest(secret.as_bytes()))
 }
 
 fn digest(secret: &[u8]) -> [u8; 32] {
@@ -177,9 +216,17 @@ mod tests {
         assert!(secret.is("first") && !secret.is("first\n") && !secret.is(""));
         fs::write(&path, "the second").unwrap();
         assert!(secret.is("the second") && !secret.is("first"));
-        fs::remove_file(&path).unwrap();
-        assert!(secret.is("the second"), "a file that is gone leaves the last secret in force");
         assert!(!format!("{secret:?}").contains("second"));
+        fs::write(&path, "the second\r\n\nthird\n").unwrap();
+        assert!(secret.is("the second") && secret.is("third") && !secret.is(""));
+        for shut in ["", "the second\nthird\nfourth"] {
+            fs::write(&path, shut).unwrap();
+            assert!(!secret.is("the second") && !secret.is(""));
+        }
+        fs::write(&path, "third").unwrap();
+        assert!(secret.is("third"));
+        fs::remove_file(&path).unwrap();
+        assert!(!secret.is("third"));
     }
 
     #[test]

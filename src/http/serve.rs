@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, body::Body};
+use axum::{Router, body::Body, http::Uri};
 use hyper::{
     Request,
     body::{Body as _, Bytes, Frame, Incoming, SizeHint},
@@ -37,12 +37,13 @@ use tokio::{
     task::JoinSet,
     time::{Instant, MissedTickBehavior, Sleep},
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{either::Either, sync::CancellationToken};
 use tower::ServiceExt;
 
 use super::{
     bounds::{ANSWER_WITHIN, CONNECTIONS_MAX},
     seats::{Seat, Seats, Sitting},
+    tls::Tls,
 };
 
 /// Connections that were cut and are not closed yet: beyond these a new one waits for them.
@@ -65,10 +66,24 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Client(pub(super) IpAddr);
 
+/// Put into each request of a client whose certificate was taken.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Certified;
+
+/// What a new connection meets.
+pub trait Entrance: Send + Sync {
+    /// The TLS that is in force.
+    fn tls(&self) -> Option<Arc<Tls>>;
+
+    /// Notes that no handshake came about.
+    fn turned_away(&self, from: Option<IpAddr>, error: &io::Error);
+}
+
 /// Serves until cancelled; then takes no new connection, answers what is under way, and returns
 /// after [`ANSWER_WITHIN`] at the latest.
 pub async fn serve(
     listener: TcpListener,
+    entrance: Arc<dyn Entrance>,
     router: Router,
     cancel: CancellationToken,
 ) -> io::Result<()> {
@@ -85,7 +100,8 @@ pub async fn serve(
             accepted = listener.accept(), if tasks.len() < CONNECTIONS_MAX + CLOSING_MAX => {
                 match accepted.map(|(stream, _)| (stream, seats.take(CONNECTIONS_MAX))) {
                     Ok((stream, Some(seat))) => {
-                        tasks.spawn(talk(stream, Sitting(seat), router.clone(), cancel.clone()));
+                        let (entrance, router) = (Arc::clone(&entrance), router.clone());
+                        tasks.spawn(talk(stream, Sitting(seat), entrance, router, cancel.clone()));
                     }
                     Ok((_, None)) => tracing::debug!("a connection was refused: all places work"),
                     Err(error) => {
@@ -110,18 +126,42 @@ fn note(ended: Result<(), tokio::task::JoinError>) {
 }
 
 /// Serves one connection until its client, its seat or the server ends it.
-async fn talk(stream: TcpStream, sitting: Sitting, router: Router, cancel: CancellationToken) {
+async fn talk(
+    stream: TcpStream,
+    sitting: Sitting,
+    entrance: Arc<dyn Entrance>,
+    router: Router,
+    cancel: CancellationToken,
+) {
     // small answers go out at once; where that cannot be set they are only later
     drop(stream.set_nodelay(true));
     // a listener for both families names an IPv4 client by an IPv6 address
     let client = stream.peer_addr().ok().map(|from| Client(from.ip().to_canonical()));
     let seat = Arc::clone(&sitting.0);
+    let stream = Heard { stream, seat: Arc::clone(&seat) };
+    let (stream, is_certified) = match entrance.tls() {
+        None => (Either::Left(stream), false),
+        Some(tls) => tokio::select! {
+            shaken = tls.accept(stream) => match shaken {
+                Ok((stream, is_certified)) => (Either::Right(Box::new(stream)), is_certified),
+                Err(error) => return entrance.turned_away(client.map(|client| client.0), &error),
+            },
+            () = seat.is_cut() => return,
+            () = cancel.cancelled() => return,
+        },
+    };
     let service = service_fn(|mut request: Request<Incoming>| {
         let working = Arc::new(seat.work());
         // an answer without an end holds on to it: its client is not idle
         request.extensions_mut().insert(Arc::clone(&working));
         if let Some(client) = client {
             request.extensions_mut().insert(client);
+        }
+        if is_certified {
+            request.extensions_mut().insert(Certified);
+        }
+        if let Some(plain) = without_spare_slashes(request.uri()) {
+            *request.uri_mut() = plain;
         }
         let answer = router.clone().oneshot(request.map(Timed::body));
         async move {
@@ -132,8 +172,7 @@ async fn talk(stream: TcpStream, sitting: Sitting, router: Router, cancel: Cance
     });
     let mut http = http1::Builder::new();
     http.max_buf_size(BUFFER_MAX);
-    let io = TokioIo::new(Heard { stream, seat: Arc::clone(&sitting.0) });
-    let mut connection = pin!(http.serve_connection(io, service));
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
     tokio::select! {
         result = connection.as_mut() => return closed(result),
         () = sitting.0.is_cut() => return,
@@ -143,6 +182,17 @@ async fn talk(stream: TcpStream, sitting: Sitting, router: Router, cancel: Cance
         result = connection => closed(result),
         () = sitting.0.is_cut() => {}
     }
+}
+
+/// URLs are put together from a base and a path, by templates: a sender that hears 404 drops its alerts.
+fn without_spare_slashes(uri: &Uri) -> Option<Uri> {
+    let path = uri.path();
+    if !path.contains("//") && !path.ends_with('/') {
+        return None;
+    }
+    let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    format!("/{}{query}", parts.join("/")).parse().ok()
 }
 
 /// Clients that go away or talk nonsense are no news.

@@ -1,7 +1,10 @@
 //! What every route shares, and the bounded ways to look into the engine.
 
 use std::{
-    fmt,
+    collections::BTreeMap,
+    fmt, io,
+    net::IpAddr,
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError, RwLock},
 };
 
@@ -9,12 +12,23 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::{
-    auth::Access, bodies::Bodies, bounds::ANSWER_WITHIN, error::Refusal, places::Places,
-    refusals::Refusals, secret::Secret,
+    auth::Access,
+    bodies::Bodies,
+    bounds::ANSWER_WITHIN,
+    error::Refusal,
+    heard::Heard,
+    places::Places,
+    refusals::Refusals,
+    sender::{Sender, Signatures},
+    serve::{Client, Entrance},
+    tls::Tls,
 };
 use crate::{
     domain::{
-        base::id::{IncidentId, RunId},
+        base::{
+            id::{ClusterName, IncidentId, RunId},
+            time::Time,
+        },
         cell::Cell,
     },
     engine::{Handle, chain, clock::Clock, state::State as Engine},
@@ -33,8 +47,12 @@ pub type Asking = mpsc::Sender<Asked>;
 /// Who may come in, and with how much.
 #[derive(Debug)]
 pub struct Settings {
-    /// The bearer token that webhooks must carry; `None` lets everybody in.
-    pub webhook_bearer: Option<Secret>,
+    /// TLS of the listener.
+    pub tls: Option<Arc<Tls>>,
+    /// What those who post alerts have to show.
+    pub sender: Sender,
+    /// The file of the audit log.
+    pub audit: PathBuf,
     /// Whether only this machine can reach it.
     pub webhook_is_local: bool,
     /// The largest webhook body, in bytes.
@@ -57,7 +75,23 @@ pub struct ApiState {
     pub(super) places: Places,
     pub(super) bodies: Bodies,
     pub(super) refusals: Refusals,
+    pub(super) signatures: Signatures,
+    pub(super) heard: Heard,
     pub(super) tasks: TaskTracker,
+}
+
+impl Entrance for ApiState {
+    fn tls(&self) -> Option<Arc<Tls>> {
+        self.settings().tls.clone()
+    }
+
+    /// A probe that only connects is no news.
+    fn turned_away(&self, from: Option<IpAddr>, error: &io::Error) {
+        if error.kind() == io::ErrorKind::InvalidData {
+            let refusal = Refusal::Unauthorized(format!("no TLS came about: {error}"));
+            self.refusals.log("connection", None, from.map(Client), &refusal);
+        }
+    }
 }
 
 impl ApiState {
@@ -86,6 +120,8 @@ impl ApiState {
             scraped,
             places: Places::default(),
             refusals: Refusals::default(),
+            signatures: Signatures::default(),
+            heard: Heard::default(),
             tasks: TaskTracker::new(),
         })
     }
@@ -93,6 +129,11 @@ impl ApiState {
     /// The settings in force.
     pub(super) fn settings(&self) -> Arc<Settings> {
         self.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// When the last heartbeat came, of each cluster that had one since the start.
+    pub fn heartbeats(&self) -> BTreeMap<ClusterName, Time> {
+        self.heard.heartbeats(self.handle.state())
     }
 
     /// These settings are in force from now on; requests under way end as they began.

@@ -15,6 +15,11 @@ use tokio::time::Instant;
 
 use super::{ANSWER_WITHIN, ApiState, error::Refusal, payload, serve::Client, views::Receipt};
 
+/// Where Alertmanager and Grafana post.
+pub(super) const PATH: &str = "/api/v1/webhook";
+/// Where Prometheus and vmalert do, as to an Alertmanager.
+pub(super) const POSTED: &str = "/api/v2/alerts";
+
 /// What is known of a request when it is counted.
 struct Noted {
     source: &'static str,
@@ -22,11 +27,17 @@ struct Noted {
     client: Option<Client>,
 }
 
-/// `POST` and `PUT /api/v1/webhook`.
+impl Noted {
+    fn of(request: &Request) -> Self {
+        let source = if request.uri().path() == POSTED { "prometheus" } else { "alertmanager" };
+        Self { source, bytes: 0, client: request.extensions().get().copied() }
+    }
+}
+
+/// Both paths.
 pub(super) async fn receive(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let began = Instant::now();
-    let client = request.extensions().get().copied();
-    let mut noted = Noted { source: "alertmanager", bytes: 0, client };
+    let mut noted = Noted::of(&request);
     let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut noted)).await;
     let late = || Err(Refusal::Unavailable("the body or the journal took too long".into()));
     let response = match answer.unwrap_or_else(|_| late()) {
@@ -37,14 +48,9 @@ pub(super) async fn receive(State(api): State<Arc<ApiState>>, request: Request) 
     response
 }
 
-/// A webhook that the gate did not let in.
-pub(super) fn refused(
-    api: &ApiState,
-    refusal: Refusal,
-    began: Instant,
-    client: Option<Client>,
-) -> Response {
-    refuse(api, refusal, began, &Noted { source: "alertmanager", bytes: 0, client })
+/// A webhook that the gate did not let in, or that came to another path.
+pub(super) fn refused(api: &ApiState, refusal: Refusal, request: &Request) -> Response {
+    refuse(api, refusal, Instant::now(), &Noted::of(request))
 }
 
 fn refuse(api: &ApiState, refusal: Refusal, began: Instant, noted: &Noted) -> Response {
@@ -56,11 +62,14 @@ fn refuse(api: &ApiState, refusal: Refusal, began: Instant, noted: &Noted) -> Re
 
 async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Receipt, Refusal> {
     let (parts, body) = request.into_parts();
-    let most = api.settings().webhook_body_max;
+    let settings = api.settings();
+    let (most, now) = (settings.webhook_body_max, api.clock.now());
     let mut held = api.bodies.read(&parts.headers, body, most, &mut noted.bytes).await?;
-    let delivery = payload::parse(&held.bytes, api.clock.now())?;
+    let signed = settings.sender.check_body(&parts.headers, &held.bytes, &api.signatures)?;
+    let parse = if parts.uri.path() == POSTED { payload::parse_posted } else { payload::parse };
+    let delivery = parse(&held.bytes, now)?;
     held.read_out();
-    if delivery.version == "1" {
+    if delivery.version == payload::GRAFANA {
         noted.source = "grafana";
     }
     let delivery = delivery.checked()?;
@@ -78,6 +87,7 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     if accepted == 0 {
         return Ok(Receipt { accepted, unmatched: 0, invalid });
     }
+    api.metrics.alerts_unheard(api.heard.note(api.handle.state(), &delivery.alerts));
     // a task of its own: if this request is dropped, a failed commit must still be noticed; its room
     // is taken for as long as the disk has not answered
     let handle = api.handle.clone();
@@ -90,5 +100,6 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
         let text = format!("{} of {accepted} alerts were not kept: there is no room", kept.refused);
         return Err(Refusal::Unavailable(text));
     }
+    api.signatures.spend(signed, now);
     Ok(Receipt { accepted, unmatched: kept.unmatched, invalid })
 }

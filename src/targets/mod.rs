@@ -18,6 +18,7 @@ mod http;
 mod knock;
 mod kubernetes;
 pub mod notice;
+pub mod notify;
 pub(crate) mod papers;
 pub(crate) mod progress;
 mod prometheus;

@@ -68,7 +68,12 @@ async fn health_and_metrics_are_open() {
     ] {
         assert!(page.contains(series), "no {series} in\n{page}");
     }
-    assert!(page.ends_with("# EOF\n"));
+    assert!(
+        page.contains("# TYPE quorate_alerts_invalid_total counter\n") && !page.contains("# EOF")
+    );
+    let open =
+        app.request(Method::GET, "/metrics").header("accept", "application/openmetrics-text");
+    assert!(send(open).await.text.ends_with("# EOF\n"));
     app.stop().await;
 }
 

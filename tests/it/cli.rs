@@ -45,6 +45,7 @@ async fn wrong_use_is_2_and_help_is_0() {
     insta::assert_snapshot!("help", help.stdout);
     let version = said(&["version"], &[]).await;
     assert!(version.code == 0 && version.stdout.starts_with("quorate "), "{}", version.stdout);
+    assert_eq!(said(&["--version"], &[]).await.stdout, version.stdout);
 }
 
 #[tokio::test]
@@ -54,7 +55,10 @@ async fn a_server_that_is_not_there_is_3() {
     drop(listener);
     let answer = said(&["clusters", "--server", &url], &[]).await;
     assert_eq!((answer.code, answer.stdout.as_str()), (3, ""));
-    assert!(answer.stderr.contains("cannot be reached"), "{}", answer.stderr);
+    assert!(
+        answer.stderr.contains("cannot be reached") && answer.stderr.contains("Start it"),
+        "{answer:?}"
+    );
 }
 
 #[tokio::test]
@@ -125,17 +129,27 @@ async fn lists_are_aligned_tables_that_no_label_can_break() {
 #[tokio::test]
 async fn the_story_of_a_question_tells_what_to_do() {
     let (app, run) = asking().await;
-    insta::assert_snapshot!("run", settled(&app.cli(&["runs", &run]).await.stdout));
+    insta::assert_snapshot!("question", settled(&app.cli(&["runs", &run[..12]]).await.stdout));
+    insta::assert_snapshot!("run", settled(&app.cli(&["runs", &run, "--full"]).await.stdout));
+    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&run));
+    let waits = "quorate_runs_waiting{cluster=\"c1\",state=\"awaiting_approval\"} 1";
+    let failed =
+        "quorate_probe_failed{cluster=\"c1\",member=\"m2\",probe=\"client\",cause=\"refused\"} 1";
+    let page = app.get("/metrics").await.text;
+    assert!(page.contains(waits) && page.contains(failed), "{page}");
     insta::assert_snapshot!("why", settled(&app.cli(&["why", &run]).await.stdout));
     let plan =
         app.cli(&["plan", "etcd-rebuild-hosts", "--cluster", "c1", "--set", "max_lag=5"]).await;
     assert_eq!(plan.code, 0, "{}", plan.stderr);
     insta::assert_snapshot!("plan", settled(&plan.stdout));
-    let deny = app.cli(&["deny", &run, "--reason", "not today"]).await;
+    let deny = app.cli(&["deny", &run[..12], "--reason", "not today"]).await;
     assert_eq!(deny.code, 0, "{}", deny.stderr);
     let path = format!("/api/v1/runs/{run}");
     app.eventually(&path, |run| !run["finished_at"].is_null()).await;
     insta::assert_snapshot!("denied", settled(&app.cli(&["runs", &run]).await.stdout));
+    let list = app.cli(&["runs"]).await.stdout;
+    let printed = list.lines().nth(1).unwrap().split_whitespace().nth(3).unwrap();
+    assert_eq!(app.cli(&["runs", "--state", printed]).await.stdout, list);
     app.stop().await;
 }
 
@@ -158,7 +172,7 @@ async fn a_closed_pipe_is_no_panic() {
 
 #[tokio::test]
 async fn check_prints_problems_in_three_forms_and_the_shipped_rules_have_none() {
-    let shipped = said(&["check", "rules"], &[]).await;
+    let shipped = said(&["check", "rules", "--strict", "--alerts", "rules/alerts"], &[]).await;
     assert_eq!(shipped.code, 0, "{}{}", shipped.stdout, shipped.stderr);
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("bad.yaml");
@@ -174,6 +188,17 @@ async fn check_prints_problems_in_three_forms_and_the_shipped_rules_have_none() 
     let json = said(&["check", path, "--format", "json"], &[]).await;
     let json: serde_json::Value = serde_json::from_str(&json.stdout).unwrap();
     assert!(json.as_array().is_some_and(|found| !found.is_empty()));
+    let sarif = said(&["check", path, "--format", "sarif"], &[]).await.stdout;
+    let results =
+        serde_json::from_str::<serde_json::Value>(&sarif).unwrap()["runs"][0]["results"].take();
+    assert_eq!(results[0]["locations"][0]["physicalLocation"]["region"]["startLine"], 4);
+    let mut piped = tokio::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let piped =
+        piped.args(["check", "-"]).stdin(fs::File::open(path).unwrap()).output().await.unwrap();
+    assert!(String::from_utf8_lossy(&piped.stdout).contains("<stdin>:4:8"), "{piped:?}");
+    fs::write(dir.path().join("other.yaml.off"), "").unwrap();
+    let folder = said(&["check", dir.path().to_str().unwrap()], &[]).await;
+    assert!(folder.stderr.contains("other.yaml.off is not checked"), "{folder:?}");
     let full = said(&["check", path], &[]).await;
     assert!(full.stdout.contains("setps") && !full.stdout.contains('\u{1b}'), "{}", full.stdout);
 }
@@ -218,4 +243,50 @@ async fn what_is_no_regular_file_is_a_problem_and_no_hang() {
     let args = ["serve", "--config", file.to_str().unwrap()];
     let served = tokio::time::timeout(A_WHILE, said(&args, &[])).await;
     assert_eq!(served.expect("it hangs").code, 1);
+}
+
+#[tokio::test]
+async fn a_context_names_a_server_and_its_token_goes_to_no_other() {
+    let home = tempfile::tempdir().unwrap();
+    let (folder, env) =
+        (home.path().join("quorate"), [("XDG_CONFIG_HOME", home.path().to_str().unwrap())]);
+    fs::create_dir(&folder).unwrap();
+    fs::write(folder.join("token"), "a-token\n").unwrap();
+    let token = Token { name: "eve".into(), role: Role::Viewer, file: folder.join("token") };
+    let app = TestApp::with(move |config| config.tokens = vec![token]).await;
+    let contexts =
+        json!({"prod": {"server": app.url, "token_file": "token"}, "bare": {"server": app.url}});
+    fs::write(
+        folder.join("contexts.yaml"),
+        json!({"current": "prod", "contexts": contexts}).to_string(),
+    )
+    .unwrap();
+    for (args, code) in [
+        (&[][..], 0),
+        (&["--context", "bare"], 4),
+        (&["--server", &app.url], 4),
+        (&["--context", "x"], 2),
+    ] {
+        assert_eq!(said(&[&["clusters"], args].concat(), &env).await.code, code, "{args:?}");
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn who_goes_on_asking_reads_what_changes() {
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
+    let app = TestApp::start().await;
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+    command
+        .args(["alerts", "--watch", "--server", &app.url])
+        .stdout(Stdio::piped())
+        .kill_on_drop(true);
+    let mut child = command.spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut next =
+        async || tokio::time::timeout(A_WHILE, lines.next_line()).await.unwrap().unwrap().unwrap();
+    assert_eq!(next().await, "no alerts");
+    app.alerts(&json!([alert(&json!({"alertname": "x"}))])).await;
+    assert!(next().await.starts_with("FINGERPRINT"));
+    app.stop().await;
 }

@@ -113,7 +113,10 @@ async fn strangers_keep_no_webhook_out() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     std::fs::write(&file, "s3cret").unwrap();
-    let app = TestApp::with(move |config| config.webhook.bearer_file = Some(file)).await;
+    let app = TestApp::with(move |config| {
+        config.webhook.auth = quorate::config::WebhookAuth::Bearer(file);
+    })
+    .await;
     let mut strangers = Vec::new();
     for _ in 0..600 {
         strangers.push(unfinished(&app, "/api/v1/webhook").await);

@@ -3,12 +3,16 @@
 
 mod api;
 mod app;
+mod auth;
 mod child;
 mod cli;
 mod crowd;
 mod deploy;
+mod documents;
+mod notices;
 mod reload;
 mod roles;
+mod senders;
 mod serve;
 mod store;
 mod stream;

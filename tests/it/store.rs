@@ -43,6 +43,23 @@ async fn verb(verb: &str, dir: &Path) -> crate::app::Ended {
 }
 
 #[tokio::test]
+async fn a_backup_has_what_stands_in_the_log_of_a_running_server_and_overwrites_nothing() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    filled(dir.path(), 3).await;
+    let (store, stream) =
+        (open_embedded(dir.path(), "1.0.0").unwrap(), StreamName::Cluster("c1".into()));
+    let append = Append { stream, expected_n: 3, fence: Fence(1), entries: vec![pause("last")] };
+    store.commit(Batch { appends: vec![append], ..Batch::default() }).await.unwrap();
+    let to = other.path().join("copy");
+    let backup = ["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()];
+    let made = said(&backup, &[]).await;
+    assert_eq!(made.code, 0, "{made:?}");
+    assert_eq!(said(&backup, &[]).await.code, 1);
+    assert_eq!(verb("export", &to).await.stdout, verb("export", dir.path()).await.stdout);
+    assert_eq!(verb("check", &to).await.code, 0);
+}
+
+#[tokio::test]
 async fn a_sound_store_is_checked_with_0_also_beside_its_server() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path(), 3).await;

@@ -13,7 +13,7 @@ use crate::app::{TestApp, alert, repository, send, webhook};
 
 const PATH: &str = "/api/v1/webhook";
 
-async fn metric(app: &TestApp, series: &str) -> f64 {
+pub(crate) async fn metric(app: &TestApp, series: &str) -> f64 {
     let page = app.get("/metrics").await.text;
     let line = page.lines().find(|line| line.starts_with(&format!("{series} ")));
     line.unwrap_or_else(|| panic!("no {series} in\n{page}"))
@@ -99,7 +99,7 @@ async fn a_bad_alert_is_named_and_the_good_ones_of_its_body_are_kept() {
         (json!("text"), "labels"),
         (json!({"status": "firing", "startsAt": "2026-11-21T03:37:48Z"}), "labels"),
         (
-            json!({"status": "firing", "labels": {"a": 1}, "startsAt": "2026-11-21T03:37:48Z"}),
+            json!({"status": "firing", "labels": {"a": [1]}, "startsAt": "2026-11-21T03:37:48Z"}),
             "labels",
         ),
         (json!({"status": "firing", "labels": {}, "startsAt": "2026-11-21T03:37:48Z"}), "labels"),
@@ -126,7 +126,6 @@ async fn a_bad_alert_is_named_and_the_good_ones_of_its_body_are_kept() {
 async fn what_is_no_delivery_of_alertmanager_is_refused_with_what_is_missing() {
     let app = TestApp::start().await;
     for (body, part) in [
-        (json!({"version": "1", "alerts": [], "orgId": 1}), "Grafana"),
         (json!({"version": "3", "alerts": []}), "\"3\""),
         (json!({"text": "a custom payload"}), "`version`"),
         (json!({"version": "4"}), "`alerts`"),
@@ -246,32 +245,6 @@ async fn a_header_that_never_ends_is_cut_off() {
     let mut rest = Vec::new();
     let cut = tokio::time::timeout(Duration::from_secs(40), stream.read_to_end(&mut rest)).await;
     assert!(cut.is_ok(), "the connection is still open");
-    app.stop().await;
-}
-
-#[tokio::test]
-async fn the_bearer_token_is_asked_for_and_follows_its_file() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("token");
-    fs::write(&file, "s3cret\n").unwrap();
-    let path = file.clone();
-    let app = TestApp::with(move |config| config.webhook.bearer_file = Some(path)).await;
-    let body = webhook(&json!([alert(&json!({"alertname": "x"}))]));
-    let post = |token: Option<&str>| {
-        let request = app.request(Method::POST, PATH).json(&body);
-        send(match token {
-            Some(token) => request.bearer_auth(token),
-            None => request,
-        })
-    };
-    for wrong in [None, Some("wrong"), Some("s3cret2"), Some("")] {
-        let answer = post(wrong).await;
-        assert_eq!((answer.code, answer.error()), (401, "unauthorized"), "{wrong:?}");
-    }
-    assert_eq!(post(Some("s3cret")).await.code, 200);
-    fs::write(&file, "another one").unwrap();
-    assert_eq!(post(Some("s3cret")).await.code, 401);
-    assert_eq!(post(Some("another one")).await.code, 200);
     app.stop().await;
 }
 

@@ -41,6 +41,7 @@ mod losses;
 mod members;
 mod moved;
 mod nodes;
+mod notices;
 mod old_members;
 mod others;
 mod outages;

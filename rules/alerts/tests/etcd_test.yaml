@@ -37,6 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: kube-etcd, namespace: kube-system, endpoint: metrics}
             exp_annotations:
+              runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdinsufficientmembers
               summary: etcd has too few members for a quorum.
               description: >-
                 kube-etcd: only 1 member(s) answer. Try to bring the others back with their data
@@ -122,8 +123,8 @@ tests:
   - name: quorate asks for a person when a run is parked, waits for approval, or may have lost data
     interval: 30s
     input_series:
-      - {series: 'quorate_runs_in_state{instance="q", state="parked"}', values: '0x4 1x16'}
-      - {series: 'quorate_runs_in_state{instance="q", state="awaiting_approval"}', values: '0x4 1x16'}
+      - {series: 'quorate_runs_waiting{instance="q", cluster="prod", state="parked"}', values: '0x4 1x16'}
+      - {series: 'quorate_runs_waiting{instance="q", cluster="prod", state="awaiting_approval"}', values: '0x4 1x16'}
       - {series: 'quorate_runs_in_state{instance="q", state="running"}', values: '1x20'}
       - {series: 'quorate_data_loss_possible{instance="q", cluster="prod"}', values: '0x4 1x16'}
       - {series: 'quorate_last_alert_timestamp_seconds{instance="q"}', values: '0+30x20'}
@@ -134,9 +135,9 @@ tests:
       - expr: ALERTS{alertname=~"Quorate.*", alertstate="firing", severity!="none"}
         eval_time: 5m
         exp_samples:
-          - labels: 'ALERTS{alertname="QuorateRunParked", alertstate="firing", instance="q", state="parked", severity="critical"}'
+          - labels: 'ALERTS{alertname="QuorateRunParked", alertstate="firing", cluster="prod", instance="q", state="parked", severity="critical"}'
             value: 1
-          - labels: 'ALERTS{alertname="QuorateApprovalWaiting", alertstate="firing", instance="q", state="awaiting_approval", severity="critical"}'
+          - labels: 'ALERTS{alertname="QuorateApprovalWaiting", alertstate="firing", cluster="prod", instance="q", state="awaiting_approval", severity="critical"}'
             value: 1
           - labels: 'ALERTS{alertname="QuorateDataLossOpen", alertstate="firing", instance="q", cluster="prod", severity="warning"}'
             value: 1
@@ -318,3 +319,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="QuorateBackupOld", cluster="old"}', value: 1}
           - {labels: '{alertname="QuorateDrillFailed", cluster="new", step="room_enough"}', value: 1}
+
+  - name: a cluster whose heartbeat ends is told of, also across a restart of quorate, and one that was taken out is not
+    interval: 1m
+    input_series:
+      - {series: 'quorate_last_heartbeat_timestamp_seconds{cluster="heard"}', values: '0+60x40'}
+      - {series: 'quorate_last_heartbeat_timestamp_seconds{cluster="deaf"}', values: '0+60x4 stale'}
+      - {series: 'quorate_last_heartbeat_timestamp_seconds{cluster="gone"}', values: '0+60x4 stale'}
+      - {series: 'quorate_cluster_verdict{cluster="heard"}', values: '1x40'}
+      - {series: 'quorate_cluster_verdict{cluster="deaf"}', values: '1x40'}
+      - {series: 'quorate_incidents_escalated{cluster="heard", response="a"}', values: '1x40'}
+      - {series: 'quorate_incidents_escalated{cluster="deaf", response="a"}', values: '0x40'}
+    promql_expr_test:
+      - expr: ALERTS{alertname=~"QuorateClusterDeaf|QuorateEscalated", alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="QuorateClusterDeaf", alertstate="firing", cluster="deaf", severity="critical"}', value: 1}
+          - {labels: 'ALERTS{alertname="QuorateEscalated", alertstate="firing", cluster="heard", response="a", severity="critical"}', value: 1}

@@ -1,8 +1,12 @@
 //! Diagnostics for people (code frames), for editors and logs (one line each), for programs (JSON).
 
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
+use serde_json::{Value as Json, json};
 
-use crate::domain::rules::diagnostic::{Diagnostic, Severity};
+use crate::domain::rules::{
+    codes,
+    diagnostic::{Diagnostic, Severity},
+};
 
 /// How diagnostics are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +18,8 @@ pub enum Format {
     Concise,
     /// One JSON array.
     Json,
+    /// SARIF 2.1.0, which code review tools show beside the lines.
+    Sarif,
 }
 
 /// Prints all diagnostics. `text_of` gives the text of a file by its name; `colour` is for
@@ -34,7 +40,24 @@ pub fn diagnostics<'t>(
             let json = serde_json::to_string_pretty(found);
             json.expect("strings and numbers always have a JSON form") + "\n"
         }
+        Format::Sarif => format!("{:#}\n", sarif(found)),
     }
+}
+
+fn sarif(found: &[Diagnostic]) -> Json {
+    let results = found.iter().map(|one| {
+        let text = one.help.iter().fold(one.message.clone(), |text, help| format!("{text} ({help})"));
+        let uri = one.file.trim_start_matches("./").replace('%', "%25").replace(' ', "%20");
+        let region = json!({"startLine": one.line, "startColumn": one.column});
+        let place = json!({"physicalLocation": {"artifactLocation": {"uri": uri}, "region": region}});
+        json!({"ruleId": one.id, "level": one.severity, "message": {"text": text}, "locations": [place]})
+    });
+    let rules = codes::ALL
+        .iter()
+        .map(|code| json!({"id": code.id, "shortDescription": {"text": code.about}}));
+    let tool = json!({"driver": {"name": "quorate", "rules": rules.collect::<Json>()}});
+    let run = json!({"tool": tool, "columnKind": "unicodeCodePoints", "results": results.collect::<Json>()});
+    json!({"version": "2.1.0", "runs": [run]})
 }
 
 /// Prints so many diagnostics as code frames, errors first where there are more, and how many are left.

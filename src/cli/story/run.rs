@@ -6,8 +6,13 @@ use crate::http::views::{AskView, EntryView, RunView, StepView};
 /// Most lines shown of what a script said before it failed: half a screen.
 const SAID_LINES: usize = 12;
 
-pub(in crate::cli) fn text(view: &RunView) -> String {
+/// Of a run that asks only what its question needs, unless it is wanted in `full`.
+pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
     let mut page = Page::default();
+    if let Some(ask) = view.ask.as_ref().filter(|ask| ask.open && !full) {
+        question(view, ask, &mut page);
+        return page.text;
+    }
     page.head(&format!("run {}", view.id));
     facts(view, &mut page);
     if !view.steps.is_empty() {
@@ -152,7 +157,46 @@ fn ask(view: &RunView, ask: &AskView, page: &mut Page) {
     for command in &ask.commands {
         page.field("will run", command);
     }
+    answers(view, ask, page);
+}
+
+fn answers(view: &RunView, ask: &AskView, page: &mut Page) {
     page.field("expires", format!("{}: then it is taken back", at(ask.until)));
     page.line(format!("yes:  quorate approve {} --digest {} --reason …", view.id, ask.digest));
     page.line(format!("no:   quorate deny {} --reason …", view.id));
+}
+
+/// What whoever is woken has to weigh, first; then what a yes sets off.
+fn question(view: &RunView, ask: &AskView, page: &mut Page) {
+    page.head(&format!("{} on {} asks: may it go on?", view.playbook, view.cluster));
+    page.maybe("asks as", ask.why.as_ref());
+    for line in &ask.evidence {
+        page.field("evidence", line);
+    }
+    for note in view.steps.iter().filter_map(StepView::note).flat_map(str::lines) {
+        page.field("note", note);
+    }
+    page.maybe("survivor", ask.survivor.as_ref().map(ToString::to_string));
+    if let Some(expected) = &ask.loss {
+        loss::bounds("loss", expected, page);
+        if expected.upper != Some(0) {
+            page.field(
+                "instead",
+                "nothing is lost if a majority comes back with its data: say no while that can be",
+            );
+        }
+    }
+    answers(view, ask, page);
+    page.head("a yes runs (`--full` shows the checks between, and the steps so far)");
+    let last =
+        view.steps.iter().find(|step| step.irreversible).map(|step| format!("# {}: ", step.path));
+    for command in &ask.commands {
+        if last.as_ref().is_some_and(|last| command.starts_with(last)) {
+            page.line("======== point of no return: what follows is not taken back ========");
+        }
+        // a comment stays where the commands below it depend on it, and so do the lines of a diff
+        if !command.starts_with("# ") || command.starts_with("#  ") || command.contains(" (when ") {
+            page.line(command);
+        }
+    }
 }

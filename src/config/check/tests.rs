@@ -115,8 +115,7 @@ fn a_configuration_opens_with_the_rules_beside_it() {
     let opened = open(Some(&file), folder.path(), &catalogue());
     assert!(opened.valid.is_none());
     let ids: Vec<_> = opened.checked.found.iter().map(|found| found.id).collect();
-    let rungs: usize = rules.responses.values().map(|response| response.ladder.len()).sum();
-    assert_eq!(ids, [vec!["Q008"], vec!["Q301"; rungs]].concat());
+    assert_eq!(ids, ["Q404"], "one mistake is one problem");
 
     let plain = open(None, folder.path(), &catalogue()).valid.unwrap();
     assert!(plain.0.rules.is_empty() && plain.1.responses.is_empty());

@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::{Loaded, load};
 use crate::{
-    config::Config,
+    config::{Config, WebhookAuth},
     domain::{
         inventory::{ArgsBy, HostService, Kubernetes, LossBudget, Mode, Service, Unit},
         rules::response::Role,
@@ -88,7 +88,7 @@ fn an_empty_configuration_is_refused_and_an_empty_map_has_the_defaults() {
     assert!(check("# nothing\n", &[("Q103", 1, 1)]).is_none());
     let config = check("{}\n", &[]).unwrap();
     assert_eq!(config.listen.to_string(), "127.0.0.1:9912");
-    assert!(config.clusters.is_empty() && config.webhook.bearer_file.is_none());
+    assert!(config.clusters.is_empty() && config.webhook.auth == WebhookAuth::None);
     assert_eq!((config.webhook.max_body, config.webhook.bodies_max), (10 << 20, 64 << 20));
     let large = check("webhook: {max_body: 100MiB}\n", &[]).unwrap().webhook;
     assert_eq!(large.bodies_max, large.max_body);
@@ -97,8 +97,12 @@ fn an_empty_configuration_is_refused_and_an_empty_map_has_the_defaults() {
 #[test]
 fn keys_are_known_and_those_to_come_are_told_as_such() {
     first("lisen: x", &[("Q101", 1, 1)]);
-    first("tls: {}", &[("Q108", 1, 1)]);
-    first("notify: {}", &[("Q108", 1, 1)]);
+    first(
+        "notify: {alertmanager: true, webhook: {url_file: token}, pagerduty: {routing_key_file: token}}",
+        &[],
+    );
+    first("notify: {webhook: {url_file: tokn}}", &[("Q404", 1, 30)]);
+    first("rules: [token, rulez]", &[("Q404", 1, 16)]);
     with(
         "    mode: auto",
         "    kubernetes: {}\n    maintenance: []",
@@ -260,7 +264,6 @@ fn only_loopback_may_be_open() {
     with("127.0.0.1:0", &beyond("{auth: none}"), &[]);
     with("127.0.0.1:0", &beyond("{auth: {bearer_file: token}}"), &[]);
     with("127.0.0.1:0", &beyond("{auth: {bearer_file: tokn}}"), &[("Q404", 3, 31)]);
-    first("webhook: {auth: {hmac: {}}}", &[("Q102", 1, 17), ("Q108", 1, 18)]);
 }
 
 #[test]
@@ -397,4 +400,18 @@ fn a_service_of_a_host_is_a_unit_or_a_manifest_and_no_member() {
         let id = if hostile.starts_with('/') { "Q408" } else { "Q105" };
         with(&format!("{{kubelet: '{hostile}'}}"), &[id]);
     }
+}
+
+#[test]
+fn the_webhook_has_one_way_in_and_certificates_need_both_keys() {
+    let tls = "tls: {cert_file: token, key_file: token, client_ca_file: token}";
+    first(&format!("{tls}\nwebhook: {{auth: mtls}}"), &[]);
+    first(tls, &[("Q411", 1, 58)]);
+    first("webhook: {auth: mtls}", &[("Q102", 1, 17)]);
+    first("tls: {cert_file: token}", &[("Q102", 1, 6)]);
+    first("webhook: {auth: {basic: {username: am, password_file: token}}}", &[]);
+    first("webhook: {auth: {hmac: {secret_file: token}}}", &[]);
+    first("webhook: {auth: {hmac: {secret_file: token}, bearer_file: token}}", &[("Q102", 1, 17)]);
+    first("webhook: {auth: {}}", &[("Q102", 1, 17)]);
+    first("webhook: {auth: {hmac: {}}}", &[("Q102", 1, 24)]);
 }

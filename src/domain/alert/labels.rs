@@ -172,9 +172,6 @@ pub struct Matchers {
     text: String,
 }
 
-/// Limit of one compiled pattern, as for expressions: a pattern from a file cannot eat the memory.
-const PATTERN_BYTES_MAX: usize = 64 << 10;
-
 impl Matchers {
     /// Reads the braces form. The error says what is wrong and at which byte.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
@@ -293,12 +290,8 @@ impl Cursor<'_> {
         let start = self.at;
         let value = self.quoted()?;
         let test = if *is_pattern {
-            let anchored = format!("^(?:{value})$");
-            let built = regex::RegexBuilder::new(&anchored).size_limit(PATTERN_BYTES_MAX).build();
-            Test::Pattern(built.map_err(|error| {
-                let line = error.to_string().lines().last().unwrap_or("bad pattern").to_owned();
-                MatcherError { message: line, at: start }
-            })?)
+            let compiled = super::pattern::compile(&value);
+            Test::Pattern(compiled.map_err(|message| MatcherError { message, at: start })?)
         } else {
             Test::Equal(value)
         };
@@ -401,6 +394,5 @@ mod tests {
         ] {
             assert_eq!(Matchers::parse(text).unwrap_err().at, at, "{text}");
         }
-        assert!(Matchers::parse(r#"{a=~"(\\w{80}){80}"}"#).is_err());
     }
 }

@@ -10,6 +10,7 @@ mod incoming;
 mod known;
 pub mod labels;
 mod packed;
+mod pattern;
 mod places;
 mod room;
 mod row;

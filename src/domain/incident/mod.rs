@@ -393,14 +393,17 @@ impl Incident {
         self.runs.last().is_some_and(|(.., outcome)| outcome.is_none())
     }
 
+    /// Whether quorate has given up on it, and calls a person.
+    pub fn is_escalated(&self) -> bool {
+        self.standing.as_ref().is_some_and(|standing| standing.action == "escalate")
+    }
+
     /// What it is called when it closes healthy.
     pub fn outcome(&self) -> Closed {
         let repaired = self.runs.iter().any(|(.., outcome)| *outcome == Some(Outcome::Succeeded));
-        let escalated =
-            self.standing.as_ref().is_some_and(|standing| standing.action == "escalate");
         match (repaired, self.was_confirmed) {
             (true, _) => Closed::Recovered,
-            (false, true) if escalated => Closed::Escalated,
+            (false, true) if self.is_escalated() => Closed::Escalated,
             (false, true) => Closed::RecoveredByItself,
             (false, false) => Closed::NotConfirmed,
         }

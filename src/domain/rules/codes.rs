@@ -68,6 +68,7 @@ codes! {
     VERIFY_MISSING "Q219" Error "A playbook destroys something and does not verify its end.";
     SHOWS_TOO_LITTLE "Q220" Error "The loss of data is approved without seeing evidence, loss and commands.";
     NOT_IN_PARALLEL "Q221" Error "A question inside a parallel loop.";
+    UNUSED_PARAM "Q222" Warning "A parameter that no step reads.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";
@@ -75,6 +76,10 @@ codes! {
     BAD_WITH "Q304" Error "`with` does not fit the playbook's parameters.";
     QUARANTINE_ALONE "Q305" Warning "A quarantine without `inhibits` blocks nothing.";
     UNASKED_DESTROYS "Q306" Error "A rung may run unasked, and its playbook destroys something.";
+    INHIBITS_CIRCLE "Q307" Error "Responses that inhibit each other in a circle: none of them would ever act.";
+    DEAD_RUNG "Q308" Warning "A rung whose condition is never true.";
+    DEAD_SIGNAL "Q309" Warning "A signal that no rule of the given Prometheus files can produce.";
+    LATE_SIGNAL "Q310" Warning "An alert that waits for longer than its response remembers the others.";
     // The configuration.
     UNKNOWN_HOST "Q401" Error "A member's host is not among the cluster's hosts.";
     NOT_UNIQUE "Q402" Error "A name or URL is used twice.";
@@ -92,6 +97,7 @@ codes! {
     NO_WRITE_RATE "Q415" Warning "Nothing bounds a loss in revisions, so every loss is outside the budget.";
     BAD_KUBECONFIG "Q416" Error "A kubeconfig that leads to no cluster.";
     LOOKS_TOO_SLOW "Q417" Warning "A look may take longer than a response lets pass between two.";
+    NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
 }
 
 #[cfg(test)]
@@ -113,6 +119,7 @@ mod tests {
             include_str!("tests/responses.rs"),
             include_str!("../../config/load/tests.rs"),
             include_str!("../../config/check/tests.rs"),
+            include_str!("../../config/lints/tests.rs"),
         ];
         let shown = |id: &str| cases.iter().any(|text| text.contains(&format!("\"{id}\"")));
         let missing: Vec<&str> = ALL.iter().map(|code| code.id).filter(|id| !shown(id)).collect();

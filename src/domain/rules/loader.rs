@@ -30,7 +30,7 @@ use super::{
         read::{Sink, suggest},
     },
 };
-use crate::domain::base::id::PlaybookName;
+use crate::domain::base::id::{PlaybookName, ResponseName};
 
 /// Reads all files, `(name, text)` each, and checks them together.
 ///
@@ -47,12 +47,29 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     for (file, response, places) in &loader.responses {
         loader.across(response, places, &mut sinks[*file]);
     }
-    let found = sinks.into_iter().flat_map(Sink::finish).collect();
+    let found = without_follow_ups(sinks.into_iter().flat_map(Sink::finish).collect(), files);
     let responses = loader
         .responses
         .into_iter()
         .map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
     (Rules { responses: responses.collect(), playbooks: loader.callees.read }, found)
+}
+
+/// What a file names that is no YAML is not told to be missing everywhere else.
+fn without_follow_ups(mut found: Vec<Diagnostic>, files: &[(String, String)]) -> Vec<Diagnostic> {
+    let broken = [codes::NOT_YAML.id, codes::TAG.id, codes::FLOW_TEMPLATE.id];
+    let broken: BTreeSet<_> =
+        found.iter().filter(|one| broken.contains(&one.id)).map(|one| one.file.clone()).collect();
+    let texts = files.iter().filter(|(name, _)| broken.contains(name)).map(|(_, text)| text);
+    let named = texts.flat_map(|text| text.split("name:").skip(1)).filter_map(|rest| {
+        rest.split(|c: char| c.is_whitespace() || ",}\"'".contains(c)).find(|word| !word.is_empty())
+    });
+    let named: Vec<String> = named.map(|name| format!("`{name}`")).collect();
+    let missing = [codes::UNKNOWN_PLAYBOOK.id, codes::UNKNOWN_RESPONSE.id];
+    found.retain(|one| {
+        !missing.contains(&one.id) || !named.iter().any(|name| one.message.contains(name))
+    });
+    found
 }
 
 fn yaml(text: &str, sink: &mut Sink<'_>) -> Vec<Document> {
@@ -161,6 +178,20 @@ impl<'d> Loader<'d> {
         names.map(|(_, name)| name.as_str()).collect()
     }
 
+    /// A response, those that it inhibits, and so on.
+    fn inhibited_from<'s>(&'s self, first: &'s ResponseName) -> BTreeSet<&'s ResponseName> {
+        let (mut all, mut open) = (BTreeSet::from([first]), vec![first]);
+        while let Some(name) = open.pop() {
+            let found = self.responses.iter().filter(|(_, response, _)| response.name == *name);
+            open.extend(
+                found
+                    .flat_map(|(_, response, _)| &response.inhibits)
+                    .filter(|next| all.insert(next)),
+            );
+        }
+        all
+    }
+
     /// What a response says about other documents.
     fn across(&self, response: &Response, places: &Places, sink: &mut Sink<'_>) {
         let responses = self.known(true);
@@ -169,6 +200,15 @@ impl<'d> Loader<'d> {
                 let message = format!("there is no response `{name}`");
                 let help = suggest(name.as_str(), &responses);
                 sink.push(&codes::UNKNOWN_RESPONSE, place, message, help);
+            } else if self.inhibited_from(name).contains(&response.name) {
+                let message =
+                    format!("`{name}` inhibits `{}` in turn, or is that itself", response.name);
+                sink.add_help(
+                    &codes::INHIBITS_CIRCLE,
+                    place,
+                    message,
+                    "let only the more urgent one inhibit the other",
+                );
             }
         }
         if let Some(place) = places.quarantine.as_ref().filter(|_| response.inhibits.is_empty()) {

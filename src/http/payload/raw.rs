@@ -7,6 +7,8 @@ use serde::{
     de::{Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
 };
 
+use crate::http::error::shown;
+
 /// Alerts in one body. Alertmanager groups of that size are a broken `group_by`; 10 MiB hold a few
 /// more than this.
 pub(in crate::http) const ALERTS_MAX: usize = 10_000;
@@ -47,13 +49,16 @@ pub(super) struct RawLabels<'a> {
     pub(super) pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     pub(super) count: usize,
     pub(super) bytes: usize,
-    pub(super) wrong: Option<&'static str>,
+    pub(super) wrong: Option<String>,
 }
 
-/// Any JSON value of which only texts and whole numbers matter.
+/// Any JSON value, of which lists and objects do not matter.
 pub(super) enum Scalar<'a> {
     Text(Cow<'a, str>),
     Number(u64),
+    /// Any other number, or a boolean, as it is written.
+    Word(String),
+    Null,
     Other,
 }
 
@@ -61,14 +66,14 @@ impl<'a> Scalar<'a> {
     pub(super) fn text(self) -> Option<Cow<'a, str>> {
         match self {
             Self::Text(text) => Some(text),
-            Self::Number(_) | Self::Other => None,
+            Self::Number(_) | Self::Word(_) | Self::Null | Self::Other => None,
         }
     }
 
     pub(super) fn number(&self) -> u64 {
         match self {
             Self::Number(number) => *number,
-            Self::Text(_) | Self::Other => 0,
+            Self::Text(_) | Self::Word(_) | Self::Null | Self::Other => 0,
         }
     }
 }
@@ -109,7 +114,19 @@ impl<'de> Visitor<'de> for ScalarVisitor {
         Ok(Scalar::Number(number))
     }
 
-    pass_over!(Scalar::Other; visit_bool bool, visit_i64 i64, visit_f64 f64);
+    fn visit_i64<E>(self, number: i64) -> Result<Self::Value, E> {
+        Ok(Scalar::Word(number.to_string()))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Self::Value, E> {
+        Ok(Scalar::Word(number.to_string()))
+    }
+
+    fn visit_bool<E>(self, flag: bool) -> Result<Self::Value, E> {
+        Ok(Scalar::Word(flag.to_string()))
+    }
+
+    pass_over!(Scalar::Null;);
 
     fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
         pass_seq(seq).map(|()| Scalar::Other)
@@ -138,10 +155,7 @@ struct Key<'a>(Cow<'a, str>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for Key<'a> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        match from.deserialize_any(ScalarVisitor)? {
-            Scalar::Text(text) => Ok(Self(text)),
-            Scalar::Number(_) | Scalar::Other => Ok(Self(Cow::Borrowed(""))),
-        }
+        Ok(Self(from.deserialize_any(ScalarVisitor)?.text().unwrap_or_default()))
     }
 }
 
@@ -270,28 +284,36 @@ impl<'de> Visitor<'de> for LabelsVisitor {
         let mut labels = RawLabels { pairs: Vec::with_capacity(16), ..RawLabels::default() };
         while let Some((Key(name), value)) = map.next_entry::<Key<'de>, Scalar<'de>>()? {
             labels.count += 1;
-            match value {
-                Scalar::Text(_) if name.is_empty() => labels.wrong = Some("a name is empty"),
-                Scalar::Text(text) => {
-                    labels.bytes += name.len() + text.len();
-                    if labels.count <= LABELS_MAX && labels.bytes <= LABELS_BYTES_MAX {
-                        labels.pairs.push((name, text));
-                    }
+            // forwarders send ports as numbers, and what they lack as null
+            let text = match value {
+                Scalar::Text(text) => text,
+                Scalar::Number(number) => number.to_string().into(),
+                Scalar::Word(word) => word.into(),
+                Scalar::Null => continue,
+                Scalar::Other => {
+                    labels.wrong =
+                        Some(format!("{:?} is a list or an object, not a text", shown(&name)));
+                    continue;
                 }
-                Scalar::Number(_) | Scalar::Other => labels.wrong = Some(NO_LABELS),
+            };
+            labels.bytes += name.len() + text.len();
+            if name.is_empty() {
+                labels.wrong = Some("a name is empty".into());
+            } else if labels.count <= LABELS_MAX && labels.bytes <= LABELS_BYTES_MAX {
+                labels.pairs.push((name, text));
             }
         }
         Ok(labels)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
-        pass_seq(seq).map(|()| RawLabels { wrong: Some(NO_LABELS), ..RawLabels::default() })
+        pass_seq(seq).map(|()| RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() })
     }
 
     fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
-        Ok(RawLabels { wrong: Some(NO_LABELS), ..RawLabels::default() })
+        Ok(RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() })
     }
 
-    pass_over!(RawLabels { wrong: Some(NO_LABELS), ..RawLabels::default() };
+    pass_over!(RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() };
         visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64);
 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::{ALERTS_MAX, Delivery, LABELS_MAX, parse};
+use super::{ALERTS_MAX, Delivery, LABELS_MAX, parse, parse_posted};
 use crate::domain::{alert::Incoming, base::time::Time};
 
 const NOW: Time = Time(1_795_000_000_000);
@@ -49,6 +49,33 @@ fn unknown_fields_escapes_and_repeated_keys_are_no_trouble() {
             .replace("\\n", "\n")
     );
     assert!(delivery.alerts[0].firing);
+}
+
+#[test]
+fn what_forwarders_make_of_labels_and_ends_spoils_nothing() {
+    let alert = |labels, status, end| {
+        one(
+            &json!({"status": status, "labels": labels, "startsAt": "2026-11-21T03:37:48Z", "endsAt": end}),
+        )
+    };
+    let labels = json!({"a": "b", "pod": null, "port": 2379, "on": true, "share": -0.5});
+    let read = alert(&labels, "firing", json!(null)).unwrap();
+    assert_eq!(read.labels.to_string(), r#"{a="b", on="true", port="2379", share="-0.5"}"#);
+    for end in ["9999-12-31T23:59:59Z", "+292277026596-12-04T15:30:07Z"] {
+        assert!(alert(&labels, "firing", json!(end)).unwrap().firing);
+        assert_eq!(alert(&labels, "resolved", json!(end)).unwrap().ends_at, Some(NOW));
+    }
+    let (_, why) = alert(&json!({"ports": [1]}), "firing", json!(null)).unwrap_err();
+    assert!(why.starts_with("\"ports\" is a list"), "{why}");
+}
+
+#[test]
+fn an_alert_that_is_posted_as_to_an_alertmanager_fires_until_its_end() {
+    let ends = [json!(null), json!(Time(NOW.0 + 1)), json!(Time(NOW.0 - 1))];
+    let body = json!(ends.map(|end| json!({"labels": {"a": "b"}, "endsAt": end}))).to_string();
+    let read = parse_posted(body.as_bytes(), NOW).unwrap().checked().unwrap().alerts;
+    let read: Vec<_> = read.iter().map(|alert| (alert.firing, alert.starts_at.0 - NOW.0)).collect();
+    assert_eq!(read, [(true, 0), (true, 0), (false, -1)]);
 }
 
 #[test]

@@ -127,6 +127,9 @@ pub struct AlertView {
     /// All clusters it matches, where those are several: then it is about none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ambiguous: Vec<ClusterName>,
+    /// The responses that have a signal for it.
+    #[serde(default)]
+    pub responses: Vec<String>,
 }
 
 impl AlertView {
@@ -137,7 +140,11 @@ impl AlertView {
             Owner::Unmatched => (None, Vec::new()),
             Owner::Ambiguous(clusters) => (None, clusters),
         };
+        let settings = state.settings();
+        let responses = settings.rules.responses.values();
+        let responses = responses.filter(|one| one.signals_of(&alert.labels).next().is_some());
         Self {
+            responses: responses.map(|one| one.name.to_string()).collect(),
             fingerprint: format!("{:016x}", alert.fingerprint()),
             state: if alert.firing { "firing" } else { "resolved" }.into(),
             silenced: alert.silenced,

@@ -4,7 +4,11 @@
 //! entry means. The one thing to know: what cannot be read is told as a hole, and reading goes on
 //! behind it.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fs::{DirBuilder, File},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+};
 
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Row, config::DbConfig};
 
@@ -60,6 +64,20 @@ impl Inspection {
     /// Where the database is.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Writes all that is committed now into a folder that is not there yet.
+    pub fn copy_to(&self, dir: &Path) -> Result<(), StoreError> {
+        let failed =
+            |source| StoreError::Open { path: dir.into(), source: std::sync::Arc::new(source) };
+        DirBuilder::new().mode(0o700).create(dir).map_err(failed)?;
+        let copy = dir.join(FILE);
+        let file =
+            File::options().write(true).create_new(true).mode(0o600).open(&copy).map_err(failed)?;
+        self.conn
+            .execute("VACUUM INTO ?1", [copy.to_string_lossy()])
+            .map_err(|error| unusable(&copy, error))?;
+        file.sync_all().map_err(failed)
     }
 
     /// What is wrong with the file as a whole.

@@ -12,6 +12,7 @@ mod table;
 mod tests;
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, PoisonError},
     time::Duration,
 };
@@ -39,7 +40,10 @@ pub use self::{
 };
 
 /// The content type of [`Metrics::render`].
-pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// The content type of [`Metrics::render_classic`].
+pub const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Up to so many clusters all their series exist from the start. Each has about a hundred: of
 /// thousands of clusters the page would be a hundred megabytes of zeros, at every scrape.
@@ -142,6 +146,11 @@ impl Metrics {
         self.events.alerts_unmatched.inc_by(count);
     }
 
+    /// Counts alerts that fire under a name that no response listens to.
+    pub fn alerts_unheard(&self, count: u64) {
+        self.events.alerts_unheard.inc_by(count);
+    }
+
     /// Counts an alert whose subject was not taken, or opened no incident, for there are too many.
     pub fn subject_refused(&self, cluster: &ClusterName, response: &ResponseName) {
         let labels = labels!(cluster: cluster, response: response);
@@ -232,12 +241,32 @@ impl Metrics {
         }
     }
 
-    /// The page, in the format of [`CONTENT_TYPE`].
+    /// The page, in the format of [`OPEN_METRICS`].
     pub fn render(&self) -> String {
         let mut page = String::with_capacity(64 << 10);
         text::encode(&mut page, &self.registry).expect("writing to a string cannot fail");
         // the encoder writes `inf`; line ends within label values are escaped, so this is a value
         if page.contains(" inf\n") { page.replace(" inf\n", " +Inf\n") } else { page }
+    }
+
+    /// The page in Prometheus' own format: there a counter is called as its samples are, and nothing marks the end.
+    pub fn render_classic(&self) -> String {
+        let page = self.render();
+        let counters =
+            page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter"));
+        let counters: BTreeSet<&str> = counters.collect();
+        let mut classic = String::with_capacity(page.len());
+        for line in page.split_inclusive('\n') {
+            let mut words = line.splitn(4, ' ');
+            match [words.next(), words.next(), words.next(), words.next()] {
+                [Some("#"), Some("UNIT" | "EOF\n"), ..] => {}
+                [Some("#"), Some(what), Some(name), Some(rest)] if counters.contains(name) => {
+                    classic.extend(["# ", what, " ", name, "_total ", rest]);
+                }
+                _ => classic.push_str(line),
+            }
+        }
+        classic
     }
 
     /// Series of closed lists exist before anything happens.

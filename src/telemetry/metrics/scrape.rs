@@ -19,7 +19,7 @@ use super::{
 };
 use crate::domain::{
     base::{
-        id::{ClusterName, PlaybookName, ResponseName},
+        id::{ClusterName, MemberName, PlaybookName, ResponseName},
         time::Time,
     },
     etcd::warnings::Concern,
@@ -63,6 +63,14 @@ pub struct Scrape {
     pub nodes: Vec<(ClusterName, &'static str, u64)>,
     /// Stored runs by state.
     pub runs_in_state: Vec<(&'static str, u64)>,
+    /// The run of a cluster that waits for a person, by its state.
+    pub runs_waiting: Vec<(ClusterName, &'static str)>,
+    /// Open incidents that were escalated, one entry each.
+    pub escalated: Vec<(ClusterName, ResponseName)>,
+    /// Probes of members without an answer: which, and the cause.
+    pub probes_failed: Vec<(ClusterName, MemberName, &'static str, &'static str)>,
+    /// When the last heartbeat came, of the clusters that had one.
+    pub heartbeats: Vec<(ClusterName, Time)>,
     /// What is left of a grace.
     pub grace_remaining: Vec<(ClusterName, ResponseName, Duration)>,
     /// When the last alert came in; nothing is printed where none ever did.
@@ -123,6 +131,9 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
         zero(&mut to.repair_leftovers, labels!(cluster: cluster));
         zero(&mut to.data_loss_events, labels!(cluster: cluster));
         zero(&mut to.data_loss_window_seconds, labels!(cluster: cluster));
+        for state in ["awaiting_approval", "parked"] {
+            zero(&mut to.runs_waiting, labels!(cluster: cluster, state: state));
+        }
         for bound in BOUNDS {
             zero(&mut to.data_loss_revisions, labels!(cluster: cluster, bound: *bound));
         }
@@ -145,6 +156,7 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
             let of = || labels!(cluster: cluster, response: response);
             zero(&mut to.repair_backoff_until_timestamp_seconds, of());
             zero(&mut to.grace_remaining_seconds, of());
+            zero(&mut to.incidents_escalated, of());
             for phase in PHASES {
                 let labels = labels!(cluster: cluster, response: response, phase: *phase);
                 zero(&mut to.incidents_open, labels);
@@ -184,8 +196,29 @@ fn fill_schedule(to: &mut Scraped, from: &Scrape) {
     }
 }
 
+/// What people are called for.
+fn fill_calls(to: &mut Scraped, from: &Scrape) {
+    for (cluster, state) in &from.runs_waiting {
+        to.runs_waiting.insert(labels!(cluster: cluster, state: *state), 1.0);
+    }
+    for (cluster, response) in &from.escalated {
+        *to.incidents_escalated
+            .entry(labels!(cluster: cluster, response: response))
+            .or_default() += 1.0;
+    }
+    for (cluster, member, probe, cause) in &from.probes_failed {
+        let labels =
+            labels!(cluster: cluster, member: member.to_string(), probe: *probe, cause: *cause);
+        to.probe_failed.insert(labels, 1.0);
+    }
+    for (cluster, at) in &from.heartbeats {
+        to.last_heartbeat_timestamp_seconds.insert(labels!(cluster: cluster), seconds(*at));
+    }
+}
+
 fn fill(to: &mut Scraped, from: Scrape) {
     fill_schedule(to, &from);
+    fill_calls(to, &from);
     to.alerts_active.insert(Vec::new(), number(from.alerts_active));
     for (cluster, response, phase, count) in from.incidents_open {
         let labels = labels!(cluster: cluster, response: response, phase: phase);

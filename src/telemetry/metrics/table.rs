@@ -164,6 +164,8 @@ events! {
     alerts_refused: counter;
     /// Alerts that came in and match no cluster, or several
     alerts_unmatched: counter;
+    /// Alerts that came in firing, under a name that no response listens to
+    alerts_unheard: counter;
     /// Alerts that came in and could not be read
     alerts_invalid: counter;
     /// Alerts that the sender left out because the group was too large
@@ -241,6 +243,14 @@ scraped! {
     nodes: gauge;
     /// Runs that are stored, by state
     runs_in_state: gauge;
+    /// Runs that wait for a person, by cluster and state
+    runs_waiting: gauge;
+    /// Open incidents for which quorate has given up and calls a person
+    incidents_escalated: gauge;
+    /// 1 for each probe of a member that had no answer at the last look, with the cause
+    probe_failed: gauge;
+    /// When the last alert of a cluster that fires always came in, in seconds since the epoch
+    last_heartbeat_timestamp_seconds: gauge;
     /// Seconds until an incident's grace has passed; 0 if none runs
     grace_remaining_seconds: gauge;
     /// When the last alert came in, in seconds since the epoch

@@ -160,23 +160,11 @@ fn the_process_is_measured() {
     assert!(value("process_start_time_seconds ") > 1.6e9);
 }
 
-/// promtool reads the older text format only, where a counter is named with its suffix.
 #[test]
 fn promtool_finds_nothing() {
     let metrics = metrics();
     everything_happens(&metrics);
-    let counters: BTreeSet<_> =
-        rows().filter(|row| row.kind == "counter").map(|row| row.name).collect();
-    let mut page = String::new();
-    for line in metrics.render().lines() {
-        let mut words: Vec<_> = line.splitn(4, ' ').map(str::to_owned).collect();
-        if words[0] == "#" && words.len() == 4 {
-            let counter = counters.contains(&*words[2]) || words[2] == "process_cpu_seconds";
-            words[2].push_str(if counter { "_total" } else { "" });
-        }
-        page.push_str(&words.join(" "));
-        page.push('\n');
-    }
+    let page = metrics.render_classic();
     let mut promtool = Command::new("promtool");
     let promtool = promtool.args(["check", "metrics"]).stdin(Stdio::piped());
     let promtool = promtool.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -213,6 +201,8 @@ fn everything_happens(metrics: &Metrics) {
     metrics.config_loaded(Some(Time(1_700_000_000_123)));
     metrics.set_scrape(Box::new(|| Scrape {
         last_alert: Some(Time(1)),
+        heartbeats: vec![(prod(), Time(1))],
+        probes_failed: vec![(prod(), "m1".into(), "client", "timeout")],
         capability_ok: vec![(prod(), "tools", false)],
         data_loss_revisions: vec![(prod(), "upper", None)],
         schedule: vec![(prod(), "etcd-drill".into(), Duration::from_hours(1), routine())],

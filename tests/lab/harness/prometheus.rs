@@ -59,6 +59,12 @@ impl Wanted {
         self
     }
 
+    /// Sends alerts to what only acts as an Alertmanager.
+    pub(crate) fn alert_straight_to(mut self, url: &str) -> Self {
+        self.alertmanagers.push(url.to_owned());
+        self
+    }
+
     /// Starts it and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(self) -> Prometheus {

@@ -19,7 +19,8 @@ use crate::domain::{
         yaml::{
             Kind, Node, locate,
             read::{
-                Bounds, Fields, Names, Sink, boolean, count, duration, list, text, texts, word,
+                Bounds, Fields, Names, Sink, boolean, count, duration, head, list, text, texts,
+                word,
             },
         },
     },
@@ -175,6 +176,13 @@ fn signals(node: &Node, sink: &mut Sink<'_>) -> BTreeMap<String, Vec<Matchers>> 
 
 /// Alertmanager matchers in a text; the problem is placed inside it.
 pub fn matchers(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
+    if matches!(node.kind, Kind::Map(_)) {
+        let (message, at) =
+            ("matchers are a text, and this is a map", head(sink.text(), &node.span));
+        let help = "put the matchers in quotes: '{cluster=\"prod\"}'";
+        sink.add_help(&codes::WRONG_TYPE, &at, message, help);
+        return None;
+    }
     let source = text(node, sink)?;
     match Matchers::parse(source) {
         Ok(matchers) => Some(matchers),

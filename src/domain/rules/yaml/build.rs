@@ -239,7 +239,7 @@ impl Builder<'_> {
                 &codes::NOT_YAML,
                 at..end,
                 format!("this is not YAML: {info}"),
-                None,
+                hints::cure(self.text, at, info).map(str::to_owned),
             ));
         }
     }

@@ -40,6 +40,24 @@ pub(super) fn find(text: &str) -> Vec<Hint> {
     found
 }
 
+/// What mends a text that the parser gave up at this byte, where the line or the parser's words tell it.
+pub(super) fn cure(text: &str, at: usize, info: &str) -> Option<&'static str> {
+    let line = &text[text[..at].rfind('\n').map_or(0, |end| end + 1)..];
+    let mut indentation = line.chars().take_while(|c| [' ', '\t'].contains(c));
+    if info.contains("escape") {
+        Some("within double quotes a backslash begins an escape: use single quotes, or \\\\")
+    } else if indentation.any(|c| c == '\t') {
+        Some("this line is indented by a tab: YAML takes only spaces")
+    } else if ["indent", "expected key", "expected '-'", "mapping values"]
+        .iter()
+        .any(|it| info.contains(it))
+    {
+        Some("keys of one map, and items of one list, begin after the same number of spaces")
+    } else {
+        None
+    }
+}
+
 fn scan(line: &str, offset: usize, depth: &mut usize, found: &mut Vec<Hint>) {
     let mut quote: Option<char> = None;
     let mut before = ' ';

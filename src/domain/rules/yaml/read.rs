@@ -214,7 +214,9 @@ impl<'n> Fields<'n> {
 /// Reports an unknown key with the nearest of those that are known.
 pub fn unknown_key(key: &Key, known: &[&str], sink: &mut Sink<'_>) {
     let message = format!("`{}` is not a key here", key.name);
-    sink.push(&codes::UNKNOWN_KEY, &key.span, message, suggest(&key.name, known));
+    let was_on = (key.name == "true" && known.contains(&"on"))
+        .then(|| "a tool of YAML 1.1 reads the key `on` as `true`: write it \"on\"".to_owned());
+    sink.push(&codes::UNKNOWN_KEY, &key.span, message, was_on.or(suggest(&key.name, known)));
 }
 
 /// "did you mean", or the list of what there is.

@@ -1,0 +1,74 @@
+//! Calls people, by the channels of `notify`.
+//!
+//! It reads what the engine has published, as a page of the API does: no run waits for it or fails by it. What stands is
+//! told once to each channel, again until that has taken it, and once more when it is over. Nothing of this is kept: after
+//! a restart what stands is told again under the same key, and what ended meanwhile is not told.
+
+mod outbox;
+mod standing;
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tokio::{
+    sync::watch,
+    time::{Instant, MissedTickBehavior},
+};
+
+use self::outbox::Outbox;
+use crate::{engine::Handle, http::ApiState, targets::notify::Channel};
+
+/// Between two looks at all clusters.
+const EVERY: Duration = Duration::from_secs(2);
+
+/// Until it is dropped.
+pub(super) async fn run(
+    handle: Handle,
+    api: Arc<ApiState>,
+    channels: watch::Receiver<Vec<Channel>>,
+) {
+    let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
+    let mut looks = tokio::time::interval(EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = looks.tick() => {
+                follow(&mut outboxes, &channels.borrow());
+                if !outboxes.is_empty() {
+                    let standing = standing::all(handle.state(), &api.heartbeats());
+                    for (_, outbox) in &mut outboxes {
+                        outbox.update(&standing, Instant::now());
+                    }
+                }
+            }
+            Some((channel, key, sent)) = under_way.next() => {
+                let (key, sent): (String, Result<bool, String>) = (key, sent);
+                for (channel, outbox) in outboxes.iter_mut().filter(|(own, _)| *own == channel) {
+                    let failures = outbox.answered(&key, sent.as_ref().ok().copied(), Instant::now());
+                    if let Some(error) = sent.as_ref().err().filter(|_| failures.is_power_of_two()) {
+                        tracing::warn!(channel = channel.label(), key, error, failures, "a notice was not taken; it is sent again");
+                    }
+                }
+            }
+        }
+        for (channel, outbox) in &mut outboxes {
+            for (told, stands) in outbox.due(channel.repeats(), Instant::now()) {
+                let (channel, now) = (channel.clone(), handle.state().now());
+                under_way.push(async move {
+                    let sent = channel.send(&told, stands, now).await.map(|()| stands);
+                    (channel, told.key, sent)
+                });
+            }
+        }
+    }
+}
+
+/// A channel that a reload has left as it was is told nothing again.
+fn follow(outboxes: &mut Vec<(Channel, Outbox)>, channels: &[Channel]) {
+    outboxes.retain(|(channel, _)| channels.contains(channel));
+    for channel in channels {
+        if outboxes.iter().all(|(known, _)| known != channel) {
+            outboxes.push((channel.clone(), Outbox::default()));
+        }
+    }
+}

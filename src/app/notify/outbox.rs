@@ -1,0 +1,132 @@
+//! What one channel knows, and what it is still to be told.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use tokio::time::Instant;
+
+use crate::targets::notify::Notification;
+
+/// Requests to one channel at once.
+const UNDER_WAY_MAX: usize = 16;
+/// The wait after a failure doubles from a second up to this.
+const BACKOFF_MAX: Duration = Duration::from_mins(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox(BTreeMap<String, Item>);
+
+#[derive(Debug)]
+struct Item {
+    told: Notification,
+    stands: bool,
+    /// Whether the channel last heard that it stands, and when.
+    known: Option<(bool, Instant)>,
+    not_before: Instant,
+    failures: u32,
+    is_under_way: bool,
+}
+
+impl Outbox {
+    /// These stand now, each with how long it has to before anybody is called.
+    pub(super) fn update(&mut self, standing: &[(Notification, Duration)], now: Instant) {
+        self.0.values_mut().for_each(|item| item.stands = false);
+        for (told, wait) in standing {
+            let new = || Item {
+                told: told.clone(),
+                stands: true,
+                known: None,
+                not_before: now + *wait,
+                failures: 0,
+                is_under_way: false,
+            };
+            let item = self.0.entry(told.key.clone()).or_insert_with(new);
+            (item.told, item.stands) = (told.clone(), true);
+        }
+        self.0.retain(|_, item| {
+            item.stands || item.is_under_way || matches!(item.known, Some((true, _)))
+        });
+    }
+
+    /// What is to be sent now, the urgent first, and whether each stands.
+    pub(super) fn due(
+        &mut self,
+        repeats: Option<Duration>,
+        now: Instant,
+    ) -> Vec<(Notification, bool)> {
+        let room =
+            UNDER_WAY_MAX.saturating_sub(self.0.values().filter(|item| item.is_under_way).count());
+        let is_due = |item: &&mut Item| {
+            let is_news = item.known.map_or(item.stands, |(stood, at)| {
+                stood != item.stands
+                    || (item.stands && repeats.is_some_and(|every| now >= at + every))
+            });
+            is_news && !item.is_under_way && now >= item.not_before
+        };
+        let mut due: Vec<_> = self.0.values_mut().filter(is_due).collect();
+        due.sort_by_key(|item| (item.failures, !item.told.is_critical));
+        let send = |item: &mut Item| {
+            item.is_under_way = true;
+            (item.told.clone(), item.stands)
+        };
+        due.into_iter().take(room).map(send).collect()
+    }
+
+    /// The channel has heard that it stands, or that it does not, or nothing; how often in a row that was so.
+    pub(super) fn answered(&mut self, key: &str, heard: Option<bool>, now: Instant) -> u32 {
+        let Some(item) = self.0.get_mut(key) else { return 0 };
+        item.is_under_way = false;
+        if let Some(stands) = heard {
+            (item.known, item.failures) = (Some((stands, now)), 0);
+        } else {
+            item.not_before = now + Duration::from_secs(1 << item.failures.min(6)).min(BACKOFF_MAX);
+            item.failures = item.failures.saturating_add(1);
+        }
+        item.failures
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_stands_long_enough_is_told_once_and_so_is_its_end() {
+        let (key, text, command) = ("k".into(), String::new(), String::new());
+        let told = Notification {
+            key,
+            kind: "blind",
+            is_critical: true,
+            cluster: "c".into(),
+            alertmanager: None,
+            text,
+            command,
+        };
+        let (standing, began, mut outbox) =
+            ([(told, Duration::from_secs(10))], Instant::now(), Outbox::default());
+        // second, whether it stands, whether the channel works, what is sent
+        for (second, stands, works, wanted) in [
+            (0, true, true, None),
+            (5, false, true, None),
+            (10, true, true, None),
+            (20, true, false, Some(true)),
+            (21, true, false, Some(true)),
+            (22, true, true, None),
+            (23, true, true, Some(true)),
+            (24, true, true, None),
+            (83, true, true, Some(true)),
+            (84, false, false, Some(false)),
+            (85, false, true, Some(false)),
+            (200, false, true, None),
+        ] {
+            let now = began + Duration::from_secs(second);
+            outbox.update(&standing[..usize::from(stands)], now);
+            let sent =
+                outbox.due(Some(Duration::from_mins(1)), now).pop().map(|(_, stands)| stands);
+            assert_eq!(sent, wanted, "at {second}");
+            assert!(outbox.due(None, now).is_empty(), "it is under way");
+            if sent.is_some() {
+                outbox.answered("k", sent.filter(|_| works), now);
+            }
+        }
+        assert!(outbox.0.is_empty());
+    }
+}

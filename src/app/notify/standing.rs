@@ -1,0 +1,129 @@
+//! What a person has to see to right now, in words.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    domain::{
+        base::{id::ClusterName, time::Time},
+        cell::Cell,
+        etcd::capability::Capability,
+        run::parking,
+    },
+    engine::state::State,
+    http::views::{LossView, RunView},
+    targets::notify::Notification,
+};
+
+/// How long what may pass by itself has to stand.
+const PASSING: Duration = Duration::from_mins(2);
+/// Three repeats of a heartbeat that is routed as its rule asks.
+const DEAF: Duration = Duration::from_mins(15);
+
+/// Each with how long it has to stand first.
+pub(super) fn all(
+    state: &State,
+    heartbeats: &BTreeMap<ClusterName, Time>,
+) -> Vec<(Notification, Duration)> {
+    let (now, mut all) = (state.now(), Vec::new());
+    for cell in state.cells().iter().filter(|cell| !cell.setup.is_retired) {
+        all.extend(
+            of_runs(cell, now)
+                .into_iter()
+                .chain(of_the_rest(cell))
+                .map(|one| (one, Duration::ZERO)),
+        );
+        let silent = heartbeats.get(cell.name()).filter(|at| now.since(**at) > DEAF);
+        all.extend(of_quorate(cell, silent).into_iter().map(|one| (one, PASSING)));
+    }
+    all
+}
+
+fn one(cell: &Cell, kind: &'static str, id: &str, text: String, command: String) -> Notification {
+    Notification {
+        key: format!("quorate/{kind}/{id}"),
+        kind,
+        is_critical: !["loss", "capability"].contains(&kind),
+        cluster: cell.name().clone(),
+        alertmanager: cell.inventory().alertmanager.clone(),
+        text,
+        command,
+    }
+}
+
+fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
+    let run = cell.state.open_run()?;
+    let (id, playbook) = (run.id, &run.plan.playbook);
+    if let Some(parked) = &run.parked {
+        let text = format!("{playbook} has stopped half way. {}", parking::cause(parked));
+        return Some(one(
+            cell,
+            "park",
+            &format!("{id}/{}", parked.at.0),
+            text,
+            format!("quorate runs {id}"),
+        ));
+    }
+    let ask = run.is_asking().then(|| RunView::whole(cell, run, now))?.ask?;
+    let survivor = ask.survivor.map(|member| format!("Survivor: {member}."));
+    let why = ask.why.map(|why| format!("{}.", why.trim_end_matches('.')));
+    let said = why
+        .into_iter()
+        .chain(survivor)
+        .chain(ask.loss.map(|loss| format!("Loss: {}.", loss.text.trim_end_matches('.'))));
+    let said =
+        said.chain([format!("Read `quorate runs {id}` first; it expires at {}.", ask.until)]);
+    let text =
+        format!("{playbook} asks whether it may go on. {}", said.collect::<Vec<_>>().join(" "));
+    let command = format!("quorate approve {id} --digest {} --reason …", ask.digest);
+    Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
+}
+
+fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
+    let losses = cell.state.losses.values().filter(|loss| loss.is_open()).map(|loss| {
+        let LossView { id, survivor, bounds, .. } = LossView::new(loss);
+        let text = format!("etcd was rebuilt from {survivor}. Loss: {}", bounds.text);
+        one(cell, "loss", &id.to_string(), text, format!("quorate ack {id} --reason …"))
+    });
+    let escalated =
+        cell.state.open_incidents().filter(|incident| incident.is_escalated()).map(|incident| {
+            let why = incident.standing.as_ref().map_or("", |standing| &standing.text);
+            let text = format!("{} is left to a person: {why}", incident.subject);
+            one(
+                cell,
+                "escalate",
+                &incident.id.to_string(),
+                text,
+                format!("quorate why {}", incident.id),
+            )
+        });
+    losses.chain(escalated)
+}
+
+/// What would keep quorate from answering tonight. That no alert ever arrived is so for every cluster that was always well.
+fn of_quorate(cell: &Cell, silent_since: Option<&Time>) -> Vec<Notification> {
+    let name = cell.name().as_str();
+    let found = cell.sight.examination.last.iter().flat_map(|(_, found)| found.iter());
+    let mut lacking: Vec<_> =
+        found.filter(|one| !one.ok && one.what != Capability::Alerts).collect();
+    lacking.dedup_by_key(|first| first.what);
+    let lacks = lacking.into_iter().map(|first| {
+        let (what, command) = (first.what.label(), format!("quorate doctor {name}"));
+        one(
+            cell,
+            "capability",
+            &format!("{name}/{what}"),
+            format!("{what} of {}: {}", first.of, first.text),
+            command,
+        )
+    });
+    let blind = cell.look().and_then(|look| look.judgement.blind.clone());
+    let deaf = silent_since
+        .map(|at| format!("no heartbeat has arrived since {at}: its alerts do not reach quorate"));
+    let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
+    all.into_iter()
+        .filter_map(|(kind, text, verb)| {
+            Some(one(cell, kind, name, text?, format!("quorate {verb} {name}")))
+        })
+        .chain(lacks)
+        .collect()
+}

@@ -1,0 +1,69 @@
+//! `quorate check`: every problem of the files.
+
+use std::{
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+};
+
+use super::{
+    Failed,
+    args::{Check, CheckFormat},
+    out::{Out, complain},
+    render::diagnostics::{Format, diagnostics, summary},
+};
+use crate::{
+    config::{self, Checked},
+    domain::rules::{diagnostic::Severity, yaml::FILE_BYTES_MAX},
+    targets::catalogue::catalogue,
+};
+
+pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
+    let checked = read(check)?;
+    let format = match check.format {
+        CheckFormat::Full => Format::Full,
+        CheckFormat::Concise => Format::Concise,
+        CheckFormat::Json => Format::Json,
+        CheckFormat::Sarif => Format::Sarif,
+    };
+    let text_of = |file: &str| checked.text(file);
+    out.text(diagnostics(&checked.found, text_of, format, out.is_terminal()));
+    for (file, why) in &checked.skipped {
+        complain(format!("{file} is not checked: {why}"));
+    }
+    if checked.files.is_empty() && checked.found.is_empty() {
+        return Err(Failed::Usage("there is nothing to check here; name files or folders".into()));
+    }
+    if matches!(format, Format::Full | Format::Concise) {
+        let is_checked = |file: &&String| checked.skipped.iter().all(|(other, _)| other != *file);
+        let files = match checked.files.keys().filter(is_checked).count() {
+            1 => "1 file".to_owned(),
+            count => format!("{count} files"),
+        };
+        let summary = Some(summary(&checked.found)).filter(|summary| !summary.is_empty());
+        out.line(format!("{files}: {}", summary.as_deref().unwrap_or("no problems")));
+    }
+    let failing = checked.count(Severity::Error) > 0
+        || (check.strict && checked.count(Severity::Warning) > 0);
+    if failing { Err(Failed::No(String::new())) } else { Ok(()) }
+}
+
+fn read(check: &Check) -> Result<Checked, Failed> {
+    let (piped, paths): (Vec<PathBuf>, Vec<PathBuf>) =
+        check.paths.iter().cloned().partition(|path| path.as_os_str() == "-");
+    if let Some(path) = paths.iter().find(|path| !path.exists()) {
+        return Err(Failed::Usage(format!("{} is not there", path.display())));
+    }
+    let (alerts, unread) = config::rules_files(&check.alerts);
+    if let Some(first) = unread.first() {
+        return Err(Failed::Usage(format!("{} {}", first.file, first.message)));
+    }
+    let mut checked = if piped.is_empty() {
+        config::check_paths(&paths, Path::new("."), &catalogue())
+    } else {
+        let text = io::read_to_string(io::stdin().take(FILE_BYTES_MAX as u64 + 1));
+        let text = text.map_err(|error| Failed::Usage(format!("standard input: {error}")))?;
+        config::check_text("<stdin>", text, &paths, &catalogue())
+    };
+    checked.lint(&alerts);
+    Ok(checked)
+}

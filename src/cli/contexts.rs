@@ -1,0 +1,86 @@
+//! Which server is meant: by the arguments, else by a context of `~/.config/quorate/contexts.yaml`, else this machine's.
+
+use std::{
+    collections::BTreeMap,
+    env, fs, io,
+    path::{Path, PathBuf},
+};
+
+use serde::Deserialize;
+
+use super::{Failed, args::Server};
+
+const USUAL: &str = "http://127.0.0.1:9912";
+
+/// A server, and as whom it is asked.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Context {
+    pub(super) server: String,
+    pub(super) token_file: Option<PathBuf>,
+    pub(super) ca_file: Option<PathBuf>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Contexts {
+    current: Option<String>,
+    contexts: BTreeMap<String, Context>,
+}
+
+impl Context {
+    /// The token of a context goes to its own server and to no other.
+    pub(super) fn of(given: &Server) -> Result<Self, Failed> {
+        let plain = |server: &str| Self { server: server.into(), token_file: None, ca_file: None };
+        let (base, is_named) = match (&given.url, given.context.as_deref()) {
+            (Some(_), Some(_)) => {
+                return Err(Failed::Usage(
+                    "give --context or --server (QUORATE_SERVER), not both".into(),
+                ));
+            }
+            (Some(url), None) => (plain(url), false),
+            (None, name) => Self::named(name)?.map_or((plain(USUAL), false), |named| (named, true)),
+        };
+        // nor does that of the environment go to a context's server
+        let exported = env::var_os("QUORATE_TOKEN_FILE").map(PathBuf::from).filter(|_| is_named);
+        let token_file = given
+            .token_file
+            .clone()
+            .filter(|file| Some(file) != exported.as_ref())
+            .or(base.token_file);
+        Ok(Self {
+            server: base.server,
+            token_file,
+            ca_file: given.ca_file.clone().or(base.ca_file),
+        })
+    }
+
+    /// That of this name, or the current one.
+    fn named(name: Option<&str>) -> Result<Option<Self>, Failed> {
+        let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let folder = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")));
+        let folder = folder.unwrap_or("/nonexistent".into()).join("quorate");
+        let file = folder.join("contexts.yaml");
+        let wrong = |why: String| Failed::Usage(format!("{}: {why}", file.display()));
+        let mut all = read(&file).map_err(wrong)?;
+        let Some(name) = name.or(all.current.as_deref()) else { return Ok(None) };
+        let found = all
+            .contexts
+            .remove(name)
+            .ok_or_else(|| wrong(format!("there is no context {name}")))?;
+        let within = |path: Option<PathBuf>| path.map(|path| folder.join(path));
+        Ok(Some(Self {
+            server: found.server,
+            token_file: within(found.token_file),
+            ca_file: within(found.ca_file),
+        }))
+    }
+}
+
+fn read(file: &Path) -> Result<Contexts, String> {
+    match fs::read_to_string(file) {
+        Ok(text) => serde_yaml::from_str(&text).map_err(|error| error.to_string()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Contexts::default()),
+        Err(error) => Err(error.to_string()),
+    }
+}

@@ -1,0 +1,32 @@
+//! `notify`: where people are called.
+
+use super::field::{Folder, only, url};
+use crate::{
+    domain::rules::yaml::{
+        Node,
+        read::{Fields, Sink, boolean},
+    },
+    targets::notify::Channel,
+};
+
+const PAGER_DUTY: &str = "https://events.pagerduty.com";
+
+pub(super) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Vec<Channel>> {
+    let mut fields = Fields::of(node, sink)?;
+    let alertmanager = fields.get("alertmanager").and_then(|node| boolean(node, sink));
+    let webhook =
+        fields.get("webhook").and_then(|node| folder.file(only(node, "url_file", sink)?, sink));
+    let pager = fields.get("pagerduty").and_then(|node| pager_duty(node, folder, sink));
+    fields.finish(sink);
+    let alertmanager = (alertmanager == Some(true)).then_some(Channel::Alertmanager);
+    Some([alertmanager, webhook.map(Channel::Webhook), pager].into_iter().flatten().collect())
+}
+
+fn pager_duty(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Channel> {
+    let mut fields = Fields::of(node, sink)?;
+    let key_file = fields.need("routing_key_file", sink).and_then(|node| folder.file(node, sink));
+    let base = fields.get("url").and_then(|node| url(node, false, sink));
+    fields.finish(sink);
+    let url = format!("{}/v2/enqueue", base.as_deref().unwrap_or(PAGER_DUTY));
+    Some(Channel::PagerDuty { url, key_file: key_file? })
+}

@@ -1,0 +1,75 @@
+//! What the names of alerts say about their way here: those that nobody listens to, and those that prove the way.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, PoisonError},
+};
+
+use super::error::shown;
+use crate::{
+    domain::{
+        alert::Incoming,
+        base::{id::ClusterName, time::Time},
+        incident::owners::Owner,
+    },
+    engine::state::State,
+};
+
+/// Fires always, and is routed here every five minutes. Another's `Watchdog` may repeat twice a day.
+const HEARTBEAT: &str = "QuorateHeartbeat";
+
+/// Names that the log tells of: whoever routes all alerts here has a few hundred.
+const TOLD_MAX: usize = 256;
+
+/// Since this process began.
+#[derive(Debug, Default)]
+pub(super) struct Heard {
+    told: Mutex<BTreeSet<String>>,
+    heartbeats: Mutex<BTreeMap<ClusterName, Time>>,
+}
+
+fn name_of(alert: &Incoming) -> &str {
+    alert.labels.get("alertname")
+}
+
+impl Heard {
+    /// Notes a delivery; how many of its alerts fire under a name that no response listens to.
+    pub(super) fn note(&self, state: &State, alerts: &[Incoming]) -> u64 {
+        let (settings, mut unheard) = (state.settings(), 0);
+        for group in alerts.chunk_by(|one, next| name_of(one) == name_of(next)) {
+            let (name, firing) = (name_of(&group[0]), group.iter().filter(|alert| alert.firing));
+            if name == HEARTBEAT {
+                firing.for_each(|alert| self.beat(state, alert));
+            } else if !settings.rules.responses.values().any(|one| one.listens_to(name)) {
+                unheard += firing.count() as u64;
+                self.tell(&shown(name));
+            }
+        }
+        unheard
+    }
+
+    fn beat(&self, state: &State, alert: &Incoming) {
+        if let Owner::Cluster(cluster) = state.alerts.owners().owner(&alert.labels) {
+            let mut heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
+            heartbeats.insert(cluster, state.now());
+        }
+    }
+
+    fn tell(&self, alertname: &str) {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        if told.len() < TOLD_MAX && !told.contains(alertname) {
+            told.insert(alertname.to_owned());
+            tracing::info!(
+                alertname,
+                "no response listens to alerts of this name; if one should, add it to its `signals`"
+            );
+        }
+    }
+
+    /// When the last heartbeat came, of each cluster of the inventory that had one.
+    pub(super) fn heartbeats(&self, state: &State) -> BTreeMap<ClusterName, Time> {
+        let mut heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
+        heartbeats.retain(|cluster, _| state.cell(cluster.as_str()).is_some());
+        heartbeats.clone()
+    }
+}

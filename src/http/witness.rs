@@ -1,0 +1,134 @@
+//! Stands beside every order, and tells the audit log of it; of one that is refused the log, too. What is done is
+//! logged by the engine, once it is durable.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use axum::{
+    body::{Body, to_bytes},
+    extract::Request,
+    middleware::Next,
+    response::Response,
+};
+use serde_json::{Map, Value as Json};
+
+use super::{
+    ApiState,
+    audit::Entry,
+    auth::Caller,
+    error::{Message, Refusal, shown, told},
+    serve::Client,
+};
+use crate::domain::rules::response::Role;
+
+/// Most bytes that are read of an order whose sender may not come in, and for how long.
+const REFUSED_MAX: usize = 16 * 1024;
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The reason that came with an order, and the rest of its body.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Heard(Arc<OnceLock<(Option<String>, Option<String>)>>);
+
+impl Heard {
+    pub(super) fn hear(&self, body: &[u8]) {
+        let Ok(mut given) = serde_json::from_slice::<Map<String, Json>>(body) else { return };
+        let reason = given.remove("reason");
+        let reason = reason.as_ref().and_then(Json::as_str).map(|text| told(text).into_owned());
+        let terms =
+            (!given.is_empty()).then(|| told(&Json::Object(given).to_string()).into_owned());
+        self.0.get_or_init(|| (reason, terms));
+    }
+
+    fn fill(&self, entry: Entry) -> Entry {
+        let (reason, terms) = self.0.get().cloned().unwrap_or_default();
+        Entry { reason, terms, ..entry }
+    }
+}
+
+fn entry(api: &ApiState, request: &Request) -> Entry {
+    Entry {
+        at: api.clock.now(),
+        by: request.extensions().get::<Caller>().map(|caller| caller.name.clone()),
+        from: request.extensions().get::<Client>().map(|client| client.0),
+        path: shown(request.uri().path()).into_owned(),
+        reason: None,
+        terms: None,
+        status: None,
+        answer: "its sender did not wait; the journal says whether it was done".into(),
+        suppressed: 0,
+    }
+}
+
+/// An order that the gate did not let in. Whoever can reach the port can send those, so few are written, and little of each.
+pub(super) async fn refused(api: &ApiState, request: Request, refusal: &Refusal) {
+    let Some(line) = api.refusals.line("order", refusal) else { return };
+    let (entry, heard) = (entry(api, &request), Heard::default());
+    let body = to_bytes(request.into_body(), REFUSED_MAX);
+    if let Ok(Ok(body)) = tokio::time::timeout(REFUSED_WITHIN, body).await {
+        heard.hear(&body);
+    }
+    let (status, answer) = (Some(refusal.status().0.as_u16()), refusal.message().into_owned());
+    let mut entry = heard.fill(Entry { status, answer, suppressed: line.suppressed, ..entry });
+    for text in entry.reason.iter_mut().chain(&mut entry.terms) {
+        *text = shown(text).into_owned();
+    }
+    line.write(Some(&entry.path), entry.from.map(Client), entry.reason.as_deref());
+    entry.write(api.settings().audit.clone()).await;
+}
+
+/// An order that has no answer yet: it is written also when its sender goes away.
+struct Open {
+    entry: Option<Entry>,
+    heard: Heard,
+    file: PathBuf,
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        if let Some(entry) = self.entry.take() {
+            drop(self.heard.fill(entry).send(self.file.clone()));
+        }
+    }
+}
+
+/// Has an order answered.
+pub(super) async fn answered(api: &ApiState, mut request: Request, next: Next) -> Response {
+    let (entry, heard, file) =
+        (entry(api, &request), Heard::default(), api.settings().audit.clone());
+    let mut open = Open { entry: Some(entry.clone()), heard: heard.clone(), file: file.clone() };
+    // every order of a viewer is refused, and enough of them would push all others out of the log
+    let is_viewer = request.extensions().get::<Caller>().is_some_and(|it| it.role == Role::Viewer);
+    if is_viewer {
+        let refusal = Refusal::Forbidden(String::new());
+        let line = api.refusals.line("a viewer's order", &refusal);
+        open.entry = line.map(|line| Entry { suppressed: line.suppressed, ..entry.clone() });
+    }
+    request.extensions_mut().insert(heard.clone());
+    let (parts, body) = next.run(request).await.into_parts();
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let due = open.entry.take();
+    let (is_due, status) = (due.is_some(), Some(parts.status.as_u16()));
+    let mut entry = heard.fill(Entry { status, ..due.unwrap_or(entry) });
+    if let Some(Message(message)) = parts.extensions.get() {
+        tracing::warn!(
+            by = entry.by,
+            reason = &*shown(entry.reason.as_deref().unwrap_or_default()),
+            http.status = entry.status,
+            http.path = entry.path,
+            http.client = entry.from.map(tracing::field::display),
+            "order refused: {message}"
+        );
+        entry.answer.clone_from(message);
+    } else {
+        let (text, done) = (String::from_utf8_lossy(&body), serde_json::from_slice::<Json>(&body));
+        entry.answer =
+            told(done.unwrap_or_default()["message"].as_str().unwrap_or(text.trim())).into();
+    }
+    if is_due {
+        entry.write(file).await;
+    }
+    Response::from_parts(parts, Body::from(body))
+}

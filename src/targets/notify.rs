@@ -1,0 +1,143 @@
+//! The ways by which people are called: the cluster's Alertmanager, a chat's webhook, `PagerDuty`.
+//!
+//! It sends one notification once, and keeps nothing. A chat's URL is a secret, so no error repeats one.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use reqwest::{Method, Url};
+use serde_json::{Value as Json, json};
+
+use super::{
+    http::{self, Trust},
+    papers,
+};
+use crate::domain::{
+    base::{id::ClusterName, time::Time},
+    inventory::Endpoint,
+};
+
+/// For one request.
+const LIMIT: Duration = Duration::from_secs(10);
+/// How long an Alertmanager keeps one that is not sent again: four repeats, as with Prometheus.
+const LASTS: Duration = Duration::from_mins(4);
+/// `PagerDuty` refuses a longer summary.
+const SUMMARY_BYTES_MAX: usize = 1024;
+
+/// Something that a person has to see to, for as long as it stands.
+#[derive(Clone, Debug)]
+pub struct Notification {
+    /// The same for as long as it is the same thing, also after a restart.
+    pub key: String,
+    /// `ask`, `park`, `loss`, `escalate`, `capability`, `blind` or `deaf`.
+    pub kind: &'static str,
+    /// Whether it cannot wait for the morning.
+    pub is_critical: bool,
+    /// Which cluster it is about.
+    pub cluster: ClusterName,
+    /// That cluster's Alertmanager.
+    pub alertmanager: Option<Endpoint>,
+    /// What is the matter.
+    pub text: String,
+    /// What to type.
+    pub command: String,
+}
+
+/// Where notifications go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// As alerts, to the Alertmanager of their cluster.
+    Alertmanager,
+    /// As Slack takes them, to the URL in this file.
+    Webhook(PathBuf),
+    /// As events of its API v2.
+    PagerDuty {
+        /// Where events are posted.
+        url: String,
+        /// The file that holds the routing key.
+        key_file: PathBuf,
+    },
+}
+
+async fn secret(file: &Path) -> Result<String, String> {
+    Ok(String::from_utf8_lossy(&papers::read(file).await?).trim().to_owned())
+}
+
+impl Channel {
+    /// Its key in the configuration.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Alertmanager => "alertmanager",
+            Self::Webhook(_) => "webhook",
+            Self::PagerDuty { .. } => "pagerduty",
+        }
+    }
+
+    /// How often what still stands has to be sent again.
+    pub fn repeats(&self) -> Option<Duration> {
+        (*self == Self::Alertmanager).then_some(LASTS / 4)
+    }
+
+    /// Tells that it stands, or that it is over.
+    pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
+        let (url, token, body) = match self {
+            Self::Alertmanager => {
+                let Some(Endpoint { url, bearer_file }) = &told.alertmanager else { return Ok(()) };
+                (format!("{url}/api/v2/alerts"), bearer_file.as_deref(), told.alert(stands, now))
+            }
+            Self::Webhook(file) => (secret(file).await?, None, told.message(stands)),
+            Self::PagerDuty { url, key_file } => {
+                (url.clone(), None, told.event(&secret(key_file).await?, stands))
+            }
+        };
+        let client = http::client(Trust::of([&url]), LIMIT).await.map_err(|it| it.detail)?;
+        let url = Url::parse(&url).map_err(|error| format!("that is not a URL: {error}"))?;
+        let mut request = client.request(Method::POST, url).json(&body);
+        if let Some(file) = token {
+            request = request.bearer_auth(secret(file).await?);
+        }
+        match http::answered(request, 0).await.map_err(|it| it.detail)? {
+            (200..300, _) => Ok(()),
+            (status, _) => Err(format!("it answers {status}")),
+        }
+    }
+}
+
+impl Notification {
+    fn severity(&self) -> &'static str {
+        if self.is_critical { "critical" } else { "warning" }
+    }
+
+    fn alert(&self, stands: bool, now: Time) -> Json {
+        let labels = json!({
+            "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
+            "severity": self.severity(),
+        });
+        let annotations = json!({"summary": self.text, "description": self.command});
+        json!([{"labels": labels, "annotations": annotations, "endsAt": if stands { now.after(LASTS) } else { now }}])
+    }
+
+    fn message(&self, stands: bool) -> Json {
+        let Self { cluster, kind, text, command, .. } = self;
+        let text = if stands {
+            format!("[{kind}] {cluster}: {text}\n`{command}`")
+        } else {
+            format!("[{kind}, over] {cluster}: {text}")
+        };
+        // what a host has said calls nobody, and links nowhere
+        json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
+    }
+
+    fn event(&self, routing_key: &str, stands: bool) -> Json {
+        let mut summary = format!("{}: {}", self.cluster, self.text);
+        summary.truncate(summary.floor_char_boundary(SUMMARY_BYTES_MAX));
+        let payload = json!({
+            "summary": summary, "source": self.cluster, "severity": self.severity(), "class": self.kind,
+            "custom_details": {"command": self.command, "text": self.text},
+        });
+        let action = if stands { "trigger" } else { "resolve" };
+        json!({"routing_key": routing_key, "dedup_key": self.key, "event_action": action, "payload": payload})
+    }
+}

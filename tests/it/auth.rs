@@ -1,0 +1,207 @@
+//! Each door: closed, expired, replayed, and while its secret is exchanged.
+
+use std::{fs, path::Path};
+
+use quorate::{
+    config::{Token, WebhookAuth},
+    domain::rules::response::Role,
+    http::tls::Files,
+};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use reqwest::{Certificate, Client, Identity, Method, RequestBuilder};
+use ring::hmac;
+use serde_json::{Value, json};
+
+use crate::app::{TestApp, alert, said, send, webhook};
+
+const PATH: &str = "/api/v1/webhook";
+
+fn body() -> Value {
+    webhook(&json!([alert(&json!({"alertname": "x"}))]))
+}
+
+fn post(app: &TestApp) -> RequestBuilder {
+    app.request(Method::POST, PATH).json(&body())
+}
+
+/// A server whose door has the secret `first`, in the file `secret` of its folder.
+async fn behind(way: fn(std::path::PathBuf) -> WebhookAuth) -> TestApp {
+    TestApp::with(|config| {
+        fs::write(config.store.join("secret"), "first\n").unwrap();
+        config.webhook.auth = way(config.store.join("secret"));
+    })
+    .await
+}
+
+/// Which of the secrets let in, as the file is written, emptied and removed.
+async fn assert_follows(app: &TestApp, with: impl Fn(&str) -> RequestBuilder) {
+    assert_eq!(send(post(app)).await.code, 401);
+    assert_eq!(send(post(app).bearer_auth("")).await.code, 401);
+    for (file, wanted) in [
+        (Some("first\n"), [200, 401]),
+        (Some("first\nsecond\n"), [200, 200]),
+        (Some(""), [401, 401]),
+        (Some("second"), [401, 200]),
+        (None, [401, 401]),
+    ] {
+        let path = app.path("secret");
+        file.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        assert_eq!(
+            [send(with("first")).await.code, send(with("second")).await.code],
+            wanted,
+            "{file:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_bearer_token_follows_its_file() {
+    let app = behind(WebhookAuth::Bearer).await;
+    assert_follows(&app, |secret| post(&app).bearer_auth(secret)).await;
+    assert_eq!(app.post("/api/v2/alerts", &json!([])).await.code, 401);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_password_is_good_for_its_user_alone() {
+    let app = behind(|file| WebhookAuth::Basic("am".into(), file)).await;
+    assert_eq!(send(post(&app).basic_auth("other", Some("first"))).await.code, 401);
+    assert_eq!(send(post(&app).bearer_auth("first")).await.code, 401);
+    assert_follows(&app, |secret| post(&app).basic_auth("am", Some(secret))).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_signature_is_good_for_its_body_once_and_for_five_minutes() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    let signed = |secret: &str, at: i64| {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+        let tag = hmac::sign(&key, format!("{at}:{}", body()).as_bytes());
+        let hex = tag.as_ref().iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+        post(&app)
+            .header("X-Grafana-Alerting-Signature", hex)
+            .header("X-Grafana-Alerting-Timestamp", at)
+    };
+    assert_eq!(send(signed("first", now).body(body().to_string() + " ")).await.code, 401);
+    assert_eq!(send(signed("first", now)).await.code, 200);
+    assert!(send(signed("first", now)).await.message().contains("taken already"));
+    for at in [now - 400, now + 3000] {
+        assert!(send(signed("first", at)).await.message().contains("clocks"));
+    }
+    let later = std::cell::Cell::new(now + 1);
+    assert_follows(&app, |secret| signed(secret, later.replace(later.get() + 1))).await;
+    app.stop().await;
+}
+
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new() -> Self {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// A certificate for loopback that ends in this year, and its key.
+    fn sign(&self, year: i32) -> [String; 2] {
+        let (mut params, key) =
+            (CertificateParams::new(["127.0.0.1".into()]).unwrap(), KeyPair::generate().unwrap());
+        params.not_after = date_time_ymd(year, 1, 1);
+        [params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem()]
+    }
+
+    fn serve(&self, dir: &Path) {
+        let [cert, key] = self.sign(3000);
+        fs::write(dir.join("server.crt"), cert).unwrap();
+        fs::write(dir.join("server.key"), key).unwrap();
+    }
+
+    /// The status that a client gets who trusts this one; none without a handshake.
+    async fn ask(&self, url: &str, shows: Option<[String; 2]>) -> Option<u16> {
+        let trusted = Certificate::from_pem(self.0.pem().as_bytes()).unwrap();
+        let mut client = Client::builder().no_proxy().tls_certs_only([trusted]);
+        if let Some(own) = shows {
+            client = client.identity(Identity::from_pem(own.concat().as_bytes()).unwrap());
+        }
+        Some(client.build().unwrap().post(url).json(&body()).send().await.ok()?.status().as_u16())
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_lets_in_while_it_lasts_and_the_server_s_own_is_renewed_in_place() {
+    let (first, second, clients) = (Authority::new(), Authority::new(), Authority::new());
+    let app = TestApp::with(|config| {
+        let dir = &config.store;
+        first.serve(dir);
+        fs::write(dir.join("clients.crt"), clients.0.pem()).unwrap();
+        let (cert, key, client_ca) =
+            (dir.join("server.crt"), dir.join("server.key"), Some(dir.join("clients.crt")));
+        (config.tls, config.webhook.auth) =
+            (Some(Files { cert, key, client_ca }), WebhookAuth::Mtls);
+    })
+    .await;
+    let base = app.url.replace("http:", "https:");
+    let (url, good) = (format!("{base}{PATH}"), || Some(clients.sign(3000)));
+    assert!(post(&app).send().await.is_err(), "nothing is answered in the clear");
+    assert_eq!(first.ask(&url, good()).await, Some(200));
+    assert_eq!(first.ask(&url, None).await, Some(401));
+    assert_eq!(first.ask(&url, Some(clients.sign(2001))).await, None);
+    assert_ne!(first.ask(&url, Some(second.sign(3000))).await, Some(200));
+
+    fs::write(app.path("server.crt"), &second.sign(3000)[0]).unwrap();
+    assert_eq!(first.ask(&url, good()).await, Some(200), "its key is not there yet");
+    second.serve(&app.path(""));
+    assert_eq!((first.ask(&url, good()).await, second.ask(&url, good()).await), (None, Some(200)));
+
+    fs::write(app.path("clients.crt"), "").unwrap();
+    assert_eq!(second.ask(&url, good()).await, Some(401));
+
+    fs::write(app.path("ca.crt"), second.0.pem()).unwrap();
+    let ca = app.path("ca.crt").display().to_string();
+    let paused =
+        said(&["pause", "c1", "--reason", "x", "--server", &base, "--ca-file", &ca], &[]).await;
+    assert_eq!(paused.code, 0, "{}", paused.stderr);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn every_order_stands_in_the_audit_log_and_one_whose_token_was_emptied_is_out_at_once() {
+    let app = TestApp::with(|config| {
+        for (name, role) in [("eve", Role::Viewer), ("olga", Role::Operator)] {
+            let file = config.store.join(name);
+            fs::write(&file, format!("of-{name}")).unwrap();
+            config.tokens.push(Token { name: name.into(), role, file });
+        }
+    })
+    .await;
+    let pause = async |name: &str, reason: &str| {
+        let request = app.request(Method::POST, "/api/v1/clusters/c1/pause");
+        send(
+            request.bearer_auth(format!("of-{name}")).json(&json!({"reason": reason, "for": "1h"})),
+        )
+        .await
+        .code
+    };
+    assert_eq!([pause("eve", "curious").await, pause("olga", "work\n\u{1b}[2J").await], [403, 200]);
+    fs::write(app.path("olga"), "").unwrap();
+    assert_eq!(pause("olga", "too late").await, 401);
+    let folder = app.path("").display().to_string();
+    let until = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
+    let page = loop {
+        let page = said(&["audit", &folder], &[]).await.stdout;
+        if page.lines().count() == 4 || tokio::time::Instant::now() > until {
+            break page;
+        }
+    };
+    for wanted in [
+        ["eve", "403", "curious"],
+        ["olga", "is paused until", r"work\n"],
+        ["401", "too late", "1h"],
+    ] {
+        assert!(page.lines().any(|line| wanted.iter().all(|part| line.contains(part))), "{page}");
+    }
+    assert!(!fs::read_to_string(app.path("audit.jsonl")).unwrap().contains("of-olga"));
+    app.stop().await;
+}

@@ -1,0 +1,78 @@
+//! People are called, and no run waits for that.
+
+use std::{
+    fs,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use axum::{Json, Router, http::StatusCode, routing::post};
+use quorate::{sim::State, targets::notify::Channel};
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, sync::mpsc};
+
+use crate::app::{TestApp, quorum_alert};
+
+/// The URL of one that refuses the first request, and the bodies of those after it.
+async fn receiver() -> (String, mpsc::UnboundedReceiver<Value>) {
+    let ((to, from), works) = (mpsc::unbounded_channel(), Arc::new(AtomicBool::new(false)));
+    let take = move |Json(body): Json<Value>| async move {
+        let is_taken = works.swap(true, Ordering::Relaxed) && to.send(body).is_ok();
+        if is_taken { StatusCode::ACCEPTED } else { StatusCode::TOO_MANY_REQUESTS }
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(take))).into_future());
+    (url, from)
+}
+
+async fn next(from: &mut mpsc::UnboundedReceiver<Value>) -> Value {
+    tokio::time::timeout(Duration::from_mins(1), from.recv()).await.unwrap().unwrap()
+}
+
+#[tokio::test]
+async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end() {
+    let ((chat, mut messages), (pager, mut events)) = (receiver().await, receiver().await);
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let app = TestApp::with(|config| {
+        let file = |name: &str, text: &str| {
+            fs::write(config.store.join(name), format!("{text}\n")).unwrap();
+            config.store.join(name)
+        };
+        config.notify = vec![
+            Channel::Webhook(file("silent", &format!("http://{}", silent.local_addr().unwrap()))),
+            Channel::Webhook(file("chat", &chat)),
+            Channel::PagerDuty { url: pager, key_file: file("key", "r0ut1ng") },
+        ];
+    })
+    .await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Gone);
+    app.alerts(&json!([quorum_alert()])).await;
+
+    let (message, event) = (next(&mut messages).await["text"].to_string(), next(&mut events).await);
+    let command = event["payload"]["custom_details"]["command"].as_str().unwrap();
+    assert!(
+        ["[ask] c1", "Survivor: m1", "Loss: ", command].iter().all(|part| message.contains(part)),
+        "{message}"
+    );
+    assert_eq!(
+        (&event["routing_key"], &event["event_action"]),
+        (&json!("r0ut1ng"), &json!("trigger"))
+    );
+    let typed = app.cli(&command.split(' ').skip(1).collect::<Vec<_>>()).await;
+    assert_eq!(typed.code, 0, "{typed:?}");
+
+    // the loss may be told first
+    while !next(&mut messages).await["text"].to_string().contains("[ask, over]") {}
+    let mut end = next(&mut events).await;
+    while end["dedup_key"] != event["dedup_key"] {
+        end = next(&mut events).await;
+    }
+    assert_eq!(end["event_action"], "resolve");
+    app.stop().await;
+}
