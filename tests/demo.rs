@@ -70,7 +70,7 @@ fn the_copies_are_all_rules_but_the_playbooks() {
     for kind in ["alerts", "responses"] {
         let names = |dir: &Path| {
             let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap());
-            let files = entries.filter(|entry| entry.file_type().unwrap().is_file());
+            let files = entries.filter(|entry| entry.path().extension() == Some("yaml".as_ref()));
             let mut names: Vec<_> = files.map(|entry| entry.file_name()).collect();
             names.sort();
             names
