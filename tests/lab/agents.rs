@@ -44,7 +44,7 @@ fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
     let revision = etcd.put_many("m1", "k", 300);
     let soon = |text: &str| text.replace("initial: 1m", "initial: 10s");
     // after a run that was taken back the survivor is silent, and each look takes its whole limit
-    let setup = automatic(&etcd).grace("{for: 4s, samples: 2, max_gap: 6s}");
+    let setup = automatic(&etcd).grace("{for: 6s, samples: 2, max_gap: 6s}");
     let setup = setup.set("/watch/timeout", json!("2s"));
     let mut quorate = setup.by_agents().edit_rules("responses", soon).start();
     await_seen(&quorate, revision);

@@ -333,7 +333,10 @@ fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
         .set("/clusters/0/hosts/h3/provider_id", json!("lab://m3"))
         .edit_rules("playbooks", |text| {
             let next = "    - name: still_quorum";
-            let waits = "    - {name: waits, wait: {until: 'etcd.verdict == \"lost\"', timeout: 3m, poll: 1s}}";
+            // a resumed run waits here again: then a node of this name lets it by
+            let until = r#"etcd.verdict == "lost" || "go-on" in nodes"#;
+            let waits =
+                format!("    - {{name: waits, wait: {{until: '{until}', timeout: 3m, poll: 1s}}}}");
             text.replace(next, &format!("{waits}\n{next}"))
         })
         .start();
@@ -352,6 +355,7 @@ fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
 
     etcd.start("m2");
     await_verdict(&quorate, "degraded");
+    kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "go-on"}}));
     cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "m2 is back"]);
     await_run(&quorate, &["succeeded"]);
     assert_eq!((etcd.member_list("m1").unwrap().len(), data.exists()), (2, false));
