@@ -215,6 +215,8 @@ spec:
         as: turn
         until: 'size(steps.rejoin.failed) > 0'           # the set cannot grow past it
         do:
+          - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
+            expect: {that: '!(set.outward[turn] in etcd.voters)', message: "${set.outward[turn]} votes already and is left alone: this run is behind the cluster. Abandon it."}
           - name: away                # does nothing where the fence did it
             statefulset.stop: {member: "${set.outward[turn]}"}
           - name: open_again

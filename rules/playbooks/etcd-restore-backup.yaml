@@ -136,6 +136,8 @@ spec:
         in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable && (!has(steps.fence.output) || m in steps.fence.output))'
         as: m
         do:
+          - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
+            expect: {that: '!(m in etcd.voters)', message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."}
           - name: empty_stop
             host.service.stop: {member: "${m}"}
             timeout: 90s

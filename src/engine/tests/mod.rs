@@ -41,6 +41,7 @@ mod scripts;
 mod simulation;
 mod snapshots;
 mod space;
+mod stale;
 mod stops;
 mod way_back;
 mod words;
