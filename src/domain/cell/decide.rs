@@ -16,6 +16,7 @@ use crate::domain::{
     },
     incident::{
         Incident, IncidentEvent, Standing, Streaks,
+        basis::Basis,
         decision::{Action, Decision, Reason},
         ledger::{Attempt, Subject},
     },
@@ -117,7 +118,7 @@ impl Draft {
     pub(super) fn earlier_applies(&self, incident: &Incident, response: &Response) -> bool {
         let signals = signals(&self.cell, &incident.subject, response, self.now);
         let bindings = response_bindings(&self.cell, &incident.subject, &signals, self.now);
-        guards::applies(response, 0..incident.rung, &bindings).is_some()
+        response.rung_for(0..incident.rung, &bindings).is_some()
     }
 
     /// Writes a decision down where it changed.
@@ -150,8 +151,21 @@ impl Draft {
                 Action::Wait(until) => Some(until),
                 Action::Run | Action::Skip | Action::Ask | Action::Escalate => None,
             },
+            basis: Basis::is_kept_for(decision.reason).then(|| self.basis(id)).flatten(),
         };
         self.write_incident(id, event);
+    }
+
+    /// What a decision about an incident rests on now.
+    fn basis(&self, id: IncidentId) -> Option<Box<Basis>> {
+        let incident = self.incident(id)?;
+        let subject = &incident.subject;
+        let response = self.cell.response(subject.response.as_str())?;
+        let signals = signals(&self.cell, subject, response, self.now);
+        let values = response_bindings(&self.cell, subject, &signals, self.now).values;
+        let ledger = self.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
+        let held = self.cell.streaks_of(id).confirming.held();
+        Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.now)))
     }
 
     /// The plan that a rung comes to; `Err` says why there is none.

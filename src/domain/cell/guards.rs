@@ -1,6 +1,6 @@
 //! What a decision rests on: facts drawn from the cell, and the guards of a playbook that destroys.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Cell,
@@ -66,7 +66,8 @@ pub(super) fn decision_beside(
     let subject = &incident.subject;
     let signals = signals(cell, subject, response, now);
     let bindings = response_bindings(cell, subject, &signals, now);
-    let rung = applies(response, incident.rung..response.ladder.len(), &bindings);
+    let rung = response.rung_for(incident.rung..response.ladder.len(), &bindings);
+    let rung = rung.map(|(index, rung)| (index, rung.clone()));
     let playbook =
         rung.as_ref().and_then(|(_, rung)| cell.setup.rules.playbooks.get(&rung.playbook));
     let params = rung.as_ref().and_then(|(_, rung)| params(rung, &bindings).ok());
@@ -121,18 +122,6 @@ fn at_work(cell: &Cell) -> Option<Conflict> {
 fn observes(cell: &Cell, playbook: Option<&str>) -> Option<String> {
     let what = || playbook.unwrap_or("this playbook").to_owned();
     (cell.inventory().mode == Mode::Observe).then(what)
-}
-
-/// The first of these rungs that applies.
-pub(super) fn applies(
-    response: &Response,
-    rungs: Range<usize>,
-    bindings: &Bindings,
-) -> Option<(usize, Rung)> {
-    let mut rungs = response.ladder.iter().enumerate().skip(rungs.start).take(rungs.len());
-    let found = rungs
-        .find(|(_, rung)| rung.when.as_ref().is_none_or(|when| when.truth(bindings) == Ok(true)));
-    found.map(|(index, rung)| (index, rung.clone()))
 }
 
 /// The parameters a rung gives its playbook.

@@ -3,7 +3,14 @@
 //! Made of samples, not of wall time: two observations 61 s apart are not a 60 s outage. It lives
 //! in memory only, so a restart of the responder is a gap like any other.
 
-use crate::domain::{base::time::Time, rules::response::Grace};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::{
+    base::time::{self, Time},
+    rules::response::Grace,
+};
 
 /// The running streak of samples that hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,32 +18,58 @@ pub struct Streak {
     first: Option<Time>,
     last: Option<Time>,
     count: u32,
+    longest: Duration,
+}
+
+/// How far a streak has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Held {
+    /// From its first sample to its last.
+    #[serde(with = "time::duration")]
+    pub span: Duration,
+    /// Its samples.
+    pub samples: u32,
+    /// The span of the longest one so far.
+    #[serde(with = "time::duration")]
+    pub longest: Duration,
+}
+
+impl Held {
+    /// Whether that is long enough, and often enough.
+    pub fn is_enough(&self, rule: &Grace) -> bool {
+        self.span >= rule.r#for && self.samples >= rule.samples
+    }
 }
 
 impl Streak {
     /// Takes a sample. `None` (unknown) neither counts nor contradicts, but a gap above `max_gap`
     /// restarts the streak.
     pub fn sample(&mut self, holds: Option<bool>, now: Time, rule: &Grace) {
+        let anew = Self { longest: self.longest, ..Self::default() };
         if self.last.is_some_and(|last| now.since(last) > rule.max_gap) {
-            *self = Self::default();
+            *self = anew;
         }
         match holds {
             None => {}
-            Some(false) => *self = Self::default(),
+            Some(false) => *self = anew,
             Some(true) => {
                 self.first.get_or_insert(now);
                 self.last = Some(now);
                 self.count += 1;
+                self.longest = self.longest.max(self.held().span);
             }
         }
     }
 
     /// Whether it held long enough, often enough, and the last sample is not too old.
     pub fn is_complete(&self, now: Time, rule: &Grace) -> bool {
-        let (Some(first), Some(last)) = (self.first, self.last) else { return false };
-        now.since(last) <= rule.max_gap
-            && last.since(first) >= rule.r#for
-            && self.count >= rule.samples
+        self.last.is_some_and(|last| now.since(last) <= rule.max_gap) && self.held().is_enough(rule)
+    }
+
+    /// How far it has come.
+    pub fn held(&self) -> Held {
+        let span = self.last.zip(self.first).map(|(last, first)| last.since(first));
+        Held { span: span.unwrap_or_default(), samples: self.count, longest: self.longest }
     }
 
     /// When the running streak would have held for the window; `None` without a streak.
@@ -47,8 +80,6 @@ impl Streak {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     const RULE: Grace =

@@ -4,6 +4,7 @@
 //! streak of samples, so that a restart of the responder is a gap like any other. Alerts open an
 //! incident; only samples of the verdict confirm or close it.
 
+pub mod basis;
 pub mod bounds;
 pub mod correlation;
 pub mod decision;
@@ -15,7 +16,7 @@ pub mod reason;
 
 use serde::{Deserialize, Serialize};
 
-use self::{grace::Streak, ledger::Subject};
+use self::{basis::Basis, grace::Streak, ledger::Subject};
 use super::{
     alert::labels::Labels,
     base::{
@@ -108,6 +109,9 @@ pub enum IncidentEvent {
         /// When it is decided anew, of `wait`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Time>,
+        /// What it rested on, where a response has a say in it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        basis: Option<Box<Basis>>,
     },
     /// A playbook was dispatched.
     Dispatched {
@@ -316,7 +320,7 @@ impl Incident {
                 self.quarantine = Quarantined::No;
                 format!("what it held back goes on: {why}")
             }
-            IncidentEvent::Decided { action, reason, text, until } => {
+            IncidentEvent::Decided { action, reason, text, until, basis: _ } => {
                 let (action, reason) = (action.clone(), reason.clone());
                 let line = match &reason {
                     Some(reason) => format!("{action} ({reason}): {text}"),

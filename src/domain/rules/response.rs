@@ -4,9 +4,12 @@
 //! Expressions are compiled and typed. Whether the playbooks of the ladder exist is checked across
 //! files (`rules`).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use super::{expr::Expr, playbook::model::Arg};
+use super::{
+    expr::{Expr, Variables},
+    playbook::model::Arg,
+};
 use crate::domain::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
@@ -102,6 +105,12 @@ impl Response {
     /// Whether an alert of this name can give one of its signals.
     pub fn listens_to(&self, alertname: &str) -> bool {
         self.signals.values().flatten().any(|matchers| matchers.allows("alertname", alertname))
+    }
+
+    /// The first of these rungs that applies, with its place.
+    pub fn rung_for(&self, rungs: Range<usize>, known: &dyn Variables) -> Option<(usize, &Rung)> {
+        let mut rungs = self.ladder.iter().enumerate().skip(rungs.start).take(rungs.len());
+        rungs.find(|(_, rung)| rung.when.as_ref().is_none_or(|when| when.truth(known) == Ok(true)))
     }
 
     /// The signals that these labels give.
