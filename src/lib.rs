@@ -39,9 +39,10 @@
 //! | 0 | [`domain`] | nothing: no async, clock, files, network, `HashMap` |
 //! | 1 | [`telemetry`], [`store`], [`targets`] | domain; not one another |
 //! | 1 | [`agent`]: the same on hosts that are elsewhere | domain, targets |
-//! | 1 | `sim`: a model of the targets, in tests only | domain, targets |
+//! | 1 | [`sim`]: a model of the targets; no configuration leads to it | domain, targets |
 //! | 2 | [`engine`] | layers 0 and 1; the only spawner of work |
 //! | 3 | [`http`] | domain, telemetry, engine's handle |
+//! | 3 | [`trial`]: rules tried on the model, or on the journal | layers 0 to 2 |
 //! | 4 | [`config`] | everything above |
 //! | 5 | [`app`] | the composition root |
 //! | 6 | [`cli`] | the verbs, and the only printing |
@@ -100,11 +101,11 @@ pub mod config;
 pub mod domain;
 pub mod engine;
 pub mod http;
-#[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod store;
 pub mod targets;
 pub mod telemetry;
+pub mod trial;
 
 /// Ten thousand clusters and a million alerts are many small blocks that live long and are made on many
 /// threads: glibc's allocator takes a fifth more memory for them, and half as much time again for a look.

@@ -21,14 +21,26 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("targets", &["domain"]),
     ("agent", &["domain", "targets"]),
     ("sim", &["domain", "targets"]),
-    // Its tests use the model; without them it is not compiled.
+    // Only its tests use the model.
     ("engine", &["domain", "telemetry", "store", "targets", "sim"]),
     ("http", &["domain", "telemetry", "engine"]),
+    ("trial", &["domain", "telemetry", "store", "targets", "sim", "engine"]),
     ("config", &["domain", "telemetry", "store", "targets", "engine", "http"]),
     ("app", &["domain", "telemetry", "store", "targets", "engine", "http", "config"]),
     (
         "cli",
-        &["domain", "telemetry", "store", "targets", "engine", "http", "config", "app", "agent"],
+        &[
+            "domain",
+            "telemetry",
+            "store",
+            "targets",
+            "engine",
+            "http",
+            "config",
+            "app",
+            "agent",
+            "trial",
+        ],
     ),
 ];
 

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 use crate::{
     config::{self, Config, Token as TokenFile, WebhookAuth},
     domain::{
-        base::id::{ClusterName, PlaybookName, ResponseName},
+        base::id::ClusterName,
         inventory::{Cluster, Member},
         rules::{Rules, action::Catalogue},
     },
@@ -49,15 +49,7 @@ pub(super) fn declare(
     rules: &Rules,
 ) {
     let clusters: Vec<ClusterName> = clusters.iter().map(|(c, _)| c.name.clone()).collect();
-    let responses: Vec<(ResponseName, Vec<PlaybookName>)> = rules
-        .responses
-        .values()
-        .map(|response| {
-            let ladder = response.ladder.iter().map(|rung| rung.playbook.clone());
-            (response.name.clone(), ladder.collect())
-        })
-        .collect();
-    metrics.declare(&clusters, &responses);
+    metrics.declare(&clusters, &rules.ladders());
 }
 
 pub(super) fn engine_settings(

@@ -4,6 +4,7 @@ use std::{path::PathBuf, sync::LazyLock};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
+use super::trial::args::{Backtest, Simulate, Test};
 use crate::app::{REVISION, VERSION};
 
 /// With the commit that it was built from.
@@ -44,8 +45,14 @@ pub(crate) struct Server {
 pub(crate) enum Verb {
     /// Run the responder.
     Serve(Serve),
-    /// Check responses, playbooks and configurations: all problems at once.
+    /// Check responses, playbooks, scenarios and configurations: all problems at once.
     Check(Check),
+    /// Play scenarios on a modelled cluster, in virtual time.
+    Test(Test),
+    /// Show what would have been decided about recorded alerts. Acts on nothing.
+    Simulate(Simulate),
+    /// Show the incidents of a journal that edited responses would have decided otherwise. Exits 1 if there are any.
+    Backtest(Backtest),
     /// Say what a diagnostic, a reason or an action means; without one, all of them.
     Explain {
         /// As `Q217`, `permanence` or `etcd.restore`.

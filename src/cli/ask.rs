@@ -88,6 +88,9 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         | Verb::Man { .. }
         | Verb::Serve(_)
         | Verb::Check(_)
+        | Verb::Test(_)
+        | Verb::Simulate(_)
+        | Verb::Backtest(_)
         | Verb::Rbac(_)
         | Verb::Store(_)
         | Verb::Agent(_)

@@ -48,10 +48,7 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     };
     log::init(format, &serve.log).map_err(|error| Failed::Usage(error.to_string()))?;
     app::raise_open_files();
-    // a link that leads nowhere is meant, too: without its file anybody on the machine would be let in
-    let usual = Path::new("quorate.yaml");
-    let file =
-        serve.config.clone().or_else(|| usual.symlink_metadata().is_ok().then(|| usual.into()));
+    let file = configuration(serve.config.as_deref()).map(Path::to_owned);
     let (config, rules) = read(file.as_deref())?;
     targets::bind_children_by(OURSELVES.into());
     let origin = Origin { file, folder: ".".into() };
@@ -90,8 +87,16 @@ fn nothing_allowed(found: &[Diagnostic]) -> Failure {
     Failure::new(ErrorKind::Denied, format!("nothing is allowed there: {}", found.join("; ")))
 }
 
+/// The file that is named, else the usual one where it is there.
+pub(super) fn configuration(named: Option<&Path>) -> Option<&Path> {
+    // a link that leads nowhere is meant, too: without its file anybody on the machine would be let in
+    named.or_else(|| {
+        Some(Path::new("quorate.yaml")).filter(|usual| usual.symlink_metadata().is_ok())
+    })
+}
+
 /// What to serve. The texts and problems are dropped here: an inventory may have thousands of files.
-fn read(file: Option<&Path>) -> Result<(Config, Rules), Failed> {
+pub(super) fn read(file: Option<&Path>) -> Result<(Config, Rules), Failed> {
     let opened = config::open(file, Path::new("."), &catalogue());
     let found = &opened.checked.found;
     if !found.is_empty() {

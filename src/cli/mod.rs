@@ -1,6 +1,6 @@
 //! The command line: verbs and what they print.
 //!
-//! `serve`, `check`, `rbac`, `store` and `audit` read files; every other verb asks a server over HTTP and changes nothing by
+//! `serve`, `check`, `test`, `simulate`, `backtest`, `rbac`, `store` and `audit` read files; every other verb asks a server over HTTP and changes nothing by
 //! itself. Standard output carries the answer, standard error what went wrong.
 //!
 //! | exit code | means |
@@ -25,6 +25,7 @@ mod rbac;
 pub mod render;
 mod store;
 mod story;
+mod trial;
 
 use std::process::ExitCode;
 
@@ -97,6 +98,9 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
     match cli.verb {
         Verb::Serve(serve) => local::serve(&serve),
         Verb::Check(check) => check::check(&check, out),
+        Verb::Test(test) => trial::test(&test, out),
+        Verb::Simulate(simulate) => trial::simulate(&simulate, out),
+        Verb::Backtest(backtest) => trial::backtest(&backtest, out),
         Verb::Explain { name } => explain::explain(name.as_deref(), out),
         Verb::Audit(audit) => audit::audit(&audit, out),
         Verb::Man { folder } => clap_mangen::generate_to(Cli::command(), &folder)

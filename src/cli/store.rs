@@ -116,7 +116,7 @@ pub(super) fn export(dir: &Path, out: &mut Out) -> Result<(), Failed> {
     Err(Failed::No(format!("not everything could be read: quorate store check {}", dir.display())))
 }
 
-fn open(dir: &Path) -> Result<Inspection, Failed> {
+pub(super) fn open(dir: &Path) -> Result<Inspection, Failed> {
     inspect(dir).map_err(|error| match &error {
         StoreError::Corrupt { .. } => {
             Failed::No(format!("{}\n  way out: {RESTORE}", chain(&error)))

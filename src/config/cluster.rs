@@ -1,14 +1,10 @@
 //! One cluster of the inventory.
 
-use std::{
-    collections::BTreeMap,
-    ops::{Range, RangeInclusive},
-    time::Duration,
-};
+use std::{collections::BTreeMap, ops::Range};
 
 use super::{
     etcd,
-    field::{Folder, host_of, unsigned, url},
+    field::{Folder, host_of, url},
     hosts::{self, Ssh},
     kubernetes, schedule, services,
     shared::Shared,
@@ -19,16 +15,14 @@ use crate::domain::{
     inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
     rules::{
         codes,
+        entry::{labels, loss_budget},
         response::parse::matchers,
         yaml::{
             Node,
-            read::{Fields, Names, Sink, duration, head, text, word},
+            read::{Fields, Names, Sink, head, word},
         },
     },
 };
-
-/// What `auto` may lose, as a time: a look every second at the least, a day at the most.
-const WINDOW: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
 
 /// Reads one cluster, and where its name stands.
 pub(super) fn read(
@@ -53,7 +47,7 @@ pub(super) fn read(
     let words = Mode::ALL.map(Mode::label);
     let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let budget_at = fields.get("loss_budget");
-    let budget = budget_at.and_then(|node| budget(node, sink));
+    let budget = budget_at.and_then(|node| loss_budget(node, sink));
     fields.unsupported(&["maintenance"], sink);
     fields.finish(sink);
 
@@ -150,14 +144,6 @@ fn has_control_target(cluster: &Cluster) -> bool {
     })
 }
 
-fn labels(node: &Node, sink: &mut Sink<'_>) -> BTreeMap<String, String> {
-    let Some(mut fields) = Fields::of(node, sink) else { return BTreeMap::new() };
-    let pairs = fields.rest().into_iter();
-    pairs
-        .filter_map(|(key, value)| Some((key.name.clone(), text(value, sink)?.to_owned())))
-        .collect()
-}
-
 fn endpoint(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Endpoint> {
     let mut fields = Fields::of(node, sink)?;
     let url = fields.need("url", sink).and_then(|node| url(node, false, sink));
@@ -170,22 +156,4 @@ fn endpoint(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<End
         file
     });
     Some(Endpoint { url: url?, bearer_file })
-}
-
-/// One of `{revisions: 100}` and `{window: 30s}`.
-fn budget(node: &Node, sink: &mut Sink<'_>) -> Option<LossBudget> {
-    let mut fields = Fields::of(node, sink)?;
-    let [revisions, window] = ["revisions", "window"].map(|key| fields.get(key));
-    let span = fields.span.clone();
-    fields.finish(sink);
-    match (revisions, window) {
-        (Some(revisions), None) => unsigned(revisions, sink).map(LossBudget::Revisions),
-        (None, Some(window)) => duration(window, &WINDOW, sink).map(LossBudget::Window),
-        (Some(_), Some(_)) | (None, None) => {
-            let message = "one of `revisions` and `window` was expected here";
-            let help = "write `{window: 30s}`: what clients wrote in so long a time may be lost";
-            sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
-            None
-        }
-    }
 }

@@ -11,7 +11,7 @@ use crate::domain::{
         codes,
         yaml::{
             Node,
-            read::{Fields, Sink, int, text},
+            read::{Fields, Sink, text},
         },
     },
 };
@@ -198,11 +198,6 @@ pub(super) fn name(name: &str, span: &std::ops::Range<usize>, sink: &mut Sink<'_
         sink.add_help(&codes::BAD_NAME, span, message, help);
     }
     fits
-}
-
-/// A whole number from 0 on.
-pub(super) fn unsigned(node: &Node, sink: &mut Sink<'_>) -> Option<u64> {
-    int(node, &(0..=i64::MAX), sink).and_then(|whole| u64::try_from(whole).ok())
 }
 
 /// A map with one known key, or what is reported.

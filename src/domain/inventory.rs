@@ -2,7 +2,6 @@
 //!
 //! Paths and argv words that hold `${member}` are already filled in per member.
 
-#[cfg(any(test, feature = "sim"))]
 pub mod sample;
 
 use std::{

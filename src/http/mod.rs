@@ -51,6 +51,7 @@ use axum::{
 
 pub use self::{
     bounds::{ANSWER_WITHIN, API_BODY_MAX},
+    payload::recorded,
     plans::LOOK_WITHIN,
     serve::{Entrance, serve},
     state::{ApiState, Settings},

@@ -8,6 +8,8 @@ mod raw;
 #[cfg(test)]
 mod tests;
 
+use serde::de::IgnoredAny;
+
 pub(super) use self::raw::ALERTS_MAX;
 use self::raw::{LABELS_BYTES_MAX, LABELS_MAX, List, Raw, RawAlert, RawLabels, Scalar};
 use super::error::{Refusal, shown};
@@ -62,6 +64,25 @@ pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> 
     let alerts = Some(json::<List<'_>>(body, "list")?);
     let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
     Ok(delivery(raw, |alert| alert.incoming(None, now)))
+}
+
+/// Reads a recording: bodies of either kind, one after the other. The error says where, and what is wrong there.
+pub fn recorded(text: &[u8], now: Time) -> Result<Vec<Incoming>, String> {
+    let mut bodies = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    let (mut alerts, mut from, mut nth) = (Vec::new(), 0, 0);
+    while let Some(body) = bodies.next() {
+        body.map_err(|error| format!("this is not JSON: {error}"))?;
+        let body = text[from..bodies.byte_offset()].trim_ascii_start();
+        (from, nth) = (bodies.byte_offset(), nth + 1);
+        let wrong = |refusal: Refusal| format!("body {nth}: {}", refusal.message());
+        let read = if body.starts_with(b"[") { parse_posted(body, now) } else { parse(body, now) };
+        let mut delivery = read.and_then(Delivery::checked).map_err(wrong)?;
+        if !delivery.invalid.is_empty() {
+            return Err(wrong(delivery.invalid.swap_remove(0).into()));
+        }
+        alerts.append(&mut delivery.alerts);
+    }
+    Ok(alerts)
 }
 
 fn json<'b, T: serde::Deserialize<'b>>(body: &'b [u8], what: &str) -> Result<T, Refusal> {

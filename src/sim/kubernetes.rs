@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::services::{Services, address, node_on};
+use super::{
+    ApiState, NodeState,
+    services::{Services, address, node_on},
+};
 use crate::domain::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     base::{id::NodeName, time::Time},
@@ -18,29 +21,6 @@ use crate::domain::{
 const RENEWED_EVERY: i64 = 10_000;
 /// How long the controllers wait for a kubelet.
 const GRACE: Duration = Duration::from_secs(50);
-
-/// What happened to a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeState {
-    /// It runs.
-    Ready,
-    /// Its kubelet says that it does not.
-    NotReady,
-    /// Its kubelet ended.
-    Dead,
-}
-
-/// What happened to the API server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ApiState {
-    /// It runs.
-    #[default]
-    Runs,
-    /// It takes connections, and answers nothing.
-    Hangs,
-    /// It answers that it is not ready, whatever its etcd does.
-    Fails,
-}
 
 /// A node, and its kubelet.
 #[derive(Clone, Debug)]

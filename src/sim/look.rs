@@ -128,7 +128,9 @@ fn member(world: &World, name: &MemberName, machine: &Machine, at: Time) -> Memb
             Some(machine.process.as_ref().map(|running| process(machine, running)))
         }),
         data: reading(host_silence.map_or(Ok(()), Err), at, || Some(data_reading(machine))),
-        up: reading(Ok(()), at, || Some(machine.reachable && runs.is_some())),
+        up: reading(Ok(()), at, || {
+            machine.is_scraped.then_some(machine.reachable && runs.is_some())
+        }),
         masked: machine.reachable && machine.process.is_none() && machine.masked,
     }
 }

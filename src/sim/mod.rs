@@ -1,4 +1,4 @@
-//! A model of an etcd cluster on hosts, for fast tests of the engine: no process, file or network.
+//! A model of an etcd cluster on hosts, for scenarios and fast tests of the engine: no process, file or network.
 //!
 //! It behaves as the real targets do where the engine can tell the difference: outputs have the
 //! catalogue's shape, effects show in the next look, probes ask the model. It counts every effect,
@@ -6,6 +6,7 @@
 
 mod faults;
 mod kubernetes;
+#[cfg(any(test, feature = "sim"))]
 pub mod lives;
 mod look;
 mod model;
@@ -24,13 +25,9 @@ use std::{
 
 use tokio::{sync::watch, time::Instant};
 
+pub use self::faults::{Ask, Fault, Moment, Wrong};
 use self::world::World;
-pub use self::{
-    faults::{Ask, Fault, Moment, Wrong},
-    kubernetes::{ApiState, NodeState},
-    services::PlaneState,
-    world::{Filled, State},
-};
+pub use crate::domain::rules::scenario::state::{ApiState, Filled, NodeState, PlaneState, State};
 use crate::{
     domain::{
         base::{
@@ -39,7 +36,7 @@ use crate::{
         },
         etcd::claim::Claim,
         inventory::{Cluster, sample},
-        rules::action::ErrorKind,
+        rules::{action::ErrorKind, scenario::state::Change},
     },
     targets::AlertState,
 };
@@ -60,8 +57,13 @@ impl fmt::Debug for FakeTarget {
 impl FakeTarget {
     /// A healthy cluster `c1` of these members, each on a host `h-<member>`, at revision 1.
     pub fn new<const N: usize>(members: [&str; N]) -> Self {
+        Self::of(&members)
+    }
+
+    /// The same, of a list.
+    pub fn of(members: &[&str]) -> Self {
         Self {
-            world: Arc::new(Mutex::new(World::new(&members))),
+            world: Arc::new(Mutex::new(World::new(members))),
             halted: Arc::new(watch::Sender::new(0)),
         }
     }
@@ -210,6 +212,29 @@ impl FakeTarget {
     /// Something happens to a member.
     pub fn set(&self, member: &str, state: State) {
         self.world().set(member, state);
+    }
+
+    /// Something happens to any part of the cluster.
+    pub fn change(&self, change: &Change) {
+        match change {
+            Change::Member(member, state) => self.set(member, *state),
+            Change::Partitioned(is) => self.set_partitioned(*is),
+            Change::Full(filled) => {
+                let mut world = self.world();
+                let cluster = world.leading().unwrap_or(world::FIRST_CLUSTER);
+                world
+                    .rooms
+                    .insert(cluster, world::Room { filled: *filled, alarm: *filled != Filled::No });
+            }
+            Change::Tools(version) => self.set_tools(version),
+            Change::Node(node, state) => self.set_node(node, *state),
+            Change::Cordoned(node) => self.cordon(node),
+            Change::Api(state) => self.set_api(*state),
+            Change::Plane(member, state) => {
+                self.set_plane(look::host(&member.as_str().into()).as_str(), *state);
+            }
+            Change::Blind(is) => self.set_blind(*is),
+        }
     }
 
     /// A member of this name has a new and empty machine, and the old one is in no inventory any more.

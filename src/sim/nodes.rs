@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    FakeTarget,
-    kubernetes::{ApiState, Kubelet, NodeState, look},
+    ApiState, FakeTarget, NodeState,
+    kubernetes::{Kubelet, look},
     services::node_on,
 };
 use crate::{

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    FakeTarget,
-    kubernetes::NodeState,
-    services::{Plane, PlaneState, address, node_on},
+    FakeTarget, NodeState, PlaneState,
+    services::{Plane, address, node_on},
     world::World,
 };
 use crate::domain::{

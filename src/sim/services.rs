@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use super::PlaneState;
 use crate::domain::{
     api_server::evidence::{Readiness, Server},
     base::{
@@ -14,17 +15,6 @@ use crate::domain::{
     etcd::reading::{Cause, Reading},
     host::trouble::Trouble,
 };
-
-/// What happened to the API server of a control plane.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PlaneState {
-    /// It runs.
-    Up,
-    /// It ended, and nobody starts it.
-    Stopped,
-    /// It ends at each start.
-    Broken,
-}
 
 /// An API server, by its static pod.
 #[derive(Clone, Copy, Debug)]
@@ -78,12 +68,18 @@ impl Services {
     }
 }
 
-/// The node on a host, by their numbers.
+/// The node on a host: `n1` on `h-m1`, else the one that the host is named after.
 pub(super) fn node_on(host: &str) -> NodeName {
-    format!("n{}", host.trim_start_matches(|c: char| !c.is_ascii_digit())).into()
+    let name = host.strip_prefix("h-").unwrap_or(host);
+    number(name, 'm').map_or_else(|| name.into(), |number| format!("n{number}").into())
 }
 
 /// The address of a node and of its host.
 pub(super) fn address(name: &str) -> String {
-    format!("10.0.0.{}", name.trim_start_matches(|c: char| !c.is_ascii_digit()))
+    let node = node_on(name);
+    number(node.as_str(), 'n').map_or_else(|| node.to_string(), |number| format!("10.0.0.{number}"))
+}
+
+fn number(name: &str, letter: char) -> Option<u8> {
+    name.strip_prefix(letter)?.parse().ok()
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{faults::Faults, kubernetes::Kubernetes};
+use super::{Filled, State, faults::Faults, kubernetes::Kubernetes};
 use crate::{
     domain::{
         base::{
@@ -28,35 +28,6 @@ pub(super) const FIRST_CLUSTER: EtcdId = EtcdId(0x5eed_0000_0000_0001);
 
 /// The place of data on a volume that is not mounted.
 pub(super) const UNMOUNTED: &str = "/unmounted";
-
-/// What happened to a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum State {
-    /// It runs, with its data.
-    Up,
-    /// Its process is gone, its data is there.
-    Stopped,
-    /// It was restarted without quorum: it runs, and its client port says nothing.
-    Silent,
-    /// Its process was stopped by a signal: it runs, and answers nobody.
-    Hung,
-    /// Its process and its data directory are gone.
-    Gone,
-    /// Its host was started again, and the volume with its data is not mounted.
-    Unmounted,
-    /// Its process runs on a data directory that was emptied.
-    Amnesiac,
-    /// Its host answers nobody.
-    Unreachable,
-    /// It runs and lacks this many revisions.
-    Laggard(i64),
-    /// Somebody took it out of the cluster: its process ended, its data is there.
-    LeftOut,
-    /// It runs and follows, and does not vote.
-    Learner,
-    /// It runs on the data of the member that it was at first.
-    Old,
-}
 
 /// What stands in a data directory, or in a place of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +58,8 @@ pub(super) struct Running {
 #[expect(clippy::struct_excessive_bools, reason = "each is a state of its own")]
 pub(super) struct Machine {
     pub(super) reachable: bool,
+    /// Whether Prometheus has samples of it.
+    pub(super) is_scraped: bool,
     pub(super) process: Option<Running>,
     pub(super) data: Option<Data>,
     /// Whether the data directory itself is there.
@@ -102,20 +75,6 @@ pub(super) struct Machine {
     pub(super) masked_by: Option<RunId>,
     /// Whether its service starts it with `--force-new-cluster`.
     pub(super) flagged: bool,
-}
-
-/// What fills a store up to its quota.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Filled {
-    /// Nothing: there is room.
-    #[default]
-    No,
-    /// Old revisions of its keys.
-    History,
-    /// Pages that are free, in a file that is as large as ever.
-    Pages,
-    /// What it must keep.
-    Keys,
 }
 
 /// The room in a cluster's store.
@@ -218,6 +177,7 @@ impl World {
             world.memberships.entry(FIRST_CLUSTER).or_default().insert(data.id, entry);
             let machine = Machine {
                 reachable: true,
+                is_scraped: true,
                 process: Some(world.running(Time(0))),
                 data: Some(data),
                 directory: true,
@@ -285,7 +245,8 @@ impl World {
         let (running, log) = (self.running(Time(0)), self.fresh());
         let first = first_data(&self.order, member);
         let Some(machine) = self.machines.get_mut(member) else { return };
-        machine.reachable = state != State::Unreachable;
+        machine.reachable = !matches!(state, State::Unreachable | State::Unknown);
+        machine.is_scraped = state != State::Unknown;
         match state {
             State::Up => machine.process = Some(running),
             State::Stopped | State::LeftOut => machine.process = None,
@@ -299,7 +260,7 @@ impl World {
             }
             State::Amnesiac => (machine.process, machine.data) = (Some(running), None),
             State::Old => (machine.process, machine.data) = (Some(running), first),
-            State::Unreachable | State::Learner => {}
+            State::Unreachable | State::Unknown | State::Learner => {}
             State::Laggard(lacks) => {
                 machine.data.iter_mut().for_each(|data| data.revision -= lacks);
             }

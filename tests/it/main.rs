@@ -16,4 +16,5 @@ mod senders;
 mod serve;
 mod store;
 mod stream;
+mod trial;
 mod webhook;

@@ -1,4 +1,4 @@
-//! An inventory entry to test with: one builder for all tests, here and in other rooms.
+//! The inventory entry of a modelled cluster: one builder for scenarios and all tests.
 //!
 //! Fields are public: a test changes what it is about and takes the rest as it is.
 
@@ -70,6 +70,7 @@ pub fn member(name: &str) -> Member {
     }
 }
 
+#[cfg(any(test, feature = "sim"))]
 impl Member {
     /// The commands of its service, to change them.
     pub fn commands(&mut self) -> &mut Commands {

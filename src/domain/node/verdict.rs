@@ -25,7 +25,6 @@ use crate::domain::base::{
     time::{Time, format_duration},
 };
 
-#[cfg(any(test, feature = "sim"))]
 pub mod fixtures;
 
 /// After the API server is back, for how long its word alone says nothing: the controllers mark a node that

@@ -98,6 +98,9 @@ codes! {
     BAD_KUBECONFIG "Q416" Error "A kubeconfig that leads to no cluster.";
     LOOKS_TOO_SLOW "Q417" Warning "A look may take longer than a response lets pass between two.";
     NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
+    // Scenarios.
+    NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
+    NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or which expects nothing.";
 }
 
 #[cfg(test)]
@@ -113,6 +116,7 @@ mod tests {
     fn each_has_a_case() {
         let cases = [
             include_str!("yaml/tests.rs"),
+            include_str!("scenario/tests.rs"),
             include_str!("tests.rs"),
             include_str!("tests/calls.rs"),
             include_str!("tests/playbooks.rs"),

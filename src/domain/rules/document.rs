@@ -16,12 +16,25 @@ use super::{
 pub const API_VERSION: &str = "quorate/v1";
 
 /// Kinds of documents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DocumentKind {
     /// A response.
     Response,
     /// A playbook.
     Playbook,
+    /// A scenario.
+    Scenario,
+}
+
+impl DocumentKind {
+    /// What a message calls it.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Response => "response",
+            Self::Playbook => "playbook",
+            Self::Scenario => "scenario",
+        }
+    }
 }
 
 /// A document's head.
@@ -73,12 +86,10 @@ fn kind(node: &Node, sink: &mut Sink<'_>) -> Option<DocumentKind> {
     match got {
         "Response" => return Some(DocumentKind::Response),
         "Playbook" => return Some(DocumentKind::Playbook),
-        "Scenario" => {
-            sink.add(&codes::NOT_SUPPORTED, &node.span, "scenarios are not supported yet");
-        }
+        "Scenario" => return Some(DocumentKind::Scenario),
         _ => {
             let message = format!("`{got}` is not a known kind");
-            let help = suggest(got, &["Response", "Playbook"]);
+            let help = suggest(got, &["Response", "Playbook", "Scenario"]);
             sink.push(&codes::UNKNOWN_KIND, &node.span, message, help);
         }
     }

@@ -25,6 +25,10 @@ use super::{
         Response, Rung,
         parse::{Places, RungPlaces, response},
     },
+    scenario::{
+        Scenario,
+        parse::{Loaded, scenario},
+    },
     yaml::{
         Document, documents,
         read::{Sink, suggest},
@@ -47,12 +51,13 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     for (file, response, places) in &loader.responses {
         loader.across(response, places, &mut sinks[*file]);
     }
+    let scenarios = loader.scenarios(catalogue, &mut sinks);
     let found = without_follow_ups(sinks.into_iter().flat_map(Sink::finish).collect(), files);
     let responses = loader
         .responses
         .into_iter()
         .map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
-    (Rules { responses: responses.collect(), playbooks: loader.callees.read }, found)
+    (Rules { responses: responses.collect(), playbooks: loader.callees.read, scenarios }, found)
 }
 
 /// What a file names that is no YAML is not told to be missing everywhere else.
@@ -94,9 +99,11 @@ struct Waiting<'d> {
 struct Loader<'d> {
     responses: Vec<(usize, Response, Places)>,
     waiting: Vec<Waiting<'d>>,
+    /// With their files; they name the others, so they are read last.
+    scenarios: Vec<(usize, document::Head<'d>)>,
     callees: Callees,
     /// Every name that was given, also by documents with errors, and where.
-    names: BTreeMap<(bool, String), String>,
+    names: BTreeMap<(DocumentKind, String), String>,
 }
 
 impl<'d> Loader<'d> {
@@ -108,8 +115,7 @@ impl<'d> Loader<'d> {
             let source = text[document.span.clone()].trim();
             let source = source.strip_prefix("---").unwrap_or(source).trim_start();
             let Some(head) = document::head(&document.root, sink) else { continue };
-            let is_response = head.kind == DocumentKind::Response;
-            self.unique(is_response, &head, sink);
+            self.unique(&head, sink);
             match head.kind {
                 DocumentKind::Response => {
                     let (read, places) = response(&head, source, sink);
@@ -122,6 +128,7 @@ impl<'d> Loader<'d> {
                     let is_sound = sink.errors() == before;
                     self.waiting.push(Waiting { file: index, head, source, calls, is_sound });
                 }
+                DocumentKind::Scenario => self.scenarios.push((index, head)),
             }
         }
     }
@@ -129,7 +136,8 @@ impl<'d> Loader<'d> {
     /// Reads the playbooks, called ones first.
     fn playbooks(&mut self, catalogue: &Catalogue, sinks: &mut [Sink<'_>]) {
         let mut waiting = std::mem::take(&mut self.waiting);
-        self.callees.names = self.known(false).into_iter().map(str::to_owned).collect();
+        self.callees.names =
+            self.known(DocumentKind::Playbook).into_iter().map(str::to_owned).collect();
         loop {
             let open: BTreeSet<&str> = waiting.iter().map(|one| one.head.name.as_str()).collect();
             let is_ready =
@@ -160,12 +168,24 @@ impl<'d> Loader<'d> {
         }
     }
 
-    fn unique(&mut self, is_response: bool, head: &document::Head<'_>, sink: &mut Sink<'_>) {
-        let key = (is_response, head.name.clone());
+    fn scenarios(&self, catalogue: &Catalogue, sinks: &mut [Sink<'_>]) -> Vec<Arc<Scenario>> {
+        let [responses, playbooks] =
+            [DocumentKind::Response, DocumentKind::Playbook].map(|kind| self.known(kind));
+        let loaded = Loaded { responses: &responses, playbooks: &playbooks, catalogue };
+        let read = self.scenarios.iter().filter_map(|(file, head)| {
+            let sink = &mut sinks[*file];
+            let before = sink.errors();
+            scenario(head, loaded, sink).filter(|_| sink.errors() == before)
+        });
+        read.map(Arc::new).collect()
+    }
+
+    fn unique(&mut self, head: &document::Head<'_>, sink: &mut Sink<'_>) {
+        let key = (head.kind, head.name.clone());
         let (line, column) = diagnostic::position(sink.text(), head.name_span.start);
         let place = format!("{}:{line}:{column}", sink.file());
         if let Some(first) = self.names.get(&key) {
-            let what = if is_response { "response" } else { "playbook" };
+            let what = head.kind.noun();
             let message = format!("there is a {what} `{}` already, at {first}", head.name);
             sink.add(&codes::DUPLICATE_NAME, &head.name_span, message);
         } else {
@@ -173,8 +193,8 @@ impl<'d> Loader<'d> {
         }
     }
 
-    fn known(&self, is_response: bool) -> Vec<&str> {
-        let names = self.names.keys().filter(|(kind, _)| *kind == is_response);
+    fn known(&self, of: DocumentKind) -> Vec<&str> {
+        let names = self.names.keys().filter(|(kind, _)| *kind == of);
         names.map(|(_, name)| name.as_str()).collect()
     }
 
@@ -194,7 +214,7 @@ impl<'d> Loader<'d> {
 
     /// What a response says about other documents.
     fn across(&self, response: &Response, places: &Places, sink: &mut Sink<'_>) {
-        let responses = self.known(true);
+        let responses = self.known(DocumentKind::Response);
         for (name, place) in response.inhibits.iter().zip(&places.inhibits) {
             if !responses.contains(&name.as_str()) {
                 let message = format!("there is no response `{name}`");
@@ -215,7 +235,7 @@ impl<'d> Loader<'d> {
             let message = "a quarantine goes on inhibiting, but `inhibits` is empty";
             sink.add(&codes::QUARANTINE_ALONE, place, message);
         }
-        let playbooks = self.known(false);
+        let playbooks = self.known(DocumentKind::Playbook);
         for (rung, place) in response.ladder.iter().zip(&places.rungs) {
             if let Some(playbook) = self.callees.read.get(&rung.playbook) {
                 with(rung, place, playbook, sink);

@@ -8,11 +8,13 @@ pub mod bindings;
 pub mod codes;
 pub mod diagnostic;
 pub mod document;
+pub mod entry;
 pub mod expr;
 mod loader;
 pub mod output;
 pub mod playbook;
 pub mod response;
+pub mod scenario;
 #[cfg(test)]
 mod tests;
 pub mod vocabulary;
@@ -25,6 +27,7 @@ use self::{
     diagnostic::{Diagnostic, Severity},
     playbook::model::Playbook,
     response::Response,
+    scenario::Scenario,
 };
 use super::base::id::{PlaybookName, ResponseName};
 
@@ -35,6 +38,17 @@ pub struct Rules {
     pub responses: BTreeMap<ResponseName, Arc<Response>>,
     /// Playbooks by name.
     pub playbooks: BTreeMap<PlaybookName, Arc<Playbook>>,
+    /// Scenarios in the order of their files; only `quorate test` plays them.
+    pub scenarios: Vec<Arc<Scenario>>,
+}
+
+impl Rules {
+    /// Each response with the playbooks that it may lead to.
+    pub fn ladders(&self) -> Vec<(ResponseName, Vec<PlaybookName>)> {
+        let playbooks =
+            |one: &Response| one.ladder.iter().map(|rung| rung.playbook.clone()).collect();
+        self.responses.values().map(|one| (one.name.clone(), playbooks(one))).collect()
+    }
 }
 
 /// Whether a problem keeps the rules from being used.

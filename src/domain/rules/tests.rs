@@ -115,7 +115,7 @@ fn the_head_says_what_a_document_is() {
     let good = playbooks::with_steps("    - {name: look, etcd.look: {}}\n");
     check(&good.replace("quorate/v1", "quorate/v2"), &[("Q109", 1, 13)]);
     check(&good.replace("kind: Playbook", "kind: Playbok"), &[("Q109", 2, 7)]);
-    check(&good.replace("kind: Playbook", "kind: Scenario"), &[("Q108", 2, 7)]);
+    check(&good.replace("kind: Playbook", "kind: Senario"), &[("Q109", 2, 7)]);
     check(&good.replace("name: p,", "name: P,"), &[("Q105", 3, 18)]);
     check(&good.replace("metadata", "metdata"), &[("Q102", 1, 1), ("Q101", 3, 1)]);
     check("- 1\n", &[("Q103", 1, 1)]);

@@ -9,10 +9,7 @@ use crate::{
             expr::Value,
         },
     },
-    sim::{
-        kubernetes::{ApiState, Kubelet, NodeState},
-        world::World,
-    },
+    sim::{ApiState, NodeState, kubernetes::Kubelet, world::World},
 };
 
 fn api(world: &World) -> Result<(), Failure> {

@@ -11,8 +11,9 @@ use crate::{
         },
     },
     sim::{
-        kubernetes::{Kubelet, NodeState},
-        services::{Plane, PlaneState, node_on},
+        NodeState, PlaneState,
+        kubernetes::Kubelet,
+        services::{Plane, node_on},
         world::World,
     },
 };

@@ -9,7 +9,7 @@ use crate::{
             expr::Value,
         },
     },
-    sim::world::{Filled, World},
+    sim::{Filled, world::World},
 };
 
 const QUOTA: i64 = 1 << 31;

@@ -1,0 +1,111 @@
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-acts
+  description: No API server runs while etcd is well.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 5s, alert: {labels: {alertname: KubeAPIDown}}}
+  expect:
+    - {by: 10m, run: succeeded, playbook: api-server-restart}
+    - {at: 10m, state: {api.verdict: up}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-waits
+  description: An alert that the probes contradict is waited out, and nothing is done.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}}}
+  expect:
+    - {at: 1m, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, incidents: 1, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-resolves-in-grace
+  description: It is over before the grace is, and nothing is done.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}}}
+    - {at: 1m, state: {control_planes: {m1: up, m2: up}}}
+    - {at: 1m55s, alert: {labels: {alertname: KubeAPIDown}, status: resolved}}
+  expect:
+    - {at: 40s, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-storm
+  description: Five hundred alerts, and all of them again, are one incident and one run.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}, copies: 500}}
+    - {at: 10s, alert: {labels: {alertname: KubeAPIDown}, copies: 500}}
+  expect:
+    - {at: 3m, incidents: 1, runs: 1, playbook: api-server-restart}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-paused
+  description: Nothing is done while a person has paused the cluster.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, pause: true}
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}}}
+    - {at: 10m, unpause: true}
+  expect:
+    - {at: 9m, decision: skip, reason: paused, runs: 0}
+    - {from: 10m, by: 11m, decision: run, playbook: api-server-restart}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-cooldown
+  description: The same fault soon after a repair is not repaired at once.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}}}
+    - {at: 3m30s, state: {control_planes: {m1: stopped, m2: stopped}}}
+  expect:
+    - {by: 3m29s, run: succeeded}
+    - {from: 3m30s, by: 7m, decision: wait, reason: cooldown, runs: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: api-server-down-gives-up
+  description: A repair that keeps failing is tried later each time, and then left to a person.
+spec:
+  response: api-server-down
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {control_planes: {m1: stopped, m2: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: KubeAPIDown}}}
+    - {at: 0s, fail: {action: host.service.diagnose}}
+  expect:
+    - {by: 15m, decision: wait, reason: backoff}
+    - {by: 45m, decision: escalate, reason: attempts}

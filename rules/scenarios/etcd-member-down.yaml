@@ -1,0 +1,181 @@
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-acts
+  description: The process of one member has ended; it is started.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 2m, decision: wait, reason: grace}
+    - {by: 10m, run: succeeded, playbook: etcd-start-members}
+    - {at: 10m, runs: 1, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, response: etcd-quorum-lost, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-restarts
+  description: One that hangs is restarted.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: hung}}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 2m, decision: wait, reason: grace}
+    - {by: 10m, run: succeeded, playbook: etcd-restart-member}
+    - {at: 10m, runs: 1, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, response: etcd-quorum-lost, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-replaces
+  description: One whose disk is gone is replaced.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 2m, decision: wait, reason: grace}
+    - {by: 10m, run: succeeded, playbook: etcd-replace-member}
+    - {at: 10m, runs: 1, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, response: etcd-quorum-lost, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-promotes
+  description: A learner that somebody forgot is promoted.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: learner}}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 2m, decision: wait, reason: grace}
+    - {by: 10m, run: succeeded, playbook: etcd-promote-member}
+    - {at: 10m, runs: 1, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, response: etcd-quorum-lost, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-rejoins
+  description: One that was taken out joins again.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: removed}}}
+    - {at: 5s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 2m, decision: wait, reason: grace}
+    - {by: 10m, run: succeeded, playbook: etcd-rejoin-member}
+    - {at: 10m, runs: 1, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, response: etcd-quorum-lost, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-waits
+  description: An alert that the probes contradict is waited out, and nothing is done.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}}}
+  expect:
+    - {at: 1m30s, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, incidents: 1, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-resolves-in-grace
+  description: It is over before the grace is, and nothing is done.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}}}
+    - {at: 1m30s, state: {etcd.members: {m3: up}}}
+    - {at: 2m55s, alert: {labels: {alertname: etcdMembersDown}, status: resolved}}
+  expect:
+    - {at: 1m, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-storm
+  description: Five hundred alerts, and all of them again, are one incident and one run.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}, copies: 500}}
+    - {at: 10s, alert: {labels: {alertname: etcdMembersDown}, copies: 500}}
+  expect:
+    - {at: 4m, incidents: 1, runs: 1, playbook: etcd-start-members}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-paused
+  description: Nothing is done while a person has paused the cluster.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, pause: true}
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}}}
+    - {at: 10m, unpause: true}
+  expect:
+    - {at: 9m, decision: skip, reason: paused, runs: 0}
+    - {from: 10m, by: 11m, decision: run, playbook: etcd-start-members}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-cooldown
+  description: The same fault soon after a repair is not repaired at once.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}}}
+    - {at: 4m30s, state: {etcd.members: {m3: stopped}}}
+  expect:
+    - {by: 4m29s, run: succeeded}
+    - {from: 4m30s, by: 8m, decision: wait, reason: cooldown, runs: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-gives-up
+  description: A repair that keeps failing is tried later each time, and then left to a person.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdMembersDown}}}
+    - {at: 0s, fail: {action: host.service.start}}
+  expect:
+    - {by: 15m, decision: wait, reason: backoff}
+    - {by: 45m, decision: escalate, reason: attempts}

@@ -1,0 +1,405 @@
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-acts
+  description: Two of three hosts lose their disks; after the grace the survivor is rebuilt.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 30s, decision: wait, reason: grace}
+    - {by: 90s, decision: run, playbook: etcd-rebuild-hosts}
+    - {by: 10m, run: succeeded, steps: [save, choose, fence, restore, start, loss, rejoin, compare]}
+    - {at: 10m, outcome: recovered, state: {etcd.verdict: healthy, size(etcd.voters): 3}}
+    - {at: 10m, metric: 'quorate_repair_attempts_total{cluster="c1",playbook="etcd-rebuild-hosts",outcome="succeeded"}', value: 1}
+    - {at: 10m, metric: 'quorate_data_loss_possible{cluster="c1"}', value: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-starts-members
+  description: Processes that ended beside their data are started, also where the cluster only proposes.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: propose}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {by: 3m, run: succeeded, playbook: etcd-start-members}
+    - {at: 5m, runs: 1, metric: 'quorate_data_loss_possible{cluster="c1"}', value: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-asks
+  description: Where the cluster proposes, a rebuild waits for a yes, also across a restart of quorate.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: propose}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 3m, restart: true}
+    - {at: 5m, approve: true}
+  expect:
+    - {at: 2m, run: awaiting_approval}
+    - {at: 4m, run: awaiting_approval, state: {etcd.verdict: lost}}
+    - {by: 10m, run: succeeded, runs: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-silent-survivor
+  description: A survivor that was restarted and says nothing is read from a copy of its data.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: propose, etcd: {layout: static_pods}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m1: silent, m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 5m, approve: true}
+  expect:
+    - {by: 10m, run: succeeded, playbook: etcd-rebuild-hosts}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-stateful-set
+  description: The pods of a majority lose their volumes.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}, etcd: {layout: statefulset}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {by: 10m, run: succeeded, playbook: etcd-rebuild-statefulset}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-undoes
+  description: A rebuild that fails before its point of no return takes all back.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 5s, fail: {action: etcd.data_in, error: disk_full, times: 1}}
+  expect:
+    - {by: 5m, run: undone, undone: [swap_out, stop, hold, fence]}
+    - {at: 2m, state: {etcd.members.m1.alive: true}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-parks
+  description: One that fails after it waits for a person, and goes on at their word.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 5s, fail: {action: etcd.member_add_learner, error: denied, times: 1}}
+    - {at: 10m, resume: true}
+  expect:
+    - {at: 9m, run: parked}
+    - {by: 15m, run: succeeded, runs: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-denied
+  description: After a no the question comes again, later.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: propose}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 2m, deny: true}
+  expect:
+    - {at: 2m30s, decision: wait, reason: approval}
+    - {at: 5m, run: awaiting_approval, runs: 2}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-observe
+  description: A cluster that is only observed is never changed.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: observe}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, decision: skip, reason: observe, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-forming
+  description: A cluster that was never seen healthy may still be forming.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  healthy_for: 0s
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, decision: skip, reason: forming, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-blind
+  description: Who reaches nothing at all may be the one who is cut off.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}, blind: true}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, decision: skip, reason: blind, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-silenced
+  description: Somebody silences the alert during the grace.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 20s, alert: {labels: {alertname: etcdInsufficientMembers}, status: silenced}}
+  expect:
+    - {at: 5m, decision: skip, reason: silenced, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-unknown
+  description: Hosts that answer nobody may be serving others.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m1: unknown, m2: unknown, m3: unknown}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, reason: unknown, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-permanence
+  description: Members that may come back are given up only on the word of a person.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: unreachable, m3: unreachable}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 5m, attest: m2}
+    - {at: 5m, attest: m3}
+  expect:
+    - {at: 4m, reason: permanence, runs: 0}
+    - {by: 7m, decision: run, playbook: etcd-rebuild-hosts}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-no-survivor
+  description: Nobody holds the data any more.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m1: gone, m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, decision: escalate, reason: no_survivor, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-version
+  description: The tools on the hosts are of a version that cannot do it safely.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}, etcd.tools: 3.4.30}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, reason: version, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-loss-budget
+  description: More may be lost than the cluster allows, so a person is asked.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {revisions: 10}, etcd: {write_rate_max: 100}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 5m, run: awaiting_approval}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-loss-open
+  description: A second rebuild asks while the first loss is not acknowledged.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 20m, state: {etcd.members: {m2: gone, m3: gone}}}
+  expect:
+    - {at: 19m, run: succeeded}
+    - {at: 25m, run: awaiting_approval, runs: 2}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-daily-limit
+  description: It also asks after that, for a day.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 10m, ack: true}
+    - {at: 20m, state: {etcd.members: {m2: gone, m3: gone}}}
+  expect:
+    - {at: 19m, run: succeeded}
+    - {at: 25m, run: awaiting_approval, runs: 2}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-inhibits
+  description: No kubelet is restarted for what etcd is to blame.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: propose, nodes: [n1, n2, n3, n4]}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}, nodes: {n4: not_ready}}}
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 10m, response: node-not-ready, decision: skip, reason: inhibited, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-gives-up
+  description: A rebuild that keeps failing is tried later each time, and then left to a person.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: gone, m3: gone}}}
+    - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 5s, fail: {action: etcd.restore}}
+  expect:
+    - {by: 5m, decision: wait, reason: backoff}
+    - {by: 20m, decision: escalate, reason: attempts, runs: 3}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-waits
+  description: An alert that the probes contradict is waited out, and nothing is done.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+  expect:
+    - {at: 30s, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, incidents: 1, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-resolves-in-grace
+  description: It is over before the grace is, and nothing is done.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 30s, state: {etcd.members: {m2: up, m3: up}}}
+    - {at: 55s, alert: {labels: {alertname: etcdInsufficientMembers}, status: resolved}}
+  expect:
+    - {at: 20s, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-storm
+  description: Five hundred alerts, and all of them again, are one incident and one run.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdInsufficientMembers}, copies: 500}}
+    - {at: 10s, alert: {labels: {alertname: etcdInsufficientMembers}, copies: 500}}
+  expect:
+    - {at: 2m, incidents: 1, runs: 1, playbook: etcd-start-members}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-paused
+  description: Nothing is done while a person has paused the cluster.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, pause: true}
+    - {at: 0s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 10m, unpause: true}
+  expect:
+    - {at: 9m, decision: skip, reason: paused, runs: 0}
+    - {from: 10m, by: 11m, decision: run, playbook: etcd-start-members}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-quorum-lost-cooldown
+  description: The same fault soon after a repair is not repaired at once.
+spec:
+  response: etcd-quorum-lost
+  cluster: {mode: auto, loss_budget: {window: 30s}}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+    - {at: 0s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 2m30s, state: {etcd.members: {m2: stopped, m3: stopped}}}
+  expect:
+    - {by: 2m29s, run: succeeded}
+    - {from: 2m30s, by: 6m, decision: wait, reason: cooldown, runs: 1}

@@ -1,0 +1,163 @@
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-acts
+  description: The kubelet of a node that is not ready is restarted.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+  expect:
+    - {by: 10m, run: succeeded, playbook: node-restart-kubelet}
+    - {at: 10m, state: {nodes.n4.verdict: ready, nodes.n4.cordoned: false}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-drains
+  description: Where that does not help, a drain is proposed.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 19m, approve: true}
+  expect:
+    - {at: 18m, run: awaiting_approval, playbook: node-drain}
+    - {by: 25m, run: succeeded, playbook: node-drain}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-replaces
+  description: Or a new machine, where Cluster API makes them.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2], labels: {machines: cluster-api}}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 19m, approve: true}
+  expect:
+    - {at: 18m, run: awaiting_approval, playbook: node-replace}
+    - {by: 25m, run: succeeded, playbook: node-replace}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-budget
+  description: Three of five are not the fault of any one of them.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n3: not_ready, n4: not_ready, n5: not_ready}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+  expect:
+    - {at: 10m, reason: budget, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-gives-up
+  description: Where nothing helps it is tried later each time, and then left to a person.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 5s, fail: {action: kubernetes.drain}}
+    - {at: 18m, approve: true}
+    - {at: 24m, approve: true}
+    - {at: 32m, approve: true}
+  expect:
+    - {by: 20m, decision: wait, reason: backoff}
+    - {by: 45m, decision: escalate, reason: attempts}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-waits
+  description: An alert that the probes contradict is waited out, and nothing is done.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+  expect:
+    - {at: 1m, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, incidents: 1, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-resolves-in-grace
+  description: It is over before the grace is, and nothing is done.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 1m, state: {nodes: {n4: ready}}}
+    - {at: 1m55s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}, status: resolved}}
+  expect:
+    - {at: 40s, decision: wait, reason: grace}
+    - {by: 10m, incident: closed, outcome: not_confirmed}
+    - {at: 10m, runs: 0}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-storm
+  description: Five hundred alerts, and all of them again, are one incident and one run.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}, copies: 500}}
+    - {at: 10s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}, copies: 500}}
+  expect:
+    - {at: 3m, incidents: 1, runs: 1, playbook: node-restart-kubelet}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-paused
+  description: Nothing is done while a person has paused the cluster.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, pause: true}
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 10m, unpause: true}
+  expect:
+    - {at: 9m, decision: skip, reason: paused, runs: 0}
+    - {from: 10m, by: 11m, decision: run, playbook: node-restart-kubelet}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-cooldown
+  description: The same fault soon after a repair is not repaired at once.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {nodes: {n4: not_ready}}}
+    - {at: 0s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
+    - {at: 3m30s, state: {nodes: {n4: not_ready}}}
+  expect:
+    - {by: 3m29s, run: succeeded}
+    - {from: 3m30s, by: 7m, decision: wait, reason: cooldown, runs: 1}

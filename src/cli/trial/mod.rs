@@ -1,0 +1,61 @@
+//! `quorate test`, `simulate` and `backtest`: rules are tried, and nothing is touched.
+
+pub(super) mod args;
+mod backtest;
+mod junit;
+mod scenarios;
+mod simulate;
+
+use std::{
+    io::{self, IsTerminal as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+pub(super) use self::{backtest::backtest, scenarios::test, simulate::simulate};
+use super::{
+    Failed,
+    out::complain_frames,
+    render::diagnostics::{Format, diagnostics, summary},
+};
+use crate::{
+    config::{self, Checked},
+    domain::rules::{Rules, diagnostic::Severity},
+    engine::chain,
+    targets::catalogue::catalogue,
+    trial::TrialError,
+};
+
+fn failed(error: &TrialError) -> Failed {
+    Failed::No(chain(error))
+}
+
+/// What these files hold; without any, ./rules.
+fn read(paths: &[PathBuf]) -> Result<Checked, Failed> {
+    let usual = [PathBuf::from("rules")];
+    let paths = if paths.is_empty() { &usual } else { paths };
+    if let Some(path) = paths.iter().find(|path| !path.exists()) {
+        return Err(Failed::Usage(format!(
+            "{} is not there; name files or folders",
+            path.display()
+        )));
+    }
+    Ok(config::check_paths(paths, Path::new("."), &catalogue()))
+}
+
+/// The rules, unless there are errors: then these are shown.
+fn valid(checked: Checked) -> Result<Arc<Rules>, Failed> {
+    let errors = checked.found.iter().filter(|one| one.severity == Severity::Error);
+    let errors: Vec<_> = errors.cloned().collect();
+    if errors.is_empty() {
+        return Ok(Arc::new(checked.rules));
+    }
+    let text_of = |file: &str| checked.text(file);
+    complain_frames(&diagnostics(&errors, text_of, Format::Full, io::stderr().is_terminal()));
+    Err(Failed::No(summary(&errors)))
+}
+
+/// As `1 run` and `2 runs`.
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

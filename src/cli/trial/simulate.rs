@@ -1,0 +1,109 @@
+//! `quorate simulate`: what would have been decided about recorded alerts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    sync::Arc,
+};
+
+use clap::ValueEnum as _;
+
+use super::{
+    args::{Assume, Simulate},
+    counted,
+};
+use crate::{
+    cli::{
+        Failed, local,
+        out::{Out, clean},
+    },
+    domain::{
+        alert::{
+            Incoming,
+            labels::{Labels, Matchers},
+        },
+        inventory::Cluster,
+        rules::scenario::Modelled,
+    },
+    engine::clock::Clock,
+    http,
+    trial::{self, Assumed},
+};
+
+pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Failed> {
+    let (config, rules) = local::read(local::configuration(args.config.as_deref()))?;
+    if rules.responses.is_empty() {
+        return Err(Failed::Usage(
+            "there is no response here: give --config, or be where ./rules is".into(),
+        ));
+    }
+    let (rules, mut alerts) = (Arc::new(rules), Vec::new());
+    for path in &args.alerts {
+        let read = fs::read(path).map_err(|error| error.to_string());
+        let read = read.and_then(|text| http::recorded(&text, Clock::start().now()));
+        alerts.extend(read.map_err(|why| Failed::Usage(format!("{}: {why}", path.display())))?);
+    }
+    let clusters = if config.clusters.is_empty() { by_label(&alerts) } else { config.clusters };
+    let (mut by_cluster, mut unmatched) =
+        (BTreeMap::<usize, Vec<&Incoming>>::new(), BTreeSet::new());
+    for alert in &alerts {
+        let mut owners =
+            clusters.iter().enumerate().filter(|(_, one)| one.matches.matches(&alert.labels));
+        match (owners.next(), owners.next()) {
+            (Some((owner, _)), None) => by_cluster.entry(owner).or_default().push(alert),
+            _ => drop(unmatched.insert(&alert.labels)),
+        }
+    }
+    let (mut story, mut incidents, mut runs) = (Vec::new(), 0, 0);
+    for (owner, alerts) in &by_cluster {
+        let one = trial::simulate(&clusters[*owner], alerts, assumed(args.assume), &rules);
+        let mut one = one.map_err(|error| super::failed(&error))?;
+        story.append(&mut one.story);
+        (incidents, runs) = (incidents + one.incidents, runs + one.runs);
+    }
+    story.sort_by_key(|line| line.at);
+    for line in story {
+        out.line(clean(&format!("{}  {}: {}", line.at, line.about, line.text)));
+    }
+    let all: BTreeSet<&Labels> = alerts.iter().map(|alert| &alert.labels).collect();
+    let is_unheard = |labels: &&&Labels| {
+        rules.responses.values().all(|one| one.signals_of(labels).next().is_none())
+    };
+    out.line(format!(
+        "{} ({} of no one cluster, {} that no response listens to): {}, {}",
+        counted(all.len(), "alert"),
+        unmatched.len(),
+        all.difference(&unmatched).filter(is_unheard).count(),
+        counted(incidents, "incident"),
+        counted(runs, "run")
+    ));
+    let word = args.assume.to_possible_value().map(|word| word.get_name().to_owned());
+    out.line(format!(
+        "a recording has no probes: this is with --assume {}, and nobody answers a question",
+        word.unwrap_or_default()
+    ));
+    Ok(())
+}
+
+/// One cluster for each value of the label `cluster`.
+fn by_label(alerts: &[Incoming]) -> Vec<Arc<Cluster>> {
+    let values: BTreeSet<&str> = alerts.iter().map(|alert| alert.labels.get("cluster")).collect();
+    let cluster = |value: &str| {
+        let matches = Matchers::parse(&format!("{{cluster={value:?}}}")).ok()?;
+        let named = Modelled::named(if value.is_empty() { "default" } else { value });
+        Some(Arc::new(Cluster { matches, ..trial::inventory(&named) }))
+    };
+    values.into_iter().filter_map(cluster).collect()
+}
+
+fn assumed(assume: Assume) -> Assumed {
+    match assume {
+        Assume::Healthy => Assumed::Healthy,
+        Assume::MemberStopped => Assumed::MemberStopped,
+        Assume::MajorityStopped => Assumed::MajorityStopped,
+        Assume::MajorityGone => Assumed::MajorityGone,
+        Assume::NoSpace => Assumed::NoSpace,
+        Assume::ApiDown => Assumed::ApiDown,
+        Assume::NodesDown => Assumed::NodesDown,
+    }
+}

@@ -1,0 +1,44 @@
+//! The keys of a cluster's entry that an inventory and a scenario have alike.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
+
+use super::{
+    codes,
+    yaml::{
+        Node,
+        read::{Fields, Sink, duration, head, int, text},
+    },
+};
+use crate::domain::inventory::LossBudget;
+
+/// What `auto` may lose, as a time: a look every second at the least, a day at the most.
+const WINDOW: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+
+/// Texts by name.
+pub fn labels(node: &Node, sink: &mut Sink<'_>) -> BTreeMap<String, String> {
+    let Some(mut fields) = Fields::of(node, sink) else { return BTreeMap::new() };
+    let pairs = fields.rest().into_iter();
+    pairs
+        .filter_map(|(key, value)| Some((key.name.clone(), text(value, sink)?.to_owned())))
+        .collect()
+}
+
+/// One of `{revisions: 100}` and `{window: 30s}`.
+pub fn loss_budget(node: &Node, sink: &mut Sink<'_>) -> Option<LossBudget> {
+    let mut fields = Fields::of(node, sink)?;
+    let [revisions, window] = ["revisions", "window"].map(|key| fields.get(key));
+    let span = fields.span.clone();
+    fields.finish(sink);
+    match (revisions, window) {
+        (Some(revisions), None) => {
+            int(revisions, &(0..=i64::MAX), sink).map(i64::unsigned_abs).map(LossBudget::Revisions)
+        }
+        (None, Some(window)) => duration(window, &WINDOW, sink).map(LossBudget::Window),
+        (Some(_), Some(_)) | (None, None) => {
+            let message = "one of `revisions` and `window` was expected here";
+            let help = "write `{window: 30s}`: what clients wrote in so long a time may be lost";
+            sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
+            None
+        }
+    }
+}

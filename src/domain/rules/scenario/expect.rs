@@ -1,0 +1,184 @@
+//! What a scenario expects. Every word is held against its closed list, and every reading against the types of
+//! expressions: a mistyped expectation must not pass for ever.
+
+use std::time::Duration;
+
+use super::{
+    Expectation, Fact, Modelled, Reading, Series,
+    parse::{Loaded, TIME, named, response},
+};
+use crate::domain::{
+    base::id::ResponseName,
+    incident::{Closed, reason::Reason},
+    rules::{
+        codes,
+        diagnostic::position,
+        expr::{Expr, Type},
+        playbook::parse::literal,
+        vocabulary::response_schema,
+        yaml::{
+            Node,
+            read::{Fields, Sink, count, duration, head, list, number, text, texts, word},
+        },
+    },
+};
+
+/// The facts that are one word: their key, their words, and what they are read as.
+#[expect(clippy::type_complexity, reason = "a table")]
+pub const FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> Fact); 5] = [
+    ("decision", || vec!["run", "wait", "skip", "ask", "escalate", "none"], Fact::Decision),
+    ("reason", || Reason::ALL.map(Reason::label).into(), Fact::Reason),
+    ("run", || RUNS.into(), Fact::Run),
+    ("incident", || PHASES.into(), Fact::Incident),
+    ("outcome", || Closed::ALL.map(Closed::label).into(), Fact::Outcome),
+];
+
+const PHASES: [&str; 6] = ["pending", "confirmed", "repairing", "quarantine", "closed", "none"];
+
+const RUNS: [&str; 10] = [
+    "planned",
+    "awaiting_approval",
+    "running",
+    "undoing",
+    "finalizing",
+    "parked",
+    "succeeded",
+    "failed",
+    "undone",
+    "cancelled",
+];
+
+pub(super) fn all(
+    node: &Node,
+    meant: (&ResponseName, &Modelled),
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Vec<Expectation> {
+    let Some(items) = list(node, sink) else { return Vec::new() };
+    if items.is_empty() {
+        let message = "a scenario that expects nothing cannot fail";
+        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "add `{at: 5m, runs: 0}`, say");
+    }
+    items.iter().filter_map(|node| one(node, meant, loaded, sink)).collect()
+}
+
+fn one(
+    node: &Node,
+    (meant, cluster): (&ResponseName, &Modelled),
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Expectation> {
+    let errors = sink.errors();
+    let mut fields = Fields::of(node, sink)?;
+    let window = window(&mut fields, sink);
+    let response = fields.get("response").and_then(|node| response(node, loaded, sink));
+    let about = fields.get("node").and_then(|node| named(node, "node", &cluster.nodes, sink));
+    let facts = facts(&mut fields, loaded, sink);
+    let mut readings = fields.get("state").map(|node| state(node, sink)).unwrap_or_default();
+    readings.extend(metric(&mut fields, sink));
+    fields.finish(sink);
+    if facts.is_empty() && readings.is_empty() && sink.errors() == errors {
+        let (message, help) = ("nothing is expected here", "add `decision`, `run` or `state`, say");
+        sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
+    }
+    let (from, until) = window?;
+    Some(Expectation {
+        line: position(sink.text(), node.span.start).0,
+        from,
+        until,
+        response: response.unwrap_or_else(|| meant.clone()),
+        node: about.map(str::to_owned),
+        facts,
+        readings,
+    })
+}
+
+fn window(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Duration, Duration)> {
+    match ["at", "from", "by"].map(|key| fields.get(key)) {
+        [Some(at), None, None] => duration(at, &TIME, sink).map(|at| (at, at)),
+        [None, from, Some(by)] => {
+            let by = duration(by, &TIME, sink)?;
+            let before = Duration::ZERO..=by;
+            Some((from.map_or(Some(Duration::ZERO), |from| duration(from, &before, sink))?, by))
+        }
+        _ => {
+            let message = "one of `at` and `by` was expected here";
+            let help =
+                "`at`: it is so then; `by`: it was so at some time until then, and since `from`";
+            sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &fields.span), message, help);
+            None
+        }
+    }
+}
+
+fn facts(fields: &mut Fields<'_>, loaded: Loaded<'_>, sink: &mut Sink<'_>) -> Vec<Fact> {
+    let mut facts = Vec::new();
+    for (key, words, fact) in FACTS {
+        let got = fields.get(key).and_then(|node| word(node, &words(), sink));
+        facts.extend(got.map(|word| fact(word.to_owned())));
+    }
+    let playbook = fields.get("playbook");
+    let playbook = playbook.and_then(|node| named(node, "playbook", loaded.playbooks, sink));
+    facts.extend(playbook.map(|name| Fact::Playbook(name.to_owned())));
+    facts.extend(fields.get("steps").and_then(|node| steps(node, sink)).map(Fact::Steps));
+    facts.extend(fields.get("undone").and_then(|node| steps(node, sink)).map(Fact::Undone));
+    let mut many = |key| {
+        let got = fields.get(key).and_then(|node| count(node, &(0..=u32::MAX), sink));
+        got.map(|count| count as usize)
+    };
+    facts.extend(many("runs").map(Fact::Runs));
+    facts.extend(many("incidents").map(Fact::Incidents));
+    facts
+}
+
+fn steps(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
+    let names = texts(node, sink)?;
+    if names.is_empty() {
+        let message = "others may lie between these steps, so an empty list is always met";
+        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "name at least one step");
+    }
+    Some(names)
+}
+
+fn metric(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Reading, String)> {
+    let node = fields.get("metric")?;
+    let value = fields.need("value", sink).and_then(|node| number(node, &(0.0..=f64::MAX), sink));
+    let series = Series::parse(text(node, sink)?);
+    if series.is_none() {
+        let help = "write its name and all its labels, as /metrics has it: name{label=\"value\"}";
+        sink.add_help(&codes::BAD_MATCHER, &node.span, "this is not a series", help);
+    }
+    Some((Reading::Metric(series?), value?.to_string()))
+}
+
+/// Each key is an expression; what is not known is `unknown`.
+fn state(node: &Node, sink: &mut Sink<'_>) -> Vec<(Reading, String)> {
+    let Some(mut fields) = Fields::of(node, sink) else { return Vec::new() };
+    let schema = response_schema([], ["cluster"]);
+    let mut readings = Vec::new();
+    for (key, value) in fields.rest() {
+        let expr = Expr::compile(&key.name, &schema).map_err(|problems| {
+            for problem in problems {
+                sink.push(&codes::BAD_EXPRESSION, &key.span, problem.message, problem.help);
+            }
+        });
+        let Ok(expr) = expr else { continue };
+        let expected = if let Type::Word(words) = expr.ty() {
+            let unknown = Some("unknown").filter(|unknown| !words.contains(unknown));
+            let words: Vec<&str> = words.iter().copied().chain(unknown).collect();
+            word(value, &words, sink).map(str::to_owned)
+        } else {
+            scalar(value, sink)
+        };
+        readings.extend(expected.map(|expected| (Reading::State(expr), expected)));
+    }
+    readings
+}
+
+fn scalar(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let found = node.as_str().map(str::to_owned).or_else(|| literal(node)?.to_text());
+    if found.is_none() {
+        sink.wanted(node, "a text, a number, `true` or `false`");
+    }
+    found
+}

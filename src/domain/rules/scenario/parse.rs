@@ -1,0 +1,156 @@
+//! From a YAML document to a valid [`Scenario`]: its cluster here, its timeline and expectations beside.
+
+use std::{collections::BTreeSet, ops::Range, time::Duration};
+
+use super::{Modelled, Scenario, expect, timeline};
+use crate::domain::{
+    base::id::ResponseName,
+    inventory::Mode,
+    rules::{
+        action::Catalogue,
+        codes,
+        diagnostic::position,
+        document::Head,
+        entry::{labels, loss_budget},
+        vocabulary::LAYOUTS,
+        yaml::{
+            Node,
+            read::{Bounds, Fields, Names, Sink, count, duration, list, suggest, text, word},
+        },
+    },
+};
+
+/// A scenario ends within two days: beyond every guard that is shipped, and seconds of work.
+pub(super) const TIME: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(48);
+
+/// Long enough for every first look, and for nodes not to be taken for new ones.
+const HEALTHY_FOR: Duration = Duration::from_mins(10);
+
+/// The names that a scenario may use.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::domain::rules) struct Loaded<'l> {
+    pub responses: &'l [&'l str],
+    pub playbooks: &'l [&'l str],
+    pub catalogue: &'l Catalogue,
+}
+
+/// Reads the spec of a scenario. The result may be there although problems were reported; it must not be used then.
+pub(in crate::domain::rules) fn scenario(
+    head: &Head<'_>,
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Scenario> {
+    let mut fields = Fields::of(head.spec, sink)?;
+    let response = fields.need("response", sink).and_then(|node| response(node, loaded, sink));
+    let cluster = fields.get("cluster").and_then(|node| cluster(node, sink));
+    let cluster = cluster.unwrap_or_else(|| Modelled::named("c1"));
+    let healthy_for = fields.get("healthy_for").and_then(|node| duration(node, &TIME, sink));
+    let events = fields.need("timeline", sink).and_then(|node| list(node, sink));
+    let expected = fields.need("expect", sink);
+    fields.finish(sink);
+
+    let events = events.unwrap_or_default().iter();
+    let mut timeline: Vec<_> =
+        events.filter_map(|node| timeline::event(node, &cluster, loaded.catalogue, sink)).collect();
+    timeline.sort_by_key(|event| event.at);
+    // without a response the rest is read all the same: all problems are told at once
+    let meant = response.clone().unwrap_or_else(|| "".into());
+    let expect = expect::all(expected?, (&meant, &cluster), loaded, sink);
+    Some(Scenario {
+        name: head.name.clone(),
+        file: sink.file().to_owned(),
+        line: position(sink.text(), head.name_span.start).0,
+        response: response?,
+        cluster,
+        healthy_for: healthy_for.unwrap_or(HEALTHY_FOR),
+        timeline,
+        expect,
+    })
+}
+
+pub(super) fn response(
+    node: &Node,
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<ResponseName> {
+    named(node, "response", loaded.responses, sink).map(ResponseName::from)
+}
+
+/// A text that is one of these names.
+pub(super) fn named<'n>(
+    node: &'n Node,
+    what: &str,
+    known: &[impl AsRef<str>],
+    sink: &mut Sink<'_>,
+) -> Option<&'n str> {
+    text(node, sink).filter(|name| is_known(name, &node.span, what, known, sink))
+}
+
+pub(super) fn is_known(
+    name: &str,
+    span: &Range<usize>,
+    what: &str,
+    known: &[impl AsRef<str>],
+    sink: &mut Sink<'_>,
+) -> bool {
+    let known: Vec<&str> = known.iter().map(AsRef::as_ref).collect();
+    let is_known = known.contains(&name);
+    if !is_known {
+        let none =
+            || format!("no {what} is known here: name it in `cluster`, or give its file, too");
+        let help = suggest(name, &known).unwrap_or_else(none);
+        sink.add_help(&codes::NOT_IN_SCENARIO, span, format!("there is no {what} `{name}`"), help);
+    }
+    is_known
+}
+
+/// What a word of a table stands for.
+pub(super) fn one_of<T: Copy>(node: &Node, table: &[(&str, T)], sink: &mut Sink<'_>) -> Option<T> {
+    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
+    let got = word(node, &words, sink)?;
+    table.iter().find(|(word, _)| *word == got).map(|(_, meant)| *meant)
+}
+
+fn cluster(node: &Node, sink: &mut Sink<'_>) -> Option<Modelled> {
+    let mut fields = Fields::of(node, sink)?;
+    let name = fields.get("name").and_then(|node| Names::Kebab.read(node, sink));
+    let mut cluster = Modelled::named(name.unwrap_or("c1"));
+    let modes = Mode::ALL.map(|mode| (mode.label(), mode));
+    let mode = fields.get("mode").and_then(|node| one_of(node, &modes, sink));
+    cluster.mode = mode.unwrap_or(cluster.mode);
+    cluster.labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
+    cluster.loss_budget = fields.get("loss_budget").and_then(|node| loss_budget(node, sink));
+    if let Some(mut etcd) = fields.get("etcd").and_then(|node| Fields::of(node, sink)) {
+        let layout = etcd.get("layout").and_then(|node| word(node, LAYOUTS, sink));
+        cluster.layout = layout.unwrap_or(cluster.layout);
+        if let Some(members) = etcd.get("members").and_then(|node| names(node, sink)) {
+            cluster.members = members;
+        }
+        let rate = etcd.get("write_rate_max").and_then(|node| count(node, &(0..=u32::MAX), sink));
+        cluster.write_rate_max = rate.map(u64::from);
+        etcd.finish(sink);
+    }
+    cluster.nodes = fields.get("nodes").and_then(|node| names(node, sink)).unwrap_or_default();
+    let planes = fields.get("control_planes").and_then(|node| list(node, sink)).unwrap_or_default();
+    let planes = planes.iter().filter_map(|node| named(node, "member", &cluster.members, sink));
+    cluster.control_planes = planes.map(str::to_owned).collect();
+    fields.finish(sink);
+    Some(cluster)
+}
+
+/// At least one, and none twice.
+fn names(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
+    let (items, mut seen) = (list(node, sink)?, BTreeSet::new());
+    if items.is_empty() {
+        sink.add(&codes::OUT_OF_RANGE, &node.span, "at least one name was expected here");
+    }
+    let mut names = Vec::new();
+    for item in items {
+        let Some(name) = Names::Kebab.read(item, sink) else { continue };
+        if !seen.insert(name) {
+            sink.add(&codes::NOT_UNIQUE, &item.span, format!("`{name}` is named twice"));
+        }
+        names.push(name.to_owned());
+    }
+    Some(names)
+}

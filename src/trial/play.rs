@@ -1,0 +1,168 @@
+//! Plays one scenario: its timeline on the model, then its expectations against the journal.
+//!
+//! What the journal tells is judged after every record, so that a state which lasts no time is seen too. Metrics and
+//! readings are not journalled: they are read each second while they are waited for.
+
+use std::{sync::Arc, time::Duration};
+
+use super::{
+    coverage::Coverage,
+    judge::{Judged, Miss},
+    stage::{Line, Stage, TrialError, inventory, on_virtual_time, story},
+};
+use crate::{
+    domain::{
+        alert::Incoming,
+        base::time::Time,
+        cell::order::{Order, Terms},
+        journal::record::Attribution,
+        rules::{
+            Rules,
+            scenario::{Event, Happens, Scenario, Status, Verb},
+        },
+    },
+    sim::{Ask, Fault, Wrong},
+};
+
+/// 2030-01-01T00:00:00Z: a time in a decision reads as the time since zero.
+pub(super) const ZERO: Time = Time(1_893_456_000_000);
+
+/// What is due at a moment is done this much later.
+const SETTLED: Duration = Duration::from_millis(1);
+
+/// Between two readings of what is waited for.
+const READ_EVERY: Duration = Duration::from_secs(1);
+
+/// As `quorate attest` without `--for`.
+const WORD_LASTS: Duration = Duration::from_hours(1);
+
+/// How a scenario went.
+#[derive(Clone, Debug)]
+pub struct Played {
+    /// What was not as expected, and what could not happen; it passed where there is none.
+    pub misses: Vec<Miss>,
+    /// What happened, each with its time since zero.
+    pub story: Vec<(Duration, Line)>,
+}
+
+/// Plays a scenario of these rules, and adds what it reached of them.
+pub fn play(
+    scenario: &Scenario,
+    rules: &Arc<Rules>,
+    reached: &mut Coverage,
+) -> Result<Played, TrialError> {
+    on_virtual_time(async {
+        let cluster = &scenario.cluster;
+        let mut stage =
+            Stage::new(inventory(cluster), &cluster.nodes, &cluster.control_planes, rules);
+        let mut judged: Vec<_> = scenario.expect.iter().map(Judged::new).collect();
+        let mut misses = perform(scenario, &mut stage, &mut judged).await?;
+        let fold = stage.fold(|record, at, state| {
+            reached.take(record, state);
+            for one in &mut judged {
+                one.after(record, at, state);
+            }
+        });
+        let known = fold.await?;
+        misses.extend(judged.into_iter().filter_map(Judged::miss));
+        misses.sort_by_key(|miss| miss.line);
+        let story = story(&known).into_iter().map(|line| (line.at.since(ZERO), line));
+        Ok(Played { misses, story: story.collect() })
+    })
+}
+
+/// Lets everything happen, and takes the readings; what could not happen is a miss.
+async fn perform(
+    scenario: &Scenario,
+    stage: &mut Stage,
+    judged: &mut [Judged<'_>],
+) -> Result<Vec<Miss>, TrialError> {
+    let (mut events, mut misses) = (scenario.timeline.iter().peekable(), Vec::new());
+    // who was never seen healthy is as the timeline begins when it is first looked at
+    let is_first =
+        |event: &&Event| event.at.is_zero() && matches!(event.happens, Happens::State(_));
+    while let Some(event) = events.next_if(|one| scenario.healthy_for.is_zero() && is_first(one)) {
+        happen(event, stage).await?;
+    }
+    stage.start(ZERO.before(scenario.healthy_for)).await?;
+    let mut next = Some(Duration::ZERO);
+    while let Some(now) = next {
+        stage.pass_until(ZERO.after(now)).await?;
+        while let Some(event) = events.next_if(|event| event.at <= now) {
+            misses.extend(happen(event, stage).await?.map(|why| Miss::refused(event, why)));
+        }
+        stage.pass_until(ZERO.after(now + SETTLED)).await?;
+        for one in judged.iter_mut() {
+            one.read(stage, now)?;
+        }
+        let due = judged.iter().filter_map(|one| one.due(now, READ_EVERY));
+        next = due.chain(events.peek().map(|event| event.at)).min();
+    }
+    stage.cell()?;
+    Ok(misses)
+}
+
+/// Answers why it could not happen.
+async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, TrialError> {
+    let now = ZERO.after(event.at);
+    let said = Attribution { by: "the scenario".into(), reason: format!("line {}", event.line) };
+    let order = match &event.happens {
+        Happens::State(changes) => {
+            changes.iter().for_each(|change| stage.model.change(change));
+            return Ok(None);
+        }
+        Happens::Alerts(all, status) => {
+            let incoming = |labels| Incoming {
+                silenced: (*status == Status::Silenced).then_some(true),
+                ..Incoming::new(labels, Some(*status != Status::Resolved), now, None, now)
+            };
+            return stage.deliver(all.iter().cloned().map(incoming).collect()).await.map(|()| None);
+        }
+        Happens::Write(count) => {
+            return Ok((!stage.model.write(*count)).then(|| "the cluster takes no write".into()));
+        }
+        Happens::Fail { action, error, times } => {
+            let before = stage.model.calls().iter().filter(|(name, _)| name == action).count();
+            let before = u32::try_from(before).unwrap_or(u32::MAX - 1);
+            let calls = before + 1..=before.saturating_add(times.unwrap_or(u32::MAX));
+            stage
+                .model
+                .add_fault(Fault { calls, ..Fault::new(Ask::Act, action, Wrong::Fails(*error)) });
+            return Ok(None);
+        }
+        Happens::Restart => return stage.start(now).await.map(|()| None),
+        Happens::Attest(member) => {
+            let terms = Terms { despite_data: true, ..Terms::lasting(WORD_LASTS) };
+            Ok(Order::Attest {
+                cluster: stage.name().clone(),
+                member: member.as_str().into(),
+                said,
+                terms,
+            })
+        }
+        Happens::Order(verb) => order(*verb, said, stage)?,
+    };
+    Ok(match order {
+        Ok(order) => stage.handle()?.command(order).await.err().map(|why| why.to_string()),
+        Err(why) => Some(why.to_owned()),
+    })
+}
+
+fn order(
+    verb: Verb,
+    said: Attribution,
+    stage: &Stage,
+) -> Result<Result<Order, &'static str>, TrialError> {
+    let (cell, cluster) = (stage.cell()?, stage.name().clone());
+    let run = cell.state.open_run().map(|run| run.id).ok_or("no run is under way");
+    let loss = cell.state.open_loss().map(|loss| loss.id).ok_or("no loss is open");
+    Ok(match verb {
+        Verb::Approve => run.map(|run| Order::Approve { run, said, digest: None, max_loss: None }),
+        Verb::Deny => run.map(|run| Order::Deny(run, said)),
+        Verb::Resume => run.map(|run| Order::Resume(run, said)),
+        Verb::Abandon => run.map(|run| Order::Abandon(run, said)),
+        Verb::Ack => loss.map(|loss| Order::Ack(loss, said)),
+        Verb::Pause => Ok(Order::Pause { cluster, said, lasts: None }),
+        Verb::Unpause => Ok(Order::Unpause(cluster, said)),
+    })
+}

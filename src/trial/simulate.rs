@@ -1,0 +1,189 @@
+//! Recorded alerts, delivered again at their own times to an engine whose cluster is modelled.
+//!
+//! Alerts are hints, and a recording has no probes: what they would have found is assumed, and said.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::stage::{Line, Stage, TrialError, inventory, on_virtual_time, story};
+use crate::{
+    domain::{
+        alert::{Incoming, labels::Labels},
+        base::time::Time,
+        inventory::Cluster,
+        rules::{
+            Rules,
+            scenario::{Modelled, state::Change},
+        },
+    },
+    sim::{ApiState, Filled, NodeState, State},
+};
+
+/// The cluster is watched, and well, for so long before an alert.
+const BEFORE: Duration = Duration::from_mins(10);
+/// Incidents are followed for so long after an alert, at most; then time leaps to the next one.
+const AFTER: Duration = Duration::from_hours(2);
+/// Between two looks at whether anything is still open.
+const STEP: Duration = Duration::from_mins(1);
+/// A Kubernetes has as many healthy nodes for each one that an alert names: the recording says nothing of the others.
+const NODES_BESIDE: usize = 3;
+
+/// What the probes find while an alert fires that a response listens to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Assumed {
+    /// Nothing: all are false alarms.
+    Healthy,
+    /// The process of one member has ended.
+    MemberStopped,
+    /// Those of a majority have.
+    MajorityStopped,
+    /// A majority has lost its disks.
+    MajorityGone,
+    /// The store is full of history.
+    NoSpace,
+    /// The API servers are not ready.
+    ApiDown,
+    /// The nodes that the alerts name are not ready.
+    NodesDown,
+}
+
+/// What came of it.
+#[derive(Clone, Debug, Default)]
+pub struct Simulated {
+    /// What happened to incidents, in the order of time.
+    pub story: Vec<Line>,
+    /// How many incidents were opened.
+    pub incidents: usize,
+    /// How many runs were dispatched.
+    pub runs: usize,
+}
+
+/// Plays the alerts of one cluster. Of its entry only what decides is taken: no address, file or schedule.
+pub fn simulate(
+    entry: &Cluster,
+    alerts: &[&Incoming],
+    assumed: Assumed,
+    rules: &Arc<Rules>,
+) -> Result<Simulated, TrialError> {
+    let changes = changes(alerts, rules);
+    let Some(((first, ..), _)) = changes.first_key_value() else { return Ok(Simulated::default()) };
+    let members: Vec<String> = entry.etcd.members.iter().map(|one| one.name.to_string()).collect();
+    let like =
+        Modelled { layout: entry.etcd.layout(), members: members.clone(), ..Modelled::named("c1") };
+    let like = inventory(&like);
+    let mut cluster = Cluster {
+        hosts: like.hosts,
+        control_targets: like.control_targets,
+        prometheus: None,
+        alertmanager: None,
+        schedule: Vec::new(),
+        ..entry.clone()
+    };
+    cluster.etcd.members = like.etcd.members;
+    let mut stage = Stage::new(cluster, &nodes(&changes, assumed), &members, rules);
+    on_virtual_time(async {
+        let (mut now, mut firing) = (first.before(BEFORE), BTreeSet::new());
+        stage.start(now).await?;
+        for ((at, _, labels), alert) in &changes {
+            if follow(&stage, now, at.before(BEFORE)).await? < at.before(BEFORE) {
+                stage.start(at.before(BEFORE)).await?;
+            }
+            stage.pass_until(*at).await?;
+            now = *at;
+            let was_well = firing.is_empty();
+            if alert.firing {
+                firing.insert(labels)
+            } else {
+                firing.remove(labels)
+            };
+            let node = labels.get("node");
+            if assumed == Assumed::NodesDown && !node.is_empty() {
+                let is_ill = firing.iter().any(|labels| labels.get("node") == node);
+                stage
+                    .model
+                    .set_node(node, if is_ill { NodeState::NotReady } else { NodeState::Ready });
+            } else if was_well != firing.is_empty() {
+                assumed.changes(&members, was_well).iter().for_each(|one| stage.model.change(one));
+            }
+            stage.deliver(vec![alert.clone()]).await?;
+        }
+        follow(&stage, now, now.after(AFTER)).await?;
+        let known = stage.fold(|_, _, _| ()).await?;
+        Ok(Simulated {
+            story: story(&known),
+            incidents: known.incidents.size(),
+            runs: known.runs.size(),
+        })
+    })
+}
+
+/// Lets time pass while an incident is open, until then at most; answers how far it came.
+async fn follow(stage: &Stage, from: Time, until: Time) -> Result<Time, TrialError> {
+    let mut now = from;
+    while now < until.min(from.after(AFTER)) {
+        now = now.after(STEP).min(until);
+        stage.pass_until(now).await?;
+        if stage.cell()?.state.open_incidents().next().is_none() {
+            break;
+        }
+    }
+    Ok(now)
+}
+
+/// By time; at one time what begins is before what ends.
+type Changes = BTreeMap<(Time, bool, Labels), Incoming>;
+
+/// Each beginning and each end once, however often they were delivered, of the alerts that a response listens to.
+fn changes(alerts: &[&Incoming], rules: &Rules) -> Changes {
+    let is_heard = |alert: &&&Incoming| {
+        rules.responses.values().any(|response| response.signals_of(&alert.labels).next().is_some())
+    };
+    let mut changes = Changes::new();
+    for alert in alerts.iter().filter(is_heard) {
+        let began = Incoming { firing: true, ends_at: None, ..(*alert).clone() };
+        changes.insert((alert.starts_at, false, alert.labels.clone()), began);
+        if let Some(end) = alert.ends_at {
+            changes
+                .insert((end.max(alert.starts_at), true, alert.labels.clone()), (*alert).clone());
+        }
+    }
+    changes
+}
+
+fn nodes(changes: &Changes, assumed: Assumed) -> Vec<String> {
+    let named =
+        changes.keys().map(|(.., labels)| labels.get("node")).filter(|node| !node.is_empty());
+    let named: BTreeSet<&str> = named.collect();
+    let others = NODES_BESIDE * named.len().max(usize::from(assumed == Assumed::ApiDown));
+    let others = (1..=others).map(|nth| format!("other-{nth}"));
+    named.iter().copied().map(str::to_owned).chain(others).collect()
+}
+
+impl Assumed {
+    /// What happens when the first alert begins to fire, or the last one ends. Disks and room do not come back.
+    fn changes(self, members: &[String], begins: bool) -> Vec<Change> {
+        let last = |count: usize, state: State| {
+            members
+                .iter()
+                .rev()
+                .take(count)
+                .map(|name| Change::Member(name.clone(), state))
+                .collect()
+        };
+        let (majority, process) =
+            (members.len().div_ceil(2), if begins { State::Stopped } else { State::Up });
+        match self {
+            Self::MemberStopped => last(1, process),
+            Self::MajorityStopped => last(majority, process),
+            Self::MajorityGone if begins => last(majority, State::Gone),
+            Self::NoSpace if begins => vec![Change::Full(Filled::History)],
+            Self::ApiDown => {
+                vec![Change::Api(if begins { ApiState::Fails } else { ApiState::Runs })]
+            }
+            Self::Healthy | Self::NodesDown | Self::MajorityGone | Self::NoSpace => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! One engine on one modelled cluster, on a clock that moves only when nothing is left to do.
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::{task::JoinHandle, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    domain::{
+        alert::{Incoming, labels::Matchers},
+        base::{id::ClusterName, time::Time},
+        cell::Cell,
+        inventory::{Cluster, Kubernetes, Service, StatefulSet, sample},
+        journal::{cluster::ClusterState, record::Record},
+        rules::{
+            Rules,
+            scenario::{Modelled, REVISIONS_MAX, state::Change},
+        },
+    },
+    engine::{Engine, Fatal, Handle, Settings, chain, clock::Clock},
+    sim::{FakeTarget, NodeState, PlaneState},
+    store::{MemoryStore, Store as _, StreamName, memory},
+    targets::{Target, catalogue::catalogue},
+    telemetry::metrics::Metrics,
+};
+
+/// Why rules could not be tried; none of it is their fault.
+#[derive(Debug, thiserror::Error)]
+pub enum TrialError {
+    /// No runtime.
+    #[error("cannot make a runtime")]
+    Runtime(#[source] io::Error),
+    /// The engine did not start, has stopped, or wrote what cannot be read.
+    #[error("the engine failed on the model: {0}")]
+    Engine(String),
+}
+
+fn failed(error: &dyn std::error::Error) -> TrialError {
+    TrialError::Engine(chain(error))
+}
+
+/// Something that happened to an incident.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Line {
+    /// When.
+    pub at: Time,
+    /// Its response and subject.
+    pub about: String,
+    /// What.
+    pub text: String,
+}
+
+/// What happened to all incidents, in the order of time.
+pub(super) fn story(state: &ClusterState) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for incident in state.incidents.values() {
+        let about = format!("{} {}", incident.subject.response, incident.subject);
+        let line = |at: Time, text: String| Line { at, about: about.clone(), text };
+        lines.extend(incident.timeline.iter().map(|(at, text)| line(*at, text.clone())));
+        for run in incident.runs.iter().filter_map(|(run, ..)| state.runs.get(run)) {
+            let failure = run.unwind.as_ref().map(|unwind| unwind.failure.message.as_str());
+            let why = run.parked.as_ref().map(|parked| parked.why.as_str()).or(failure);
+            lines.extend(why.map(|why| line(run.at, format!("{}: {why}", run.id))));
+        }
+    }
+    lines.sort_by_key(|line| line.at);
+    lines
+}
+
+/// The entry of a modelled cluster; hosts are added where the model has nodes.
+pub fn inventory(modelled: &Modelled) -> Cluster {
+    let member = |name: &String| {
+        let mut member = sample::member(name);
+        match modelled.layout {
+            "static_pods" => {
+                member.service = Service::StaticPod("/etc/kubernetes/manifests/etcd.yaml".into());
+            }
+            "statefulset" => {
+                let [namespace, name, agent_image] = ["etcd", "etcd", "quorate"].map(String::from);
+                let set = StatefulSet { namespace, name, container: None, agent_image };
+                member.service = Service::StatefulSet(Box::new(set));
+            }
+            _ => {}
+        }
+        member
+    };
+    let members = modelled.members.iter().map(member).collect();
+    let mut cluster = sample::cluster_of("modelled", members);
+    cluster.matches = Matchers::parse(&format!("{{cluster={:?}}}", modelled.name.as_str()))
+        .unwrap_or(cluster.matches);
+    cluster.name = modelled.name.clone();
+    cluster.labels.clone_from(&modelled.labels);
+    (cluster.mode, cluster.loss_budget) = (modelled.mode, modelled.loss_budget);
+    cluster.etcd.write_rate_max = modelled.write_rate_max;
+    cluster
+}
+
+/// Runs something to its end on a paused clock.
+pub(super) fn on_virtual_time<T>(
+    work: impl Future<Output = Result<T, TrialError>>,
+) -> Result<T, TrialError> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true).build().map_err(TrialError::Runtime)?.block_on(work)
+}
+
+/// The model, its journal, and the engine where one runs.
+pub(super) struct Stage {
+    pub(super) model: FakeTarget,
+    cluster: Arc<Cluster>,
+    settings: Settings,
+    store: Arc<MemoryStore>,
+    process: Option<Process>,
+}
+
+struct Process {
+    handle: Handle,
+    metrics: Arc<Metrics>,
+    cancel: CancellationToken,
+    task: JoinHandle<Result<(), Fatal>>,
+    /// When it began, on both clocks.
+    began: (Time, Instant),
+}
+
+impl Stage {
+    /// A healthy cluster with these nodes and control planes, and nobody who watches it yet.
+    pub(super) fn new(
+        mut cluster: Cluster,
+        nodes: &[String],
+        planes: &[String],
+        rules: &Arc<Rules>,
+    ) -> Self {
+        let members: Vec<&str> = cluster.etcd.members.iter().map(|one| one.name.as_str()).collect();
+        let model = FakeTarget::of(&members).named(cluster.name.as_str());
+        let model = model.revision(REVISIONS_MAX.into());
+        for node in nodes {
+            model.set_node(node, NodeState::Ready);
+        }
+        for member in planes {
+            model.change(&Change::Plane(member.clone(), PlaneState::Up));
+        }
+        model.place_hosts(&mut cluster);
+        cluster.kubernetes = model.has_nodes().then_some(Kubernetes::InCluster);
+        // the defaults of a server
+        let settings = Settings {
+            rules: Arc::clone(rules),
+            catalogue: catalogue(),
+            look_every: Duration::from_secs(10),
+            looks_concurrent: 64,
+            looks_waiting: 64,
+            runs_concurrent: 16,
+            retention: Duration::from_hours(100 * 365 * 24), // all is told at the end
+            store_on_target: false,
+            shutdown_grace: Duration::from_secs(30),
+        };
+        Self { model, cluster: Arc::new(cluster), settings, store: memory(), process: None }
+    }
+
+    pub(super) fn name(&self) -> &ClusterName {
+        &self.cluster.name
+    }
+
+    /// Kills the engine, where one runs, and starts one at this time on what is durable.
+    pub(super) async fn start(&mut self, at: Time) -> Result<(), TrialError> {
+        if let Some(Process { task, cancel, .. }) = self.process.take() {
+            task.abort();
+            drop(task.await);
+            cancel.cancel();
+            self.store = self.store.restart();
+        }
+        let metrics = Arc::new(Metrics::new("", ""));
+        metrics.declare(std::slice::from_ref(self.name()), &self.settings.rules.ladders());
+        let target: Arc<dyn Target> = Arc::new(self.model.clone());
+        let clusters = vec![(Arc::clone(&self.cluster), target)];
+        let (settings, store) = (self.settings.clone(), Arc::clone(&self.store));
+        let began = (at, Instant::now());
+        let started = Engine::start(settings, clusters, store, Arc::clone(&metrics), Clock::at(at));
+        let (engine, handle) = started.await.map_err(|error| failed(&error))?;
+        let state = Arc::downgrade(handle.state());
+        let scrape = move || state.upgrade().map(|state| state.scrape(0)).unwrap_or_default();
+        metrics.set_scrape(Box::new(scrape));
+        let cancel = CancellationToken::new();
+        let task = tokio::spawn(engine.run(cancel.clone()));
+        self.process = Some(Process { handle, metrics, cancel, task, began });
+        Ok(())
+    }
+
+    fn process(&self) -> Result<&Process, TrialError> {
+        let runs = self.process.as_ref().filter(|process| process.handle.is_running());
+        runs.ok_or_else(|| TrialError::Engine("it has stopped".into()))
+    }
+
+    pub(super) fn handle(&self) -> Result<&Handle, TrialError> {
+        Ok(&self.process()?.handle)
+    }
+
+    /// Lets time pass; all that is due before then is done.
+    pub(super) async fn pass_until(&self, time: Time) -> Result<(), TrialError> {
+        let (epoch, instant) = self.process()?.began;
+        tokio::time::sleep_until(instant + time.since(epoch)).await;
+        Ok(())
+    }
+
+    pub(super) async fn deliver(&self, alerts: Vec<Incoming>) -> Result<(), TrialError> {
+        self.handle()?.observe(alerts).await.map(drop).map_err(|error| failed(&error))
+    }
+
+    /// The cluster as readers see it.
+    pub(super) fn cell(&self) -> Result<Arc<Cell>, TrialError> {
+        let state = self.handle()?.state();
+        if let Some(why) = state.why_stopped(self.name()) {
+            return Err(TrialError::Engine(why));
+        }
+        state.cell(self.name().as_str()).ok_or_else(|| TrialError::Engine("it has no cell".into()))
+    }
+
+    /// The page of `/metrics`.
+    pub(super) fn metrics(&self) -> Result<String, TrialError> {
+        Ok(self.process()?.metrics.render_classic())
+    }
+
+    /// Folds the journal, and shows the state after each record.
+    pub(super) async fn fold(
+        &self,
+        mut each: impl FnMut(&Record, Time, &ClusterState),
+    ) -> Result<ClusterState, TrialError> {
+        let stream = StreamName::Cluster(self.name().clone());
+        let mut state = ClusterState::default();
+        for entry in self.store.read(&stream, 0).await.map_err(|error| failed(&error))? {
+            let record = Record::decode(&entry.kind, entry.ver, &entry.body);
+            let record = record.map_err(|error| failed(&error))?;
+            state.apply(&record, entry.at).map_err(|error| failed(&error))?;
+            each(&record, entry.at, &state);
+        }
+        Ok(state)
+    }
+}
