@@ -1,8 +1,8 @@
 //! Who may post alerts: whoever has a token, a password, a certificate, or the key to sign with.
 
 use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
+    collections::{BTreeMap, btree_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -35,21 +35,65 @@ pub enum Sender {
 }
 
 /// A signature with its time.
-pub(super) type Signature = (Time, [u8; 32]);
+type Signature = (Time, [u8; 32]);
 
-/// Those that were taken and are young enough to be taken again.
-#[derive(Debug, Default)]
-pub(super) struct Signatures(Mutex<BTreeSet<Signature>>);
+/// How far a delivery has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Taken {
+    UnderWay,
+    Kept,
+}
+
+/// Those that are being taken, or were and are young enough to be taken again.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Signatures(Arc<Mutex<BTreeMap<Signature, Taken>>>);
 
 impl Signatures {
-    /// Only a delivery that was kept spends its signature: one that was refused may come again.
-    pub(super) fn spend(&self, signature: Option<Signature>, now: Time) {
-        let Some(signature) = signature else { return };
-        let mut spent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        while spent.first().is_some_and(|(at, _)| now.since(*at) > SKEW_MAX * 2) {
-            spent.pop_first();
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Signature, Taken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Looks and notes under one lock: of two that come at once, one is first.
+    fn reserve(&self, signature: Signature) -> Result<Reserved, Refusal> {
+        match self.lock().entry(signature) {
+            Entry::Vacant(free) => free.insert(Taken::UnderWay),
+            Entry::Occupied(taken) if *taken.get() == Taken::Kept => {
+                return Err(unauthorized("this delivery was taken already"));
+            }
+            // the first may yet fail, and a sender does not repeat what got a 4xx
+            Entry::Occupied(_) => {
+                let why = "this delivery is being taken; send it again if that fails";
+                return Err(Refusal::Unavailable(why.into()));
+            }
+        };
+        Ok(Reserved { of: self.clone(), signature })
+    }
+}
+
+/// A signature that nobody else can use for now. Dropped without being spent, it may come again.
+#[derive(Debug)]
+pub(super) struct Reserved {
+    of: Signatures,
+    signature: Signature,
+}
+
+impl Reserved {
+    /// Only a delivery that is answered as kept spends its signature.
+    pub(super) fn spend(&self, now: Time) {
+        let mut all = self.of.lock();
+        while all.first_key_value().is_some_and(|((at, _), _)| now.since(*at) > SKEW_MAX * 2) {
+            all.pop_first();
         }
-        spent.insert(signature);
+        all.insert(self.signature, Taken::Kept);
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        let mut all = self.of.lock();
+        if all.get(&self.signature) == Some(&Taken::UnderWay) {
+            all.remove(&self.signature);
+        }
     }
 }
 
@@ -91,17 +135,14 @@ impl Sender {
         &self,
         headers: &HeaderMap,
         body: &[u8],
-        spent: &Signatures,
-    ) -> Result<Option<Signature>, Refusal> {
+        signatures: &Signatures,
+    ) -> Result<Option<Reserved>, Refusal> {
         let Self::Signed(secret) = self else { return Ok(None) };
         let (written, signature) = signature(headers)?;
         if !secret.has_signed(&[written.as_bytes(), b":", body], &signature.1) {
             return Err(unauthorized("the signature is not that of this time and body"));
         }
-        if spent.0.lock().unwrap_or_else(PoisonError::into_inner).contains(&signature) {
-            return Err(unauthorized("this delivery was taken already"));
-        }
-        Ok(Some(signature))
+        signatures.reserve(signature).map(Some)
     }
 }
 

@@ -66,6 +66,7 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     let (most, now) = (settings.webhook_body_max, api.clock.now());
     let mut held = api.bodies.read(&parts.headers, body, most, &mut noted.bytes).await?;
     let signed = settings.sender.check_body(&parts.headers, &held.bytes, &api.signatures)?;
+    let signed = signed.map(Arc::new);
     let parse = if parts.uri.path() == POSTED { payload::parse_posted } else { payload::parse };
     let delivery = parse(&held.bytes, now)?;
     held.read_out();
@@ -89,8 +90,8 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     }
     api.metrics.alerts_unheard(api.heard.note(api.handle.state(), &delivery.alerts));
     // a task of its own: if this request is dropped, a failed commit must still be noticed; its room
-    // is taken for as long as the disk has not answered
-    let handle = api.handle.clone();
+    // and its signature are taken for as long as the disk has not answered
+    let (handle, held) = (api.handle.clone(), (held, signed.clone()));
     let durable = api.tasks.spawn(async move {
         let _held = held;
         handle.observe(delivery.alerts).await
@@ -100,6 +101,8 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
         let text = format!("{} of {accepted} alerts were not kept: there is no room", kept.refused);
         return Err(Refusal::Unavailable(text));
     }
-    api.signatures.spend(signed, now);
+    if let Some(signed) = signed {
+        signed.spend(now);
+    }
     Ok(Receipt { accepted, unmatched: kept.unmatched, invalid })
 }

@@ -11,6 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair,
 use reqwest::{Certificate, Client, Identity, Method, RequestBuilder};
 use ring::hmac;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use crate::app::{TestApp, alert, said, send, webhook};
 
@@ -71,18 +72,50 @@ async fn a_password_is_good_for_its_user_alone() {
     app.stop().await;
 }
 
+fn signed(app: &TestApp, secret: &str, at: i64) -> RequestBuilder {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    let tag = hmac::sign(&key, format!("{at}:{}", body()).as_bytes());
+    let hex = tag.as_ref().iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+    post(app).header("X-Grafana-Alerting-Signature", hex).header("X-Grafana-Alerting-Timestamp", at)
+}
+
+#[tokio::test]
+async fn of_two_deliveries_at_once_with_one_signature_one_is_taken() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    app.store.hold();
+    let mut both: JoinSet<_> = (0..2).map(|_| send(signed(&app, "first", now))).collect();
+    let refused = both.join_next().await.unwrap().unwrap();
+    assert!(refused.code == 503 && refused.message().contains("being taken"), "{refused:?}");
+    app.store.release();
+    assert_eq!(both.join_next().await.unwrap().unwrap().code, 200);
+    assert_eq!(send(signed(&app, "first", now)).await.code, 401);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_signed_delivery_that_the_journal_did_not_take_may_come_again() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    app.store.fail_next(u32::MAX);
+    assert_eq!(send(signed(&app, "first", now)).await.code, 503);
+    app.store.fail_next(0);
+    let until = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
+    let again = loop {
+        let again = send(signed(&app, "first", now)).await;
+        if again.code != 503 || tokio::time::Instant::now() > until {
+            break again;
+        }
+    };
+    assert_eq!(again.code, 200, "{again:?}");
+    app.stop().await;
+}
+
 #[tokio::test]
 async fn a_signature_is_good_for_its_body_once_and_for_five_minutes() {
     let app = behind(WebhookAuth::Hmac).await;
     let now = jiff::Timestamp::now().as_second();
-    let signed = |secret: &str, at: i64| {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
-        let tag = hmac::sign(&key, format!("{at}:{}", body()).as_bytes());
-        let hex = tag.as_ref().iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
-        post(&app)
-            .header("X-Grafana-Alerting-Signature", hex)
-            .header("X-Grafana-Alerting-Timestamp", at)
-    };
+    let signed = |secret: &str, at: i64| signed(&app, secret, at);
     assert_eq!(send(signed("first", now).body(body().to_string() + " ")).await.code, 401);
     assert_eq!(send(signed("first", now)).await.code, 200);
     assert!(send(signed("first", now)).await.message().contains("taken already"));
