@@ -153,12 +153,9 @@ pub(super) async fn alerts(
         name => Belongs::To(name.into()),
     });
     let state = api.handle.state();
-    let found = state.alerts.page(after, paging.limit(), &Filter { owner, firing }).await;
-    let all = found
-        .alerts
-        .iter()
-        .filter(|(_, alert)| alert.silenced || paging.state.as_deref() != Some("silenced"));
-    let items = all.map(|(_, alert)| AlertView::new(state, alert)).collect();
+    let filter = Filter { owner, firing, silenced: paging.state.as_deref() == Some("silenced") };
+    let found = state.alerts.page(after, paging.limit(), &filter).await;
+    let items = found.alerts.iter().map(|(_, alert)| AlertView::new(state, alert)).collect();
     let next = found.next.map(|Key { print, id }| format!("{print:016x}-{id}"));
     Ok(Json(Page { items, next }))
 }

@@ -39,6 +39,8 @@ pub struct Filter {
     pub owner: Option<Belongs>,
     /// Those that fire, or those that are resolved.
     pub firing: Option<bool>,
+    /// Only those that are suppressed.
+    pub silenced: bool,
 }
 
 /// Whose alerts are wanted.
@@ -77,7 +79,10 @@ impl AlertTable {
                 known => known,
             },
         };
-        let wants = |alert: &Alert| filter.firing.is_none_or(|firing| alert.firing == firing);
+        let wants = |alert: &Alert| {
+            filter.firing.is_none_or(|firing| alert.firing == firing)
+                && (alert.silenced || !filter.silenced)
+        };
         // one more than wanted, to know whether there is a next page
         while alerts.len() <= limit {
             let piece = self.piece(owner, at);

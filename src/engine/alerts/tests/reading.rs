@@ -81,3 +81,23 @@ async fn a_page_that_looks_at_everything_lets_deliveries_through() {
     assert!(walk.await.unwrap().alerts.is_empty());
     bed.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_page_of_silenced_alerts_is_full_however_many_others_lie_between() {
+    let bed = Bed::start().await;
+    let names: Vec<String> = (100..300).map(|number| format!("a{number}")).collect();
+    bed.intake.observe(names.iter().map(|name| fires("c1", name)).collect()).await.unwrap();
+    tokio::time::advance(Duration::from_mins(1)).await;
+    let listed = |name: &String| AlertState {
+        labels: labels("c1", name),
+        starts_at: EPOCH,
+        silenced: name.ends_with("50"),
+    };
+    bed.intake.reconcile("c1".into(), bed.clock.now(), names.iter().map(listed).collect());
+    settle().await;
+    let silenced = Filter { silenced: true, ..Filter::default() };
+    let page = bed.intake.table().page(None, 2, &silenced).await;
+    assert_eq!((page.alerts.len(), page.next), (2, None));
+    assert_eq!(pages(&bed, 1, &silenced).await, ["a150", "a250"]);
+    bed.stop().await;
+}
