@@ -24,7 +24,6 @@ use crate::{
     engine::chain,
     store::{
         AlertRow, Entry, Inspection, ObservedRow, StoreError, StreamHead, StreamName, inspect,
-        open_embedded,
     },
 };
 
@@ -43,9 +42,8 @@ pub(super) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(), Failed>
     if let Some(problem) = seen.problems().first() {
         return Err(Failed::No(format!("nothing was copied: {problem}")));
     }
-    let failed = |error: StoreError| Failed::No(chain(&error));
-    seen.copy_to(to).map_err(failed)?;
-    drop(open_embedded(to, crate::app::VERSION).map_err(failed)?);
+    let copied = seen.copy_to(to, crate::app::VERSION);
+    copied.map_err(|error| Failed::No(format!("nothing was copied: {}", chain(&error))))?;
     out.line(format!(
         "{} holds a copy; a server that starts on it knows nothing of what came later",
         to.display()

@@ -60,6 +60,31 @@ async fn a_backup_has_what_stands_in_the_log_of_a_running_server_and_overwrites_
 }
 
 #[tokio::test]
+async fn a_backup_that_fails_leaves_no_folder_that_would_pass_for_one() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    filled(dir.path(), 2_000).await;
+    let to = other.path().join("copy");
+    let backup = ["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()];
+    // as on a disk that is full after some pages
+    let mut small = tokio::process::Command::new("sh");
+    small.args([
+        "-c",
+        r#"trap "" XFSZ; ulimit -f 128; exec "$@""#,
+        "sh",
+        env!("CARGO_BIN_EXE_quorate"),
+    ]);
+    let full = small.args(backup).output().await.unwrap();
+    let told = String::from_utf8_lossy(&full.stderr);
+    assert!(full.status.code() == Some(1) && told.contains("copy/journal.db"), "{full:?}");
+    assert!(!to.exists());
+    // one that is copied whole, and that no start accepts
+    change(dir.path(), "UPDATE head SET n = 1");
+    let refused = said(&backup, &[]).await;
+    assert!(refused.code == 1 && refused.stderr.contains("beyond its end"), "{refused:?}");
+    assert!(!to.exists());
+}
+
+#[tokio::test]
 async fn a_sound_store_is_checked_with_0_also_beside_its_server() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path(), 3).await;

@@ -5,7 +5,8 @@
 //! behind it.
 
 use std::{
-    fs::{DirBuilder, File},
+    fs::{self, DirBuilder, File},
+    io,
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
@@ -19,7 +20,9 @@ use super::{
 };
 use crate::{
     domain::base::time::Time,
-    store::{AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName},
+    store::{
+        AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName, open_embedded,
+    },
 };
 
 /// Problems of the file itself that are listed; more say nothing new.
@@ -45,8 +48,7 @@ pub struct Inspection {
 /// # Errors
 /// Where there is no database at all.
 pub fn inspect(dir: &Path) -> Result<Inspection, StoreError> {
-    let open = |source| StoreError::Open { path: dir.into(), source: std::sync::Arc::new(source) };
-    let path = dir.canonicalize().map_err(open)?.join(FILE);
+    let path = dir.canonicalize().map_err(|source| unopened(dir, source))?.join(FILE);
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY
         | OpenFlags::SQLITE_OPEN_NOFOLLOW
         | OpenFlags::SQLITE_OPEN_NO_MUTEX;
@@ -66,11 +68,19 @@ impl Inspection {
         &self.path
     }
 
-    /// Writes all that is committed now into a folder that is not there yet.
-    pub fn copy_to(&self, dir: &Path) -> Result<(), StoreError> {
-        let failed =
-            |source| StoreError::Open { path: dir.into(), source: std::sync::Arc::new(source) };
-        DirBuilder::new().mode(0o700).create(dir).map_err(failed)?;
+    /// Writes all that is committed now into a folder that is not there yet, and proves the copy by opening it as a
+    /// start of this `version` does. Where either fails the folder is taken away again: it would pass for a backup.
+    pub fn copy_to(&self, dir: &Path, version: &str) -> Result<(), StoreError> {
+        DirBuilder::new().mode(0o700).create(dir).map_err(|source| unopened(dir, source))?;
+        let made = self.fill(dir).and_then(|()| open_embedded(dir, version).map(drop));
+        if made.is_err() {
+            drop(fs::remove_dir_all(dir)); // why the copy failed is what has to be told
+        }
+        made
+    }
+
+    fn fill(&self, dir: &Path) -> Result<(), StoreError> {
+        let failed = |source| unopened(dir, source);
         let copy = dir.join(FILE);
         let file =
             File::options().write(true).create_new(true).mode(0o600).open(&copy).map_err(failed)?;
@@ -225,6 +235,10 @@ impl Inspection {
         }
         Ok(())
     }
+}
+
+fn unopened(dir: &Path, source: io::Error) -> StoreError {
+    StoreError::Open { path: dir.into(), source: std::sync::Arc::new(source) }
 }
 
 fn stream(row: &Row<'_>, column: usize) -> rusqlite::Result<StreamName> {
