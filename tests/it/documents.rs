@@ -54,3 +54,17 @@ async fn every_verb_has_its_man_page() {
     assert!(fs::read_to_string(dir.path().join("quorate-approve.1")).unwrap().contains("digest"));
     assert!(dir.path().join("quorate.1").exists() && !dir.path().join("quorate-child.1").exists());
 }
+
+/// `why` ends with what a playbook says, and a run knows its cluster.
+#[test]
+fn no_playbook_leaves_the_cluster_of_a_command_to_its_reader() {
+    for file in fs::read_dir(repository("rules/playbooks")).unwrap() {
+        let path = file.unwrap().path();
+        let said: Value = serde_yaml::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
+        assert!(
+            !said.to_string().contains(" CLUSTER"),
+            "{}: write ${{cluster.name}}",
+            path.display()
+        );
+    }
+}

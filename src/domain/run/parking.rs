@@ -26,7 +26,8 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
         if let Stage::Failed { failure, .. } = &row.stage
             && !said.iter().any(|cause| cause.contains(&path.to_string()))
         {
-            said.push(format!("Before that, step {path}: {}", failure.message));
+            let message = failure.message.trim_end_matches('.');
+            said.push(format!("Before that, step {path}: {message}"));
         }
     }
     let back = if run.past_return.is_none() { " and have what it did taken back" } else { "" };

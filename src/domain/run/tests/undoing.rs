@@ -6,9 +6,11 @@ use super::{
 };
 use crate::domain::{
     base::time::Time,
+    rules::action::Failure,
     run::{
         apply::apply,
         event::{List, Outcome, RunEvent},
+        parking::parking,
         state::Stage,
         todo::Todo,
     },
@@ -86,6 +88,16 @@ fn what_may_still_be_going_on_is_not_taken_back() {
     assert_eq!(frontier(&run), ["? b"]);
     journal(&mut run, [disproved("b")]);
     assert_eq!(frontier(&run), ["undo a 0"]);
+}
+
+#[test]
+fn a_failure_that_is_a_sentence_keeps_one_full_stop() {
+    let mut run = begin(&ONE.replacen("do.it: {}\n", "do.it: {}\n      on_error: continue\n", 1));
+    let failure = Failure { message: "Resume when it has one.".into(), ..failure() };
+    let start = started(&run, "a");
+    journal(&mut run, [start, RunEvent::StepFailed { step: at("a"), failure, last: true }]);
+    let why = parking(&run, &["no".into()]).why;
+    assert!(why.starts_with("no. Before that, step a: Resume when it has one. Look"), "{why}");
 }
 
 /// A finalizer of one item is under way when the run turns back.
