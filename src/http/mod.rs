@@ -10,6 +10,7 @@
 //! (its client went away) never takes its alerts with it: what was handed to the engine is waited
 //! for by a task of its own, so that a commit that fails is always noticed.
 
+mod arrivals;
 pub mod audit;
 pub mod auth;
 mod bodies;
@@ -17,7 +18,6 @@ mod bounds;
 mod doctor;
 pub mod error;
 mod gate;
-mod heard;
 mod lists;
 pub mod local;
 mod ops;

@@ -18,7 +18,9 @@ use axum::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{API_BODY_MAX, ApiState, auth::Caller, error::Refusal, views::Done, witness::Heard};
+use super::{
+    API_BODY_MAX, ApiState, auth::Caller, error::Refusal, views::Done, witness::Statement,
+};
 use crate::{
     domain::{
         base::{
@@ -47,15 +49,15 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
     type Rejection = Refusal;
 
     async fn from_request(request: Request<Body>, _: &Arc<ApiState>) -> Result<Self, Refusal> {
-        let because = request.extensions().get::<Heard>().cloned();
+        let because = request.extensions().get::<Statement>().cloned();
         let body = axum::body::to_bytes(request.into_body(), API_BODY_MAX).await;
         let body = body.map_err(|_| {
             Refusal::TooLarge(format!(
                 "the body ended early or is larger than {API_BODY_MAX} bytes"
             ))
         })?;
-        if let Some(heard) = because {
-            heard.hear(&body);
+        if let Some(statement) = because {
+            statement.note(&body);
         }
         serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
     }

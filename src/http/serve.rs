@@ -138,7 +138,7 @@ async fn talk(
     // a listener for both families names an IPv4 client by an IPv6 address
     let client = stream.peer_addr().ok().map(|from| Client(from.ip().to_canonical()));
     let seat = Arc::clone(&sitting.0);
-    let stream = Heard { stream, seat: Arc::clone(&seat) };
+    let stream = SeatedStream { stream, seat: Arc::clone(&seat) };
     let (stream, is_certified) = match entrance.tls() {
         None => (Either::Left(stream), false),
         Some(tls) => tokio::select! {
@@ -203,12 +203,12 @@ fn closed(result: hyper::Result<()>) {
 }
 
 /// A stream that tells its seat what happens on it.
-struct Heard {
+struct SeatedStream {
     stream: TcpStream,
     seat: Arc<Seat>,
 }
 
-impl AsyncRead for Heard {
+impl AsyncRead for SeatedStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -223,7 +223,7 @@ impl AsyncRead for Heard {
     }
 }
 
-impl AsyncWrite for Heard {
+impl AsyncWrite for SeatedStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

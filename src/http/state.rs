@@ -12,11 +12,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::{
+    arrivals::Arrivals,
     auth::Access,
     bodies::Bodies,
     bounds::ANSWER_WITHIN,
     error::Refusal,
-    heard::Heard,
     places::Places,
     refusals::Refusals,
     sender::{Sender, Signatures},
@@ -76,7 +76,7 @@ pub struct ApiState {
     pub(super) bodies: Bodies,
     pub(super) refusals: Refusals,
     pub(super) signatures: Signatures,
-    pub(super) heard: Heard,
+    pub(super) arrivals: Arrivals,
     pub(super) tasks: TaskTracker,
 }
 
@@ -121,7 +121,7 @@ impl ApiState {
             places: Places::default(),
             refusals: Refusals::default(),
             signatures: Signatures::default(),
-            heard: Heard::default(),
+            arrivals: Arrivals::default(),
             tasks: TaskTracker::new(),
         })
     }
@@ -133,7 +133,7 @@ impl ApiState {
 
     /// When the last heartbeat came, of each cluster that had one since the start.
     pub fn heartbeats(&self) -> BTreeMap<ClusterName, Time> {
-        self.heard.heartbeats(self.handle.state())
+        self.arrivals.heartbeats(self.handle.state())
     }
 
     /// These settings are in force from now on; requests under way end as they began.

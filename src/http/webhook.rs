@@ -88,7 +88,7 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     if accepted == 0 {
         return Ok(Receipt { accepted, unmatched: 0, invalid });
     }
-    api.metrics.alerts_unheard(api.heard.note(api.handle.state(), &delivery.alerts));
+    api.metrics.alerts_unheard(api.arrivals.note(api.handle.state(), &delivery.alerts));
     // a task of its own: if this request is dropped, a failed commit must still be noticed; its room
     // and its signature are taken for as long as the disk has not answered
     let (handle, held) = (api.handle.clone(), (held, signed.clone()));

@@ -30,10 +30,10 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The reason that came with an order, and the rest of its body.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Heard(Arc<OnceLock<(Option<String>, Option<String>)>>);
+pub(super) struct Statement(Arc<OnceLock<(Option<String>, Option<String>)>>);
 
-impl Heard {
-    pub(super) fn hear(&self, body: &[u8]) {
+impl Statement {
+    pub(super) fn note(&self, body: &[u8]) {
         let Ok(mut given) = serde_json::from_slice::<Map<String, Json>>(body) else { return };
         let reason = given.remove("reason");
         let reason = reason.as_ref().and_then(Json::as_str).map(|text| told(text).into_owned());
@@ -65,13 +65,13 @@ fn entry(api: &ApiState, request: &Request) -> Entry {
 /// An order that the gate did not let in. Whoever can reach the port can send those, so few are written, and little of each.
 pub(super) async fn refused(api: &ApiState, request: Request, refusal: &Refusal) {
     let Some(line) = api.refusals.line("order", refusal) else { return };
-    let (entry, heard) = (entry(api, &request), Heard::default());
+    let (entry, statement) = (entry(api, &request), Statement::default());
     let body = to_bytes(request.into_body(), REFUSED_MAX);
     if let Ok(Ok(body)) = tokio::time::timeout(REFUSED_WITHIN, body).await {
-        heard.hear(&body);
+        statement.note(&body);
     }
     let (status, answer) = (Some(refusal.status().0.as_u16()), refusal.message().into_owned());
-    let mut entry = heard.fill(Entry { status, answer, suppressed: line.suppressed, ..entry });
+    let mut entry = statement.fill(Entry { status, answer, suppressed: line.suppressed, ..entry });
     for text in entry.reason.iter_mut().chain(&mut entry.terms) {
         *text = shown(text).into_owned();
     }
@@ -82,23 +82,24 @@ pub(super) async fn refused(api: &ApiState, request: Request, refusal: &Refusal)
 /// An order that has no answer yet: it is written also when its sender goes away.
 struct Open {
     entry: Option<Entry>,
-    heard: Heard,
+    statement: Statement,
     file: PathBuf,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
-            drop(self.heard.fill(entry).send(self.file.clone()));
+            drop(self.statement.fill(entry).send(self.file.clone()));
         }
     }
 }
 
 /// Has an order answered.
 pub(super) async fn answered(api: &ApiState, mut request: Request, next: Next) -> Response {
-    let (entry, heard, file) =
-        (entry(api, &request), Heard::default(), api.settings().audit.clone());
-    let mut open = Open { entry: Some(entry.clone()), heard: heard.clone(), file: file.clone() };
+    let (entry, statement, file) =
+        (entry(api, &request), Statement::default(), api.settings().audit.clone());
+    let mut open =
+        Open { entry: Some(entry.clone()), statement: statement.clone(), file: file.clone() };
     // every order of a viewer is refused, and enough of them would push all others out of the log
     let is_viewer = request.extensions().get::<Caller>().is_some_and(|it| it.role == Role::Viewer);
     if is_viewer {
@@ -106,12 +107,12 @@ pub(super) async fn answered(api: &ApiState, mut request: Request, next: Next) -
         let line = api.refusals.line("a viewer's order", &refusal);
         open.entry = line.map(|line| Entry { suppressed: line.suppressed, ..entry.clone() });
     }
-    request.extensions_mut().insert(heard.clone());
+    request.extensions_mut().insert(statement.clone());
     let (parts, body) = next.run(request).await.into_parts();
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let due = open.entry.take();
     let (is_due, status) = (due.is_some(), Some(parts.status.as_u16()));
-    let mut entry = heard.fill(Entry { status, ..due.unwrap_or(entry) });
+    let mut entry = statement.fill(Entry { status, ..due.unwrap_or(entry) });
     if let Some(Message(message)) = parts.extensions.get() {
         tracing::warn!(
             by = entry.by,

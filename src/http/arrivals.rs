@@ -23,7 +23,7 @@ const TOLD_MAX: usize = 256;
 
 /// Since this process began.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct Arrivals {
     told: Mutex<BTreeSet<String>>,
     heartbeats: Mutex<BTreeMap<ClusterName, Time>>,
 }
@@ -32,7 +32,7 @@ fn name_of(alert: &Incoming) -> &str {
     alert.labels.get("alertname")
 }
 
-impl Heard {
+impl Arrivals {
     /// Notes a delivery; how many of its alerts fire under a name that no response listens to.
     pub(super) fn note(&self, state: &State, alerts: &[Incoming]) -> u64 {
         let (settings, mut unheard) = (state.settings(), 0);
