@@ -346,8 +346,8 @@ fn entry_open<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, S
 /// The row of an entry that is next. The result of one that was started comes whenever it comes.
 fn entry_next<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, String> {
     let row = entry_open(run, key)?;
-    let listed = todos(run).iter().any(|todo| todo.entry() == Some(key));
-    require(listed, "it is not its turn")?;
+    let is_in = |todos: Vec<Todo<'_>>| todos.iter().any(|todo| todo.entry() == Some(key));
+    require(is_in(todos(run)) || is_in(next::back_formerly(run)), "it is not its turn")?;
     Ok(row)
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 pub use super::todo::{At, Parking, Todo};
 use super::{
-    event::{List, Outcome},
+    event::{EntryKey, List, Outcome},
     forward::{self, Forward},
     lists::{self, Listed},
     parking::parking,
@@ -29,9 +29,24 @@ pub fn next<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> Vec<Todo<'r>> {
         return Vec::new();
     }
     match &run.unwind {
-        Some(unwind) => back(run, unwind),
+        Some(unwind) => back(run, unwind, Held::ByAllThatStands),
         None => ahead(run, forward::walk(run, checked)),
     }
+}
+
+/// What earlier versions did next on the way back. Their journals are read for ever.
+pub(super) fn back_formerly(run: &Run) -> Vec<Todo<'_>> {
+    let unwind = run.unwind.as_ref().filter(|_| run.is_active());
+    unwind.map_or_else(Vec::new, |unwind| back(run, unwind, Held::ByFailures))
+}
+
+/// What keeps an undo from being done.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Held {
+    /// A later one that failed.
+    ByFailures,
+    /// Also a later one that is held itself.
+    ByAllThatStands,
 }
 
 fn ahead<'r>(run: &'r Run, found: Forward<'r>) -> Vec<Todo<'r>> {
@@ -110,7 +125,7 @@ fn unresolved_entries<'r>(run: &'r Run, begun: &[(&StepRun, At<'r>)]) -> Vec<Tod
 /// The way back: what is under way or in doubt first (a failed one may have taken effect, too; it
 /// parks where nobody can tell), then the scopes that are still open from the inside out, then undo,
 /// the last step first, then the run's own finalizers.
-fn back<'r>(run: &'r Run, unwind: &Unwind) -> Vec<Todo<'r>> {
+fn back<'r>(run: &'r Run, unwind: &Unwind, held: Held) -> Vec<Todo<'r>> {
     let begun = lists::started(run);
     let mut open = unresolved_entries(run, &begun);
     let asked = begun.iter().filter(|(row, at)| must_ask(row, at, unwind.undo));
@@ -136,18 +151,27 @@ fn back<'r>(run: &'r Run, unwind: &Unwind) -> Vec<Todo<'r>> {
     let outer = begun.iter().filter(|(_, at)| at.scope().is_root());
     let order = inner.map(|step| (step, List::Finally));
     let order = order.chain(undo.map(|step| (step, List::Undo)));
-    let mut not_undone = Vec::new();
+    let (mut not_undone, mut left_out) = (Vec::new(), Vec::new());
     for ((row, at), list) in order.chain(outer.map(|step| (step, List::Finally))) {
-        if list == List::Undo && not_undone.iter().any(|(of, _)| About::of(row, at).rests_on(*of)) {
-            continue; // it would be taken back from under what stands there still
+        let (about, listed) = (About::of(row, at), lists::next(run, row, at, list));
+        if list == List::Undo && !matches!(listed, Listed::Clear) {
+            let first = EntryKey { step: at.path.clone(), list, index: 0 };
+            let may_wait = held == Held::ByAllThatStands && !run.entries.contains_key(&first);
+            if not_undone.iter().any(|(of, _)| about.rests_on(*of))
+                || (may_wait && left_out.iter().any(|of| about.rests_on(*of)))
+            {
+                // it would be taken back from under what stands there still; so it stands, too
+                left_out.push(about);
+                continue;
+            }
         }
-        match lists::next(run, row, at, list) {
+        match listed {
             Listed::Next(todo) => return vec![todo],
             Listed::Broken(broken) if broken.is_doubt && !unwind.is_given_up() => {
                 return vec![Todo::Park(parking(run, &[broken.why]))];
             }
             Listed::Broken(broken) if list == List::Undo => {
-                not_undone.push((About::of(row, at), broken.why));
+                not_undone.push((about, broken.why));
             }
             Listed::Clear | Listed::Broken(_) => {} // a failed entry ends its own list
         }

@@ -50,6 +50,15 @@ fn catalogue() -> Catalogue {
         row("do.it", Changes::Service, OnResume::Probe),
         row("do.back", Changes::Service, OnResume::Probe),
         row("do.tidy", Changes::Service, OnResume::Rerun),
+        ActionSpec {
+            args: vec![ArgSpec {
+                name: "member",
+                ty: ArgType::Member,
+                required: true,
+                help: "its",
+            }],
+            ..row("do.to", Changes::Service, OnResume::Probe)
+        },
     ];
     Arc::new(rows.into_iter().map(|row| (row.name, row)).collect())
 }

@@ -153,6 +153,37 @@ fn an_undo_that_cannot_be_told_parks_and_is_never_called_done() {
     assert_eq!(end, ["finally a 0", "finish failed"]);
 }
 
+/// Between two members a step that may be about either.
+#[test]
+fn nothing_is_taken_back_from_under_a_step_whose_undo_was_left_out() {
+    let step = |name, with| {
+        let action = if with == "{}" { "do.it" } else { "do.to" };
+        format!("    - name: {name}\n      {action}: {with}\n      undo: [{{do.back: {{}}}}]\n")
+    };
+    let steps = [("a", "{member: m1}"), ("b", "{}"), ("c", "{member: m2}")];
+    let mut run = begin(&steps.map(|(name, with)| step(name, with)).concat());
+    for (path, with) in steps {
+        let mut start = started(&run, path);
+        if let RunEvent::StepStarted { args, .. } = &mut start {
+            *args = serde_yaml::from_str(with).unwrap();
+        }
+        journal(&mut run, [start, super::done(path, true)]);
+    }
+    journal(&mut run, [unwind(Outcome::Cancelled, true)]);
+    let end = Driver { fails: &["undo c 0"], ..Driver::default() }.trace(&mut run);
+    assert_eq!(end, ["undo c 0", "park: cleaning up after step c failed: no"]);
+    // an earlier version went on to `a`, and what it wrote is read
+    let mut former = run.clone();
+    super::tidies(&mut former, key("a", List::Undo, 0));
+    journal(&mut former, [parked()]);
+
+    journal(&mut run, [parked()]);
+    let again = resumed(&run);
+    journal(&mut run, [again]);
+    let end = Driver::default().trace(&mut run);
+    assert_eq!(end, ["undo c 0", "undo b 0", "undo a 0", "finish cancelled"]);
+}
+
 /// Rows: E23.
 #[test]
 fn only_a_finding_disproves_a_point_of_no_return() {
