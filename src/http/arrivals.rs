@@ -34,14 +34,14 @@ fn name_of(alert: &Incoming) -> &str {
 
 impl Arrivals {
     /// Notes a delivery; how many of its alerts fire under a name that no response listens to.
-    pub(super) fn note(&self, state: &State, alerts: &[Incoming]) -> u64 {
+    pub(super) fn note(&self, state: &State, alerts: &[Incoming]) -> usize {
         let (settings, mut unheard) = (state.settings(), 0);
         for group in alerts.chunk_by(|one, next| name_of(one) == name_of(next)) {
             let (name, firing) = (name_of(&group[0]), group.iter().filter(|alert| alert.firing));
             if name == HEARTBEAT {
                 firing.for_each(|alert| self.beat(state, alert));
             } else if !settings.rules.responses.values().any(|one| one.listens_to(name)) {
-                unheard += firing.count() as u64;
+                unheard += firing.count();
                 self.tell(&shown(name));
             }
         }

@@ -86,9 +86,10 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     }
     let accepted = delivery.alerts.len();
     if accepted == 0 {
-        return Ok(Receipt { accepted, unmatched: 0, invalid });
+        return Ok(Receipt { accepted, unmatched: 0, unheard: 0, invalid });
     }
-    api.metrics.alerts_unheard(api.arrivals.note(api.handle.state(), &delivery.alerts));
+    let unheard = api.arrivals.note(api.handle.state(), &delivery.alerts);
+    api.metrics.alerts_unheard(unheard as u64);
     // a task of its own: if this request is dropped, a failed commit must still be noticed; its room
     // and its signature are taken for as long as the disk has not answered
     let (handle, held) = (api.handle.clone(), (held, signed.clone()));
@@ -104,5 +105,5 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     if let Some(signed) = signed {
         signed.spend(now);
     }
-    Ok(Receipt { accepted, unmatched: kept.unmatched, invalid })
+    Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid })
 }

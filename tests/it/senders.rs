@@ -60,7 +60,8 @@ async fn names_of_other_rule_sets_are_heard_where_they_mean_the_same_and_the_res
     ];
     let of =
         |name| alert(&json!({"alertname": name, "cluster": "c1", "job": "etcd", "node": "n1"}));
-    assert_eq!(app.alerts(&json!(names.map(|(name, _)| of(name)))).await.code, 200);
+    let receipt = app.alerts(&json!(names.map(|(name, _)| of(name)))).await.json;
+    assert_eq!(receipt, json!({"accepted": 9, "unmatched": 0, "unheard": 1, "invalid": 0}));
     let listed = app.get("/api/v1/alerts").await.json;
     for (name, wanted) in names {
         let mut all = listed["items"].as_array().unwrap().iter();

@@ -66,7 +66,7 @@ async fn put_is_accepted_as_post_is() {
     let answer = send(app.request(Method::PUT, PATH).json(&body)).await;
     assert_eq!(
         (answer.code, &answer.json),
-        (200, &json!({"accepted": 1, "unmatched": 1, "invalid": 0}))
+        (200, &json!({"accepted": 1, "unmatched": 1, "unheard": 1, "invalid": 0}))
     );
     app.stop().await;
 }
@@ -81,7 +81,7 @@ async fn hostile_labels_are_kept_as_they_are_and_obeyed_by_nobody() {
         "quotes": "\"'\\", "größe.ß/日本": "é", "long": long, "empty": "", "__proto__": "${run.id}",
     });
     let answer = app.alerts(&json!([alert(&labels)])).await;
-    assert_eq!(answer.json, json!({"accepted": 1, "unmatched": 1, "invalid": 0}));
+    assert_eq!(answer.json, json!({"accepted": 1, "unmatched": 1, "unheard": 1, "invalid": 0}));
     let kept = app.get("/api/v1/alerts").await.json;
     let mut wanted = labels;
     wanted.as_object_mut().unwrap().remove("empty");
@@ -110,7 +110,7 @@ async fn a_bad_alert_is_named_and_the_good_ones_of_its_body_are_kept() {
         let answer = app.alerts(&json!([good(1), bad, good(2)])).await;
         assert_eq!(
             answer.json,
-            json!({"accepted": 2, "unmatched": answer.json["unmatched"], "invalid": 1}),
+            json!({"accepted": 2, "unmatched": answer.json["unmatched"], "unheard": 2, "invalid": 1}),
             "{bad}"
         );
         let answer = app.alerts(&json!([bad])).await;
@@ -157,7 +157,7 @@ async fn too_many_alerts_or_labels_or_bytes_are_refused() {
     assert_eq!((answer.code, answer.error()), (422, "unusable"), "{}", answer.text);
     assert_eq!(answer.json["error"]["field"], "labels", "{}", answer.text);
     let answer = app.alerts(&json!([long, alert(&json!({"alertname": "x"}))])).await;
-    assert_eq!(answer.json, json!({"accepted": 1, "unmatched": 1, "invalid": 1}));
+    assert_eq!(answer.json, json!({"accepted": 1, "unmatched": 1, "unheard": 1, "invalid": 1}));
     let large = json!({"a": "x".repeat(4 << 20)});
     let announced = app.alerts(&json!([alert(&large)])).await;
     assert_eq!((announced.code, announced.error()), (413, "too_large"));

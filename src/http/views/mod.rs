@@ -89,6 +89,9 @@ pub struct Receipt {
     pub accepted: usize,
     /// Those among them that no cluster, or several, match.
     pub unmatched: usize,
+    /// Those among them that fire under a name that no response listens to.
+    #[serde(default)]
+    pub unheard: usize,
     /// Alerts that could not be used.
     pub invalid: usize,
 }
