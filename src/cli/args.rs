@@ -70,7 +70,7 @@ pub(crate) enum Verb {
     Runs {
         #[command(flatten)]
         one: One,
-        /// Of a run that asks, also its steps so far and the checks between its commands.
+        /// Of a run that asks, also all evidence, its steps so far and the checks between its commands.
         #[arg(long)]
         full: bool,
     },

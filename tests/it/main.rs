@@ -10,6 +10,7 @@ mod crowd;
 mod deploy;
 mod documents;
 mod notices;
+mod question;
 mod reload;
 mod roles;
 mod senders;

@@ -9,6 +9,7 @@ pub(super) mod incident;
 pub(super) mod loss;
 mod nodes;
 pub(super) mod plan;
+mod question;
 pub(super) mod run;
 pub(super) mod why;
 

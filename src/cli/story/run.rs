@@ -1,7 +1,7 @@
 //! A run: its steps as a tree, what it asks, why it is parked.
 
-use super::{Page, at, loss};
-use crate::http::views::{AskView, EntryView, RunView, StepView};
+use super::{Page, at, question};
+use crate::http::views::{EntryView, RunView, StepView};
 
 /// Most lines shown of what a script said before it failed: half a screen.
 const SAID_LINES: usize = 12;
@@ -10,7 +10,7 @@ const SAID_LINES: usize = 12;
 pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
     let mut page = Page::default();
     if let Some(ask) = view.ask.as_ref().filter(|ask| ask.open && !full) {
-        question(view, ask, &mut page);
+        question::short(view, ask, &mut page);
         return page.text;
     }
     page.head(&format!("run {}", view.id));
@@ -22,7 +22,7 @@ pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
         }
     }
     if let Some(ask) = view.ask.as_ref().filter(|ask| ask.open) {
-        self::ask(view, ask, &mut page);
+        question::whole(view, ask, &mut page);
     }
     if let Some(parked) = &view.parked {
         page.head("parked: a person must look");
@@ -139,64 +139,5 @@ fn entry(indent: &str, entry: &EntryView, page: &mut Page) {
     page.line(format!("{indent}    {} {list} {does}: {state}{message}", sign(state)));
     if let Some(failure) = &entry.failure {
         said(&format!("{indent}      "), &failure.output, page);
-    }
-}
-
-fn ask(view: &RunView, ask: &AskView, page: &mut Page) {
-    let is_final = view.steps.iter().any(|step| step.irreversible);
-    let past = if is_final { ", past what cannot be taken back" } else { "" };
-    page.head(&format!("it asks: may it go on{past}?"));
-    page.maybe("asks as", ask.why.as_ref());
-    page.maybe("survivor", ask.survivor.as_ref().map(ToString::to_string));
-    if let Some(expected) = &ask.loss {
-        loss::bounds("loss", expected, page);
-    }
-    for line in &ask.evidence {
-        page.field("evidence", line);
-    }
-    for command in &ask.commands {
-        page.field("will run", command);
-    }
-    answers(view, ask, page);
-}
-
-fn answers(view: &RunView, ask: &AskView, page: &mut Page) {
-    page.field("expires", format!("{}: then it is taken back", at(ask.until)));
-    page.line(format!("yes:  quorate approve {} --digest {} --reason …", view.id, ask.digest));
-    page.line(format!("no:   quorate deny {} --reason …", view.id));
-}
-
-/// What whoever is woken has to weigh, first; then what a yes sets off.
-fn question(view: &RunView, ask: &AskView, page: &mut Page) {
-    page.head(&format!("{} on {} asks: may it go on?", view.playbook, view.cluster));
-    page.maybe("asks as", ask.why.as_ref());
-    for line in &ask.evidence {
-        page.field("evidence", line);
-    }
-    for note in view.steps.iter().filter_map(StepView::note).flat_map(str::lines) {
-        page.field("note", note);
-    }
-    page.maybe("survivor", ask.survivor.as_ref().map(ToString::to_string));
-    if let Some(expected) = &ask.loss {
-        loss::bounds("loss", expected, page);
-        if expected.upper != Some(0) {
-            page.field(
-                "instead",
-                "nothing is lost if a majority comes back with its data: say no while that can be",
-            );
-        }
-    }
-    answers(view, ask, page);
-    page.head("a yes runs (`--full` shows the checks between, and the steps so far)");
-    let last =
-        view.steps.iter().find(|step| step.irreversible).map(|step| format!("# {}: ", step.path));
-    for command in &ask.commands {
-        if last.as_ref().is_some_and(|last| command.starts_with(last)) {
-            page.line("======== point of no return: what follows is not taken back ========");
-        }
-        // a comment stays where the commands below it depend on it, and so do the lines of a diff
-        if !command.starts_with("# ") || command.starts_with("#  ") || command.contains(" (when ") {
-            page.line(command);
-        }
     }
 }

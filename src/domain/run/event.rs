@@ -97,11 +97,32 @@ pub struct Ask {
     /// What the members and hosts say, for people, where it is shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evidence: Vec<String>,
+    /// The same in short; questions of earlier versions have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gist: Option<Gist>,
     /// Every command that follows, where they are shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<String>,
     /// When the question expires.
     pub until: Time,
+}
+
+/// What of the evidence nobody may approve without.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Gist {
+    /// How the node or the API servers are, where the run is about those.
+    pub subject: Option<String>,
+    /// How etcd is, and why.
+    pub verdict: String,
+    /// Each member that does not serve, with what the verdict does not say of it.
+    pub away: Vec<String>,
+    /// What could be done without any loss, where data is at stake.
+    pub instead: Option<String>,
+    /// The revision that the survivor has.
+    pub kept: Option<i64>,
+    /// All evidence that is no reading of a member: doubts, people's words, what was passed over.
+    pub warnings: Vec<String>,
 }
 
 impl Ask {
@@ -112,6 +133,7 @@ impl Ask {
         self.loss = self.loss.filter(|_| lists(Show::Loss));
         if !lists(Show::Evidence) {
             self.evidence.clear();
+            self.gist = None;
         }
         if !lists(Show::Commands) {
             self.commands.clear();

@@ -17,10 +17,12 @@
 //! | [`mod@todo`], [`mod@next`] | what can be done now |
 //! | [`resume`] | what a person's `resume` tries again |
 //! | [`summary`] | what is kept of one that is over |
+//! | [`forecast`] | how long it will take after a yes |
 //! | [`values`] | what expressions see of the run |
 
 pub mod apply;
 pub mod event;
+pub mod forecast;
 mod forward;
 mod legal;
 mod lists;

@@ -1,6 +1,7 @@
 //! Runs on small playbooks, walked without any effect: what is answered is journalled by the test.
 
 mod author;
+mod forecasts;
 mod laws;
 mod records;
 mod resuming;
@@ -244,8 +245,17 @@ fn unwind(outcome: Outcome, undo: bool) -> RunEvent {
 fn asked(path: &str) -> RunEvent {
     let (survivor, show, loss) = (None, Vec::new(), None);
     let (evidence, commands, until) = (Vec::new(), Vec::new(), Time(1_000_000));
-    let ask =
-        Ask { digest: "d".into(), why: None, survivor, show, loss, evidence, commands, until };
+    let ask = Ask {
+        digest: "d".into(),
+        why: None,
+        gist: None,
+        survivor,
+        show,
+        loss,
+        evidence,
+        commands,
+        until,
+    };
     RunEvent::ApprovalAsked { step: at(path), ask: Box::new(ask) }
 }
 

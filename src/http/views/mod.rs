@@ -5,6 +5,7 @@
 //! in [`advice`].
 
 pub mod advice;
+mod ask;
 mod chain;
 mod cluster;
 mod doctor;
@@ -21,6 +22,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    ask::AskView,
     cluster::{Attested, ClusterView, Finding, LastSeen, MemberView, PauseView, ReadingView},
     doctor::{DoctorView, Tried},
     health::HealthView,
@@ -28,9 +30,7 @@ pub use self::{
     loss::{Acknowledgement, LossBounds, LossView},
     nodes::{ApiView, NodeView, ServerView},
     plan::PlanView,
-    run::{
-        ApprovalView, AskView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView,
-    },
+    run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };
 use crate::{

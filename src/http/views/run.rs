@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::LossBounds;
+use super::AskView;
 use crate::domain::{
     base::{
-        id::{ClusterName, IncidentId, MemberName, PlaybookName, RunId},
+        id::{ClusterName, IncidentId, PlaybookName, RunId},
         time::Time,
     },
     cell::{Cell, Leftover},
     inventory::Mode,
     rules::{
         action::{Changes, Failure},
-        playbook::model::{ActionCall, Entry, Show, Step, StepKind},
+        playbook::model::{ActionCall, Entry, Step, StepKind},
     },
     run::{
         event::{EntryKey, List},
@@ -97,31 +97,6 @@ pub struct FailureView {
     /// What a script of people's own had said until then.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
-}
-
-/// What a run asks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct AskView {
-    /// Whether it still waits for the answer.
-    pub open: bool,
-    /// Why a person is asked, where the run could have decided by itself otherwise.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
-    /// What an approval is bound to.
-    pub digest: String,
-    /// The chosen survivor.
-    pub survivor: Option<MemberName>,
-    /// What is shown: `evidence`, `loss`, `commands`; what is not listed is left out.
-    #[serde(default)]
-    pub show: Vec<Show>,
-    /// What is lost by a yes, as far as it is known; `None` where it is not shown.
-    pub loss: Option<LossBounds>,
-    /// What that rests on.
-    pub evidence: Vec<String>,
-    /// Every command that follows.
-    pub commands: Vec<String>,
-    /// When the question expires.
-    pub until: Time,
 }
 
 /// An answer.
@@ -224,17 +199,7 @@ impl RunView {
             outcome: finished.map(|(outcome, ..)| outcome.label().into()),
             failure: failure.map(FailureView::from),
             past_return: run.past_return.as_ref().map(ToString::to_string),
-            ask: run.ask.as_ref().map(|(_, ask)| AskView {
-                open: run.is_asking(),
-                why: ask.why.clone(),
-                digest: ask.digest.clone(),
-                survivor: ask.survivor.clone(),
-                show: ask.show.clone(),
-                loss: ask.loss.as_ref().map(LossBounds::from),
-                evidence: ask.evidence.clone(),
-                commands: ask.commands.clone(),
-                until: ask.until,
-            }),
+            ask: run.ask.as_ref().map(|(_, ask)| AskView::new(run, ask)),
             approval: run.approval.as_ref().map(|yes| ApprovalView {
                 by: yes.by.clone(),
                 reason: yes.reason.clone(),
@@ -263,6 +228,7 @@ impl RunView {
     pub fn whole(cell: &Cell, run: &Run, now: Time) -> Self {
         let mut view = Self::line(run);
         view.waits = cell.awaits(run);
+        view.ask = view.ask.map(|ask| ask.with_what_follows(cell, run));
         let left = cell.leftovers(run, now).into_iter();
         view.leftovers =
             left.map(|Leftover { what, commands }| LeftoverView { what, commands }).collect();

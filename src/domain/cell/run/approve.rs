@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Draft, Moved, listing};
+use super::{Draft, Moved, gist, listing};
 use crate::domain::{
     base::{
         id::{EtcdId, MemberName},
@@ -29,7 +29,7 @@ use crate::domain::{
         playbook::model::{ActionCall, Destroys, Show, Step, StepKind, needs_no_survivor},
     },
     run::{
-        event::{Ask, RunEvent},
+        event::{Ask, Gist, RunEvent},
         path::Path,
         state::{Run, Stage},
         todo::At,
@@ -156,18 +156,18 @@ impl Draft {
         chosen: Option<&Choice>,
         (digest, show): (String, &[Show]),
     ) -> Ask {
-        let mut evidence: Vec<String> =
-            self.cell.aim_of(run).evidence(&self.cell).into_iter().collect();
-        evidence.extend(evidence_lines(&look.judgement));
-        match chosen {
-            Some(chosen) => evidence.extend(chosen.notes.clone()),
-            None => evidence.extend(passed_over(run)),
-        }
-        evidence.extend(unmasked(run, look));
-        evidence.extend(words::lines(&self.cell, &look.judgement, self.now));
+        let mut warnings =
+            chosen.map_or_else(|| passed_over(run).collect(), |chosen| chosen.notes.clone());
+        warnings.extend(unmasked(run, look));
+        warnings.extend(words::lines(&self.cell, &look.judgement, self.now));
         if Mode::from(run.mode) != Mode::Auto {
-            evidence.extend(self.cell.unseen(Some(look))); // else it is why the run asks
+            warnings.extend(self.cell.unseen(Some(look))); // else it is why the run asks
         }
+        let subject = self.cell.aim_of(run).evidence(&self.cell);
+        let evidence = subject.iter().cloned().chain(evidence_lines(&look.judgement));
+        let evidence = evidence.chain(warnings.iter().cloned()).collect();
+        let kept = chosen.map(|chosen| chosen.kept.revision);
+        let gist = Gist { subject, kept, warnings, ..gist::of(&look.judgement, run.plan.destroys) };
         let ask = Ask {
             digest,
             why: None,
@@ -175,6 +175,7 @@ impl Draft {
             show: show.to_vec(),
             loss: self.loss_of(chosen),
             evidence,
+            gist: Some(gist),
             commands: listing::commands_left(run, &at.path, &self.cell, look, self.now),
             until: self.now.after(self.approval_timeout(run)),
         };

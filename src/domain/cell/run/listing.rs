@@ -63,6 +63,15 @@ pub(super) fn commands_left(
     left.collect()
 }
 
+/// Which of these lines names the first step that cannot be taken back.
+pub fn no_return_at(plan: &Plan, commands: &[String]) -> Option<usize> {
+    let step_of = |line: &String| {
+        let (path, _) = line.strip_prefix("# ")?.split_once(": ")?;
+        plan.step(&path.parse().ok()?)
+    };
+    commands.iter().position(|line| step_of(line).is_some_and(|step| step.irreversible))
+}
+
 /// The steps of the run, or of a playbook that it calls.
 fn steps_of<'p>(plan: &'p Plan, scope: &Path) -> &'p [Step] {
     let called = plan.step(scope).and_then(inside);

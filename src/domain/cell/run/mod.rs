@@ -13,6 +13,7 @@ mod choice;
 mod control;
 pub(super) mod driving;
 mod entry;
+mod gist;
 pub mod listing;
 mod loss;
 mod readings;

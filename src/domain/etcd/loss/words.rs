@@ -84,11 +84,23 @@ impl Loss {
             format!("from {from}: a majority answered a read then, and all that it found is kept")
         }));
         lines.push(self.end_rests_on(self.window.until));
-        if !self.unread.is_empty() {
-            let unread = names(&self.unread);
-            lines.push(format!("not read: {unread}; what only they held is not kept"));
+        lines.extend(self.not_read());
+        lines
+    }
+
+    /// Of these, what [`Loss::in_words`] does not tell: why it may be more than that sounds.
+    pub fn caveats(&self) -> Vec<String> {
+        let mut lines = vec![self.most_rests_on()];
+        if !self.is_nothing() {
+            lines.extend(self.window.until.is_none().then(|| self.end_rests_on(None)));
+            lines.extend(self.not_read());
         }
         lines
+    }
+
+    fn not_read(&self) -> Option<String> {
+        let said = || format!("not read: {}; what only they held is not kept", names(&self.unread));
+        (!self.unread.is_empty()).then(said)
     }
 
     fn least_rests_on(&self) -> String {

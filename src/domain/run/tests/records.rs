@@ -78,8 +78,10 @@ fn a_question_shows_what_the_step_lists_and_no_more() {
     let (lower, last_seen, ahead) = (1, 2, [].into());
     let loss = Some(Loss { lower, upper, window, closed, last_seen, unread, ahead, clients });
     let whole = Ask { loss, evidence: vec!["e".into()], commands: vec!["c".into()], ..*ask };
+    let whole = Ask { gist: Some(crate::domain::run::event::Gist::default()), ..whole };
     let shown = |show: &[Show]| {
         let ask = whole.clone().showing(show);
+        assert_eq!(ask.gist.is_some(), show.contains(&Show::Evidence));
         assert_eq!(ask.show, show);
         (ask.loss.is_some(), ask.evidence.len(), ask.commands.len())
     };

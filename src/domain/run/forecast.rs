@@ -1,0 +1,105 @@
+//! How long a run will take after its yes, and what that is founded on.
+//!
+//! It is for people alone: nothing is decided by it. What was measured on this cluster goes before what is reckoned,
+//! and where there is neither it says so.
+
+use std::time::Duration;
+
+use super::{event::Outcome, state::Run};
+use crate::domain::{
+    base::time::{Time, format_duration},
+    journal::routine::Routine,
+    rules::playbook::model::Destroys,
+};
+
+/// Earlier runs that count: the data of older ones had another size.
+const RUNS_MAX: usize = 5;
+
+/// What an estimate assumes of disks and network, in bytes a second: a small cloud volume.
+const BYTES_PER_SECOND: u64 = 50 << 20;
+
+/// What it assumes for a member without any data: etcd takes a learner after 5 s, and keeps some silent for 7 s.
+const PER_MEMBER: Duration = Duration::from_secs(12);
+
+/// A time, and its foundation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Forecast {
+    /// How long; `None` where nothing founds a figure.
+    pub takes: Option<Duration>,
+    /// The same in minutes, with what it rests on.
+    pub text: String,
+}
+
+/// Of a run, by all runs of its cluster, oldest first, and by what the cluster's schedule has measured.
+pub fn forecast<'a>(
+    run: &Run,
+    runs: impl Iterator<Item = &'a Run>,
+    routines: impl Iterator<Item = &'a Routine>,
+) -> Forecast {
+    // a drill rehearses a rebuild, and the size of the data tells of nothing else
+    let of_rebuilds = || drilled(routines).or_else(|| estimated(run));
+    let rebuilds = run.plan.destroys == Destroys::Data;
+    measured(run, runs).or_else(|| rebuilds.then(of_rebuilds)?).unwrap_or_else(|| {
+        let limit = format_duration(run.plan.timeout);
+        let text = format!("not known: no run of it was timed here; its time limit is {limit}");
+        Forecast { takes: None, text }
+    })
+}
+
+fn measured<'a>(run: &Run, runs: impl Iterator<Item = &'a Run>) -> Option<Forecast> {
+    let alike = runs.filter(|other| other.plan.playbook == run.plan.playbook);
+    let all: Vec<Duration> = alike.filter_map(took).collect();
+    let last = &all[all.len().saturating_sub(RUNS_MAX)..];
+    let longest = *last.iter().max()?;
+    let which = match last.len() {
+        1 => "its last run".to_owned(),
+        count => format!("the longest of its last {count} runs"),
+    };
+    Some(of("about", longest, &format!("{which} on this cluster took {}", seconds(longest))))
+}
+
+/// From its yes, or its start, to its good end. Not of one that was resumed since: it was parked for as long as
+/// somebody slept.
+fn took(run: &Run) -> Option<Duration> {
+    let (_, _, end) =
+        run.finished.as_ref().filter(|(outcome, ..)| *outcome == Outcome::Succeeded)?;
+    let from = run.approval.as_ref().map_or(run.started_at, |yes| yes.at);
+    (run.waited <= from.since(run.started_at)).then(|| end.since(from))
+}
+
+fn drilled<'a>(routines: impl Iterator<Item = &'a Routine>) -> Option<Forecast> {
+    let drills = routines.filter_map(|one| one.succeeded_at.zip(one.figures.recovery_ms));
+    let (at, millis): (Time, u64) = drills.max()?;
+    let took = Duration::from_millis(millis);
+    let why = format!(
+        "the drill of {at} took {}; stopping and starting the members comes on top",
+        seconds(took)
+    );
+    Some(of("about", took, &why))
+}
+
+/// The survivor's data is copied and restored, and sent to each other member.
+fn estimated(run: &Run) -> Option<Forecast> {
+    let outputs = run.steps.values().filter_map(|row| row.output());
+    let sizes =
+        outputs.filter_map(|output| output.get("data_bytes").or(output.get("bytes"))?.as_u64());
+    let (bytes, members) = (sizes.max()?, u32::try_from(run.plan.members.len()).ok()?);
+    let moving = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
+    let takes = Duration::from_secs(moving).saturating_add(PER_MEMBER * members);
+    let why = format!(
+        "an estimate, not measured here: {} MiB of data at {} MiB/s, and {} for each of {members} members",
+        bytes.div_ceil(1 << 20),
+        BYTES_PER_SECOND >> 20,
+        seconds(PER_MEMBER)
+    );
+    Some(of("perhaps", takes, &why))
+}
+
+fn of(word: &str, takes: Duration, why: &str) -> Forecast {
+    let minutes = takes.as_secs().div_ceil(60).max(1);
+    Forecast { takes: Some(takes), text: format!("{word} {minutes} min: {why}") }
+}
+
+fn seconds(span: Duration) -> String {
+    format_duration(Duration::from_secs(span.as_secs().max(1)))
+}

@@ -1,0 +1,95 @@
+//! How long a run is said to take, and on which grounds.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::json;
+
+use super::{approved, asked, at, begin, breaks, does, journal, parked, resumed, started};
+use crate::domain::{
+    base::time::Time,
+    journal::routine::{Figures, Routine},
+    rules::playbook::model::Destroys,
+    run::{
+        apply::apply,
+        event::{Outcome, RunEvent},
+        forecast::forecast,
+        state::Run,
+    },
+};
+
+const STEPS: &str = "
+    - name: size
+      do.look: {}
+    - name: ask
+      approve: {show: [evidence]}
+    - name: gone
+      irreversible: true
+      do.it: {}
+";
+
+const HOUR: i64 = 3_600_000;
+
+/// One that has found 1 GiB of data, and asks.
+fn asking(destroys: Destroys) -> Run {
+    let mut run = begin(STEPS);
+    Arc::make_mut(&mut run.plan).destroys = destroys;
+    let (output, released, built) = (json!({"data_bytes": 1 << 30}), None, None);
+    let found = RunEvent::StepDone { step: at("size"), output, changed: false, released, built };
+    let start = started(&run, "size");
+    journal(&mut run, [start, found, asked("ask")]);
+    run
+}
+
+/// One that got its yes after an hour and ended so many seconds later, as a snapshot keeps it.
+fn over(seconds: i64, parks: bool) -> Run {
+    let mut run = asking(Destroys::Data);
+    apply(&mut run, &approved(), Time(HOUR)).unwrap();
+    journal(&mut run, [super::done("ask", false)]);
+    let end = Time(HOUR + seconds * 1000);
+    if parks {
+        breaks(&mut run, "gone");
+        journal(&mut run, [parked()]);
+        let again = resumed(&run);
+        apply(&mut run, &again, end).unwrap();
+    }
+    does(&mut run, "gone", true);
+    journal(&mut run, [RunEvent::Verified]);
+    apply(&mut run, &RunEvent::RunFinished { outcome: Outcome::Succeeded, failure: None }, end)
+        .unwrap();
+    run.in_brief()
+}
+
+fn drill() -> Routine {
+    let figures = Figures { recovery_ms: Some(200_400), ..Figures::default() };
+    Routine { succeeded_at: Some(Time(0)), figures, ..Routine::default() }
+}
+
+#[track_caller]
+fn check(destroys: Destroys, runs: &[Run], routines: &[Routine], seconds: Option<u64>, text: &str) {
+    let found = forecast(&asking(destroys), runs.iter(), routines.iter());
+    assert_eq!(found.takes.as_ref().map(Duration::as_secs), seconds);
+    assert!(found.text.starts_with(text), "{}", found.text);
+}
+
+#[test]
+fn earlier_runs_go_before_a_drill_and_a_drill_before_an_estimate() {
+    let last = "about 2 min: its last run on this cluster took 1m30s";
+    check(Destroys::Data, &[over(90, false)], &[drill()], Some(90), last);
+    check(Destroys::Data, &[], &[drill()], Some(200), "about 4 min: the drill of 1970-01-01T");
+    let guess = "perhaps 2 min: an estimate, not measured here: 1024 MiB of data";
+    check(Destroys::Data, &[], &[Routine::default()], Some(81 + 36), guess);
+}
+
+#[test]
+fn the_longest_of_the_last_runs_counts() {
+    let runs = [900, 10, 70, 10, 10, 10].map(|seconds| over(seconds, false));
+    check(Destroys::Data, &runs, &[], Some(70), "about 2 min: the longest of its last 5 runs");
+}
+
+#[test]
+fn what_was_parked_or_is_another_repair_founds_no_figure() {
+    let mut other = over(10, false);
+    Arc::make_mut(&mut other.plan).playbook = "other".into();
+    let runs = [over(9000, true), other, asking(Destroys::Member)];
+    check(Destroys::Member, &runs, &[drill()], None, "not known: no run of it was timed here");
+}

@@ -1,0 +1,90 @@
+//! What a run asks: the question as it was journalled, and what follows a yes.
+
+use serde::{Deserialize, Serialize};
+
+use super::LossBounds;
+use crate::domain::{
+    base::{id::MemberName, time::Time},
+    cell::{Cell, run::listing},
+    etcd::loss::Loss,
+    rules::playbook::model::Show,
+    run::{
+        event::{Ask, Gist},
+        forecast::forecast,
+        state::Run,
+    },
+};
+
+/// What a run asks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AskView {
+    /// Whether it still waits for the answer.
+    pub open: bool,
+    /// Why a person is asked, where the run could have decided by itself otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// What an approval is bound to.
+    pub digest: String,
+    /// The chosen survivor.
+    pub survivor: Option<MemberName>,
+    /// What is shown: `evidence`, `loss`, `commands`; what is not listed is left out.
+    #[serde(default)]
+    pub show: Vec<Show>,
+    /// What is lost by a yes, as far as it is known; `None` where it is not shown.
+    pub loss: Option<LossBounds>,
+    /// Why it may be more than that sounds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub caveats: Vec<String>,
+    /// What that rests on.
+    pub evidence: Vec<String>,
+    /// The same in short.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gist: Option<Gist>,
+    /// Every command that follows.
+    pub commands: Vec<String>,
+    /// The first of them that is past the point of no return, from 0; only where one run is asked for, while it asks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub no_return_at: Option<usize>,
+    /// How long it takes after a yes, and what that is founded on; likewise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takes: Option<String>,
+    /// The figure of that, where there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub takes_seconds: Option<u64>,
+    /// When the question expires.
+    pub until: Time,
+}
+
+impl AskView {
+    pub(super) fn new(run: &Run, ask: &Ask) -> Self {
+        Self {
+            open: run.is_asking(),
+            why: ask.why.clone(),
+            digest: ask.digest.clone(),
+            survivor: ask.survivor.clone(),
+            show: ask.show.clone(),
+            loss: ask.loss.as_ref().map(LossBounds::from),
+            caveats: ask.loss.iter().flat_map(Loss::caveats).collect(),
+            evidence: ask.evidence.clone(),
+            gist: ask.gist.clone(),
+            commands: ask.commands.clone(),
+            no_return_at: None,
+            takes: None,
+            takes_seconds: None,
+            until: ask.until,
+        }
+    }
+
+    pub(super) fn with_what_follows(self, cell: &Cell, run: &Run) -> Self {
+        if !self.open {
+            return self;
+        }
+        let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
+        Self {
+            no_return_at: listing::no_return_at(&run.plan, &self.commands),
+            takes: Some(found.text),
+            takes_seconds: found.takes.map(|takes| takes.as_secs()),
+            ..self
+        }
+    }
+}
