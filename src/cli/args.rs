@@ -354,6 +354,9 @@ pub(crate) struct Plan {
     /// A parameter.
     #[arg(long = "set", alias = "param", value_name = "KEY=VALUE")]
     pub(crate) params: Vec<String>,
+    /// In place of the commands: why each step would run or not, and what each guard says.
+    #[arg(long)]
+    pub(crate) explain: bool,
     #[command(flatten)]
     pub(crate) shown: Shown,
 }

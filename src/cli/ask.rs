@@ -313,7 +313,10 @@ fn run(asker: &Asker, run: &Run, out: &mut Out) -> Result<(), Failed> {
 
 fn plan(asker: &Asker, plan: &Plan, out: &mut Out) -> Result<(), Failed> {
     let params = params(&plan.params)?;
-    let body = json!({ "playbook": plan.playbook, "cluster": plan.cluster, "params": params });
+    let mut body = json!({ "playbook": plan.playbook, "cluster": plan.cluster, "params": params });
+    if plan.explain {
+        body["explain"] = json!(true);
+    }
     let json = asker.post(&["plans"], &body)?;
     print::<PlanView>(json, &plan.shown, out, |view| story::plan::text(&view)).map(drop)
 }

@@ -6,9 +6,13 @@ use super::state::State;
 pub use crate::domain::cell::order::{Order, OrderError, Reply};
 use crate::domain::{
     base::id::ClusterName,
-    cell::{Cell, guards, run::listing},
+    cell::{
+        Cell,
+        preview::{Guarded, guarded},
+        run::listing,
+    },
     etcd::observation::Observation,
-    incident::decision::Decision,
+    incident::{decision::Decision, each::Asked},
     rules::{expr::Value, playbook::model::Playbook},
     run::plan::Plan,
 };
@@ -75,6 +79,10 @@ pub struct Preview {
     pub playbook: Arc<Playbook>,
     /// What the guards say.
     pub decision: Decision,
+    /// Each of them by itself.
+    pub guards: Vec<Asked>,
+    /// Those that the decision leaves out.
+    pub beside: Vec<Asked>,
     /// What was last seen.
     pub look: Option<Arc<Observation>>,
     /// The cell it is for.
@@ -97,8 +105,8 @@ pub fn preview(
     let plan =
         cell.plan(&playbook, params).map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
     let now = state.now();
-    let decision = guards::preview_decision(&cell, &plan, now);
+    let Guarded { decision, guards, beside } = guarded(&cell, &plan, now);
     let commands = listing::commands(&plan, &cell, now);
     let look = cell.sight.look.clone();
-    Ok(Preview { plan, playbook, decision, look, cell, commands })
+    Ok(Preview { plan, playbook, decision, guards, beside, look, cell, commands })
 }

@@ -13,7 +13,7 @@ use super::{
     error::Refusal,
     orders::Order,
     places::Class,
-    views::{Done, PlanView},
+    views::{Done, Explanation, PlanView},
 };
 use crate::{
     domain::{
@@ -36,6 +36,8 @@ pub(super) struct Planning {
     cluster: String,
     #[serde(default)]
     params: BTreeMap<String, Json_>,
+    #[serde(default)]
+    explain: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -94,7 +96,8 @@ pub(super) async fn plan(
     tokio::time::timeout(LOOK_WITHIN, looked).await.unwrap_or_default();
     let preview = move |state: &Engine| {
         let preview = commands::preview(state, &order.playbook, &cluster, params)?;
-        Ok::<_, commands::CommandError>(PlanView::new(state, &preview))
+        let explanation = order.explain.then(|| Explanation::new(state, &preview));
+        Ok::<_, commands::CommandError>(PlanView { explanation, ..PlanView::new(state, &preview) })
     };
     Ok(Json(api.look(preview).await??))
 }

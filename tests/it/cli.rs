@@ -14,7 +14,7 @@ use crate::{
 const A_WHILE: Duration = Duration::from_secs(30);
 
 /// What differs from one run of the tests to the next.
-fn settled(text: &str) -> String {
+pub(crate) fn settled(text: &str) -> String {
     let mut text = text.to_owned();
     for (pattern, with) in [
         (r"(run|inc|loss)_[0-9a-f-]{36}", "${1}_ID"),

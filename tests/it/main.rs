@@ -9,6 +9,7 @@ mod cli;
 mod crowd;
 mod deploy;
 mod documents;
+mod explained;
 mod notices;
 mod question;
 mod reload;

@@ -106,7 +106,7 @@ pub(super) fn decision_beside(
 }
 
 /// The run that works on the cluster, ours or another quorate's.
-fn at_work(cell: &Cell) -> Option<Conflict> {
+pub(super) fn at_work(cell: &Cell) -> Option<Conflict> {
     if let Some(text) = cell.look().and_then(|look| cell.blocked_by(look)) {
         return Some(Conflict { text, needs_person: true });
     }
@@ -325,17 +325,6 @@ fn loss_budget(cell: &Cell, declares: &Declares, look: Option<&Observation>) -> 
     Some(Guard::LossBudget(loss.map_or_else(unknown, |loss| loss.within(budget))))
 }
 
-/// What the guards say to somebody who only wants to see: no incident, no pace.
-pub fn preview_decision(cell: &Cell, plan: &Plan, now: Time) -> Decision {
-    let by_person = cell.inventory().mode != Mode::Auto;
-    let declares = Declares::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
-    let declares = Declares { by_person, ..declares };
-    let aim = cell.aim(plan, now);
-    let declares = Declares { of_domain: aim.guards(cell, false), ..declares };
-    let pace = (&Ledger::default(), &decision::no_guards());
-    guarded(cell, aim.domain(), cell.look(), &declares, now, at_work(cell), pace)
-}
-
 /// What the guards say to a person who wants it run: those of the response that leads to it, save what is
 /// passed over.
 pub(super) fn by_hand(
@@ -378,7 +367,8 @@ pub(super) fn by_hand(
     of_domain
         .retain(|guard| !(ignores(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
     let declares = Declares { despite_pause, only_reads, of_domain, ..declares };
-    guarded(cell, aim.domain(), cell.look(), &declares, now, at_work(cell), (&ledger, &guards))
+    let pace = (&ledger, &guards);
+    decision::decide(&facts(cell, aim.domain(), cell.look(), &declares, now, at_work(cell), pace))
 }
 
 /// What the guards say to a run under way, on its own look: its pace was decided when it was
@@ -393,19 +383,20 @@ pub(super) fn running_decision(
     let other = cell.claimed_by_another(look).map(ToString::to_string);
     let conflict = other.map(|text| Conflict { text, needs_person: false });
     let pace = (&Ledger::default(), &decision::no_guards());
-    guarded(cell, domain, Some(look), declares, now, conflict, pace)
+    decision::decide(&facts(cell, domain, Some(look), declares, now, conflict, pace))
 }
 
-fn guarded(
+/// What is known without an incident.
+pub(super) fn facts<'a>(
     cell: &Cell,
     domain: &dyn FaultDomain,
-    look: Option<&Observation>,
+    look: Option<&'a Observation>,
     declares: &Declares,
     now: Time,
     conflict: Option<Conflict>,
-    (ledger, guards): (&Ledger, &Guards),
-) -> Decision {
-    let facts = Facts {
+    (ledger, guards): (&'a Ledger, &'a Guards),
+) -> Facts<'a> {
+    Facts {
         now,
         ever_healthy: domain.ever_healthy(cell),
         blind: look.and_then(|look| look.judgement.blind.as_deref()),
@@ -436,8 +427,7 @@ fn guarded(
             declares.of_domain.iter().cloned().chain(beside).collect()
         },
         observes: observes(cell, None).filter(|_| !declares.only_reads),
-    };
-    decision::decide(&facts)
+    }
 }
 
 pub(super) fn pause_text(cell: &Cell, now: Time) -> Option<String> {

@@ -58,6 +58,7 @@ pub mod order;
 mod orders;
 mod others;
 mod precedence;
+pub mod preview;
 mod quarantine;
 mod reload;
 pub mod run;

@@ -53,6 +53,34 @@ pub enum Guard {
 }
 
 impl Guard {
+    /// The reason that it gives, and what has to be so for it to pass.
+    pub fn about(&self) -> (Reason, &'static str) {
+        match self {
+            Self::Etcd(_) => (Reason::Inhibited, "etcd has a quorum and takes writes"),
+            Self::LeftAlone(_) => (Reason::Maintenance, "nobody keeps the node away on purpose"),
+            Self::Unhealthy(_) => {
+                (Reason::Budget, "no more nodes are unwell than single faults explain")
+            }
+            Self::ControlPlane(_) => (Reason::Budget, "an API server goes on without the node"),
+            Self::Voter(_) => (Reason::Budget, "etcd keeps its quorum without the node"),
+            Self::Version(_) => {
+                (Reason::Version, "these versions of etcd can be repaired this way")
+            }
+            Self::Capability(_) => (Reason::Capability, "the tools are there"),
+            Self::Survivor { .. } => (Reason::NoSurvivor, "a voter holds the data, or may"),
+            Self::Permanence { .. } => (Reason::Permanence, "nobody who is given up can come back"),
+            Self::Unseen(_) => (Reason::Permanence, "who is given up is seen to be off"),
+            Self::LossBudget(_) => {
+                (Reason::LossBudget, "no more is lost than `loss_budget` allows")
+            }
+            Self::LossOpen(_) => (Reason::LossOpen, "every earlier loss is acknowledged"),
+            Self::DailyLimit(_) => {
+                (Reason::DailyLimit, "nothing was destroyed unasked within a day")
+            }
+            Self::OwnStore(_) => (Reason::OwnStore, "the journal is not in this cluster's data"),
+        }
+    }
+
     /// What it says now, if it holds the playbook back.
     pub fn decision(&self, now: Time) -> Option<Decision> {
         match self {

@@ -8,6 +8,7 @@ pub mod basis;
 pub mod bounds;
 pub mod correlation;
 pub mod decision;
+pub mod each;
 pub mod grace;
 pub mod guard;
 pub mod ledger;

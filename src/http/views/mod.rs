@@ -29,7 +29,7 @@ pub use self::{
     incident::{DecisionView, IncidentView, Line, RunLink, SignalView},
     loss::{Acknowledgement, LossBounds, LossView},
     nodes::{ApiView, NodeView, ServerView},
-    plan::PlanView,
+    plan::{Explanation, GuardView, PlanView},
     run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };

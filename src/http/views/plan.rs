@@ -9,7 +9,8 @@ use super::{ClusterView, DecisionView, LossBounds};
 use crate::{
     domain::{
         base::id::{ClusterName, PlaybookName},
-        incident::decision::Action,
+        cell::run::foresight::{self, Foreseen},
+        incident::{decision::Action, each::Asked},
         rules::playbook::model::Destroys,
     },
     engine::{commands::Preview, state::State},
@@ -40,6 +41,53 @@ pub struct PlanView {
     pub commands: Vec<String>,
     /// What the guards say.
     pub decision: DecisionView,
+    /// Why, where that was asked for.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explanation: Option<Explanation>,
+}
+
+/// Why a plan is as it is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Explanation {
+    /// Every step, with its conditions.
+    pub steps: Vec<Foreseen>,
+    /// The guards that the decision rests on, in its order.
+    pub guards: Vec<GuardView>,
+    /// Those that it leaves out: the pace of the playbook's response, and what whoever approves has to weigh.
+    pub beside: Vec<GuardView>,
+}
+
+/// What one guard says.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GuardView {
+    /// A word of the closed list of reasons.
+    pub reason: String,
+    /// `pass`, or the decision that it leads to.
+    pub result: String,
+    /// What is so, or what is in the way.
+    pub text: String,
+}
+
+impl From<&Asked> for GuardView {
+    fn from(asked: &Asked) -> Self {
+        let holds = asked.holds.as_ref();
+        Self {
+            reason: holds.and_then(|said| said.reason).unwrap_or(asked.reason).label().into(),
+            result: holds.map_or("pass", |said| said.action.label()).into(),
+            text: holds.map_or(asked.about, |said| &said.text).into(),
+        }
+    }
+}
+
+impl Explanation {
+    /// Of a preview.
+    pub fn new(state: &State, preview: &Preview) -> Self {
+        Self {
+            steps: foresight::steps(&preview.plan, &preview.cell, state.now()),
+            guards: preview.guards.iter().map(GuardView::from).collect(),
+            beside: preview.beside.iter().map(GuardView::from).collect(),
+        }
+    }
 }
 
 impl PlanView {
@@ -74,6 +122,7 @@ impl PlanView {
                 at: None,
                 until,
             },
+            explanation: None,
         }
     }
 }

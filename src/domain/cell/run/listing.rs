@@ -31,6 +31,15 @@ use crate::domain::{
 /// Every command of a plan in order, for a person, as it would be carried out on the cluster as it
 /// was last seen; what depends on an output that nobody can know yet is shown as `<…>`.
 pub fn commands(plan: &Plan, cell: &Cell, now: Time) -> Vec<String> {
+    before_a_run(plan, cell, now).of(plan)
+}
+
+/// What a plan's expressions see before it is run.
+pub(super) fn foreseen(plan: &Plan, cell: &Cell, now: Time) -> Bindings {
+    before_a_run(plan, cell, now).bindings
+}
+
+fn before_a_run<'a>(plan: &Plan, cell: &'a Cell, now: Time) -> Listing<'a> {
     let mut values = BTreeMap::new();
     let params = plan.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
     values.insert("params".into(), Value::map(params));
@@ -38,7 +47,7 @@ pub fn commands(plan: &Plan, cell: &Cell, now: Time) -> Vec<String> {
         add_look(&mut values, look);
     }
     values.extend(expected_choice(plan, cell));
-    Listing::new(cell, values, RunId(uuid::Uuid::nil()), None, now).of(plan)
+    Listing::new(cell, values, RunId(uuid::Uuid::nil()), None, now)
 }
 
 /// What is left of a run from this step on, with what it knows by now.
@@ -304,7 +313,7 @@ impl<'a> Listing<'a> {
     }
 }
 
-fn one_line(source: &str) -> String {
+pub(super) fn one_line(source: &str) -> String {
     source.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -13,6 +13,7 @@ mod choice;
 mod control;
 pub(super) mod driving;
 mod entry;
+pub mod foresight;
 mod gist;
 pub mod listing;
 mod loss;

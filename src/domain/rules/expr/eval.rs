@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{
     Compiled, EvalError, Value, Variables,
+    trace::Tracer,
     tree::{By, Fold, Loop, Node, NodeKind, Pattern, Step},
 };
 
@@ -19,11 +20,12 @@ pub(super) fn eval(
     compiled: &Compiled,
     bindings: &dyn Variables,
     fuel: &mut u64,
+    tracer: Option<&mut Tracer<'_>>,
 ) -> Result<Value, EvalError> {
     let empty = Slot { value: Value::Null, origin: None };
     let slots = vec![empty; compiled.slots];
     let source = &compiled.source;
-    Evaluation { bindings, source, slots, fuel }.eval(&compiled.root)
+    Evaluation { bindings, source, slots, fuel, tracer }.eval(&compiled.root)
 }
 
 /// The present item of a loop.
@@ -34,18 +36,19 @@ struct Slot {
     origin: Option<(Arc<str>, usize)>,
 }
 
-pub(super) struct Evaluation<'a> {
+pub(super) struct Evaluation<'a, 't> {
     pub(super) bindings: &'a dyn Variables,
     source: &'a str,
     slots: Vec<Slot>,
     fuel: &'a mut u64,
+    tracer: Option<&'a mut Tracer<'t>>,
 }
 
 type Truth = Result<bool, EvalError>;
 /// The items of a loop, and the path of their list.
 type Items = (Arc<Vec<Value>>, Option<Arc<str>>);
 
-impl Evaluation<'_> {
+impl Evaluation<'_, '_> {
     pub(super) fn pay(&mut self, steps: usize) -> Result<(), EvalError> {
         let left = u64::try_from(steps).ok().and_then(|steps| self.fuel.checked_sub(steps));
         *self.fuel = left.unwrap_or(0);
@@ -62,7 +65,11 @@ impl Evaluation<'_> {
         match &node.kind {
             NodeKind::Literal(value) => Ok(value.clone()),
             NodeKind::Now => Ok(Value::Time(self.bindings.now())),
-            NodeKind::Root(name) => self.bindings.root(name).ok_or_else(|| unknown(node, name)),
+            NodeKind::Root(name) => {
+                let found = self.root(node, name);
+                self.note(node, &[], &[], found.as_ref().ok());
+                found
+            }
             NodeKind::Slot(slot, _) => Ok(self.slots[*slot].value.clone()),
             NodeKind::Path(base, steps) => self.walk(base, steps, &mut vec![]),
             NodeKind::Not(x) => self.truth(x).map(|flag| Value::Bool(!flag)),
@@ -79,7 +86,9 @@ impl Evaluation<'_> {
             }
             NodeKind::Has(path) => match self.eval(path) {
                 Ok(_) => Ok(Value::Bool(true)),
-                Err(EvalError::Unknown { .. }) => Ok(Value::Bool(false)),
+                Err(EvalError::Unknown { path, .. }) if !self.is_hole(&path) => {
+                    Ok(Value::Bool(false))
+                }
                 Err(stop) => Err(stop),
             },
             NodeKind::Fold(fold) => self.fold(fold),
@@ -93,6 +102,22 @@ impl Evaluation<'_> {
                 let entries = entries.iter().map(|(key, x)| Ok((key.clone(), self.eval(x)?)));
                 entries.collect::<Result<_, EvalError>>().map(|map| Value::Map(Arc::new(map)))
             }
+        }
+    }
+
+    fn root(&self, node: &Node, name: &str) -> Result<Value, EvalError> {
+        self.bindings.root(name).ok_or_else(|| unknown(node, name))
+    }
+
+    fn is_hole(&self, path: &str) -> bool {
+        self.tracer.as_ref().is_some_and(|tracer| tracer.is_hole(path))
+    }
+
+    /// Tells who traces of a reading.
+    fn note(&mut self, base: &Node, steps: &[Step], indexes: &[Value], found: Option<&Value>) {
+        let path = self.tracer.is_some().then(|| self.spell(base, steps, indexes));
+        if let Some((tracer, path)) = self.tracer.as_mut().zip(path) {
+            tracer.note(path, found);
         }
     }
 
@@ -148,7 +173,13 @@ impl Evaluation<'_> {
         steps: &[Step],
         indexes: &mut Vec<Value>,
     ) -> Result<Value, EvalError> {
-        let start = self.eval(base)?;
+        // a root that is only gone through is no reading of its own
+        let start = if let NodeKind::Root(name) = &base.kind {
+            self.pay(1)?;
+            self.root(base, name).inspect_err(|_| self.note(base, &[], &[], None))?
+        } else {
+            self.eval(base)?
+        };
         let mut here = &start;
         for (done, step) in steps.iter().enumerate() {
             self.pay(1)?;
@@ -169,11 +200,13 @@ impl Evaluation<'_> {
                 }
             };
             let Some(next) = next else {
+                self.note(base, &steps[..=done], indexes, None);
                 let path = self.spell(base, &steps[..=done], indexes);
                 return Err(EvalError::Unknown { path, span: step.span.clone() });
             };
             here = next;
         }
+        self.note(base, steps, indexes, Some(here));
         Ok(here.clone())
     }
 

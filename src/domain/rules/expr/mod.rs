@@ -19,6 +19,7 @@ mod ops;
 mod parse;
 pub mod stored;
 pub mod template;
+mod trace;
 mod tree;
 pub mod types;
 mod typing;
@@ -34,6 +35,7 @@ use serde::{Deserialize, Serialize};
 pub use self::{
     near::near,
     template::Template,
+    trace::Trace,
     types::{Schema, Type},
     value::Value,
 };
@@ -218,8 +220,15 @@ impl Expr {
         })
     }
 
+    /// The value, with what was read for it; `is_hole` is asked of each path that leads nowhere.
+    pub fn trace(&self, bindings: &dyn Variables, is_hole: &dyn Fn(&str) -> bool) -> Trace {
+        let (mut tracer, mut fuel) = (trace::Tracer::new(is_hole), FUEL);
+        let value = eval::eval(&self.0, bindings, &mut fuel, Some(&mut tracer));
+        tracer.finish(value)
+    }
+
     fn eval_within(&self, bindings: &dyn Variables, fuel: &mut u64) -> Result<Value, EvalError> {
-        eval::eval(&self.0, bindings, fuel)
+        eval::eval(&self.0, bindings, fuel, None)
     }
 }
 

@@ -11,7 +11,7 @@ use super::{
     value::{order, truncate},
 };
 
-impl Evaluation<'_> {
+impl Evaluation<'_, '_> {
     pub(super) fn binary(
         &mut self,
         node: &Node,

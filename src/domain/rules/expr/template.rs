@@ -29,6 +29,14 @@ pub(super) enum Piece {
 }
 
 impl Template {
+    /// The expressions in it.
+    pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        self.pieces.iter().filter_map(|piece| match piece {
+            Piece::Expr(_, expr) => Some(expr),
+            Piece::Text(_) => None,
+        })
+    }
+
     /// Splits and checks a string. Fails with at least one problem.
     pub fn compile(source: &str, schema: &Schema) -> Result<Self, Vec<Problem>> {
         let parts = split(source).map_err(|problem| vec![problem])?;
