@@ -14,6 +14,9 @@ route:
       matchers: ['alertname="QuorateHeartbeat"']
       group_interval: 1m
       repeat_interval: 4m
+    - receiver: oncall                 # quorate as a whole: one page, however many clusters it watches
+      matchers: ['alertname=~"QuorateDeaf|QuorateStoreFails"']
+      group_by: [alertname]
 receivers:
   - name: oncall
   - name: quorate

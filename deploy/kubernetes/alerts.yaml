@@ -88,9 +88,10 @@ spec:
 
     - name: quorate
       rules:
-        # Fires always. Routed to quorate it proves that alerts arrive; QuorateDeaf is its other half.
+        # Fires always, for each cluster that is scraped here. Routed to quorate it proves that alerts arrive; QuorateDeaf and
+        # QuorateClusterDeaf are its other half.
         - alert: QuorateHeartbeat
-          expr: vector(1)
+          expr: group by (cluster) (up{job=~".*etcd.*|apiserver"}) or on () vector(1)
           labels: {severity: none}
           annotations:
             runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateheartbeat
@@ -135,6 +136,29 @@ spec:
               {{ $labels.cluster }}: `quorate runs` names the run, `quorate runs RUN` shows the evidence, the survivor,
               the expected loss and the exact commands. Ask first whether a lost member can come back with its data.
               Then `quorate approve RUN --reason …` or `quorate deny RUN --reason …`: the offer has a time limit.
+
+        # No run has begun yet, so QuorateApprovalWaiting is silent.
+        - alert: QuorateAsks
+          expr: quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateasks
+            summary: A fault is confirmed, and quorate begins no repair without a person's word.
+            description: >-
+              {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` says what
+              has to be weighed, and gives the command.
+
+        - alert: QuorateCannotRepair
+          expr: quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0
+          for: 2m
+          labels: {severity: critical}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecannotrepair
+            summary: A fault is confirmed, and something is missing that its repair needs.
+            description: >-
+              {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` names it;
+              the repair begins by itself once it is there.
 
         - alert: QuorateEscalated
           expr: quorate_incidents_escalated > 0
@@ -192,8 +216,12 @@ spec:
               {{ $labels.cluster }}: a fault of quorate's own stopped its work on this cluster alone. Restart quorate: it
               goes on from its journal. `quorate clusters {{ $labels.cluster }}` says why it stopped; please report that.
 
+        # Once for each cluster that this quorate watches, so that whoever counts on it is told; without a cluster where it has none.
         - alert: QuorateStoreFails
-          expr: quorate_store_healthy == 0
+          expr: |
+            group by (cluster, job, instance) (quorate_cluster_verdict) and on (job, instance) quorate_store_healthy == 0
+            or on (job, instance)
+            quorate_store_healthy == 0
           for: 1m
           labels: {severity: critical}
           annotations:
@@ -295,11 +323,17 @@ spec:
               {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
               the way.
 
+        # Likewise. A quorate that is gone names no clusters: they are those of its last scrapes, and then those of this alert.
         - alert: QuorateDeaf
           expr: |
-            time() - quorate_last_alert_timestamp_seconds > 900
+            group by (cluster) (
+              quorate_cluster_verdict and on (job, instance) time() - quorate_last_alert_timestamp_seconds > 900
             or
-            absent(quorate_last_alert_timestamp_seconds)
+              (last_over_time(quorate_cluster_verdict[10m]) or ALERTS{alertname="QuorateDeaf"})
+              and on () absent(quorate_last_alert_timestamp_seconds)
+            )
+            or on ()
+            (time() - quorate_last_alert_timestamp_seconds > 900 or absent(quorate_last_alert_timestamp_seconds))
           for: 10m
           labels: {severity: critical}
           annotations:

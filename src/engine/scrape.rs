@@ -100,6 +100,9 @@ fn scrape_calls(cell: &Cell, scrape: &mut Scrape) {
     scrape.runs_waiting.extend(waits.map(|run| (name.clone(), run.state())));
     let escalated = state.open_incidents().filter(|incident| incident.is_escalated());
     scrape.escalated.extend(escalated.map(|one| (name.clone(), one.subject.response.clone())));
+    scrape.blocked.extend(state.open_incidents().filter_map(|one| {
+        Some((name.clone(), one.subject.response.clone(), one.blocked_for()?.label()))
+    }));
     for (member, read) in cell.look().into_iter().flat_map(|look| look.evidence.members.iter()) {
         let probes = [
             ("client", read.client.cause()),

@@ -1,10 +1,17 @@
 //! What the documents promise is there.
 
-use std::fs;
+use std::{collections::BTreeMap, fs};
 
-use serde_json::Value;
+use quorate::{
+    domain::base::time::{format_duration, parse_duration},
+    sim::State,
+};
+use serde_json::{Value, json};
 
-use crate::app::{repository, said};
+use crate::{
+    app::{TestApp, quorum_alert, repository, said},
+    webhook::metric,
+};
 
 #[tokio::test]
 async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for() {
@@ -22,28 +29,93 @@ async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for(
     assert!(wrong.code == 1 && wrong.stderr.contains("did you mean `etcd.restore`"), "{wrong:?}");
 }
 
+fn text(path: &str) -> String {
+    fs::read_to_string(repository(path)).unwrap()
+}
+
+/// The YAML files of a folder.
+fn all_in(folder: &str) -> Vec<Value> {
+    let paths = fs::read_dir(repository(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let files = paths.filter(|path| path.extension().is_some_and(|end| end == "yaml"));
+    files.map(|path| serde_yaml::from_str(&fs::read_to_string(path).unwrap()).unwrap()).collect()
+}
+
+/// The items of the list `inner` in each item of the list `outer`.
+fn items<'v>(
+    files: &'v [Value],
+    outer: &'v str,
+    inner: &'v str,
+) -> impl Iterator<Item = &'v Value> {
+    let groups = files.iter().flat_map(move |file| file[outer].as_array().unwrap());
+    groups.filter_map(move |group| group[inner].as_array()).flatten()
+}
+
 #[test]
-fn every_alert_leads_to_its_section_and_every_response_is_in_one() {
-    let runbook = fs::read_to_string(repository("rules/alerts/README.md")).unwrap();
-    for file in ["etcd", "kubernetes"] {
-        let text = fs::read_to_string(repository(&format!("rules/alerts/{file}.yaml"))).unwrap();
-        let all: Value = serde_yaml::from_str(&text).unwrap();
-        for rule in all["groups"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .flat_map(|group| group["rules"].as_array().unwrap())
-        {
-            let (name, url) =
-                (rule["alert"].as_str().unwrap(), &rule["annotations"]["runbook_url"]);
-            let place = format!("/rules/alerts/README.md#{}", name.to_lowercase());
-            assert!(url.as_str().is_some_and(|url| url.ends_with(&place)), "{name}");
-            assert!(runbook.contains(&format!("\n## {name}\n")), "{name}");
+fn the_runbook_has_a_section_for_each_alert_and_each_response_and_no_other() {
+    let runbook = text("rules/alerts/README.md");
+    let sections = runbook.split("\n## ").skip(1).map(|part| part.split_once('\n').unwrap());
+    let mut sections: BTreeMap<&str, &str> = sections.collect();
+    let mut take = |name: &str| {
+        let section = sections.remove(name).unwrap_or_else(|| panic!("no section {name}"));
+        assert!(section.contains("**quorate:** ") && section.contains("**You:** "), "{name}");
+        section
+    };
+    for rule in items(&all_in("rules/alerts"), "groups", "rules") {
+        let (name, url) = (rule["alert"].as_str().unwrap(), &rule["annotations"]["runbook_url"]);
+        let place = format!("/rules/alerts/README.md#{}", name.to_lowercase());
+        assert!(url.as_str().is_some_and(|url| url.ends_with(&place)), "{name}");
+        take(name);
+    }
+    for response in all_in("rules/responses") {
+        let (name, spec) = (response["metadata"]["name"].as_str().unwrap(), &response["spec"]);
+        let (section, ladder) = (take(name), spec["ladder"].as_array().unwrap());
+        let grace = parse_duration(spec["grace"]["for"].as_str().unwrap()).unwrap();
+        let playbooks =
+            ladder.iter().map(|rung| format!("`{}`", rung["playbook"].as_str().unwrap()));
+        for told in playbooks.chain([format!(" {}", format_duration(grace))]) {
+            assert!(section.contains(&told), "the section {name} lacks {told}");
         }
     }
-    for response in fs::read_dir(repository("rules/responses")).unwrap() {
-        let name = response.unwrap().path().file_stem().unwrap().display().to_string();
-        assert!(runbook.contains(&format!("`{name}`")), "{name}");
+    assert!(sections.is_empty(), "{:?}", sections.keys());
+}
+
+/// `promtool test rules` compares the labels: this holds that it is asked for each alert's cluster.
+#[test]
+fn every_alert_is_seen_to_fire_with_its_cluster() {
+    let tests = all_in("rules/alerts/tests");
+    for rule in items(&all_in("rules/alerts"), "groups", "rules") {
+        let name = format!("alertname={}", rule["alert"]);
+        let is_seen = items(&tests, "tests", "promql_expr_test").any(|test| {
+            let samples = test["exp_samples"].as_array().unwrap().iter();
+            samples.map(|one| one["labels"].as_str().unwrap()).any(|labels| {
+                let is_its =
+                    labels.contains(&name) || test["expr"].as_str().unwrap().contains(&name);
+                is_its && labels.contains("cluster=")
+            })
+        });
+        assert!(is_seen, "no test of rules/alerts/tests expects {} with a cluster", rule["alert"]);
+    }
+}
+
+/// What `QuorateAsks` and `QuorateCannotRepair` rest on.
+#[tokio::test]
+async fn an_incident_that_waits_for_a_word_or_for_a_tool_is_a_series() {
+    for (reason, tools) in [("permanence", None), ("version", Some("3.3.0"))] {
+        let app = TestApp::start().await;
+        tools.inspect(|version| app.patient.set_tools(version));
+        app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+        app.patient.set("m2", State::Gone);
+        app.patient.set("m3", State::Unmounted);
+        assert!(!app.get("/metrics").await.text.contains("quorate_incidents_blocked{"));
+        app.alerts(&json!([quorum_alert()])).await;
+        app.eventually("/api/v1/incidents", |all| all["items"][0]["decision"]["reason"] == reason)
+            .await;
+        let labels = format!("cluster=\"c1\",response=\"etcd-quorum-lost\",reason=\"{reason}\"");
+        assert_eq!(
+            metric(&app, &format!("quorate_incidents_blocked{{{labels}}}")).await.to_string(),
+            "1"
+        );
+        app.stop().await;
     }
 }
 

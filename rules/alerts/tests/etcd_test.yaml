@@ -336,3 +336,113 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="QuorateClusterDeaf", alertstate="firing", cluster="deaf", severity="critical"}', value: 1}
           - {labels: 'ALERTS{alertname="QuorateEscalated", alertstate="firing", cluster="heard", response="a", severity="critical"}', value: 1}
+
+  - name: an incident that waits for a word and one that lacks a tool are told apart
+    interval: 30s
+    input_series:
+      - {series: 'quorate_incidents_blocked{cluster="prod", instance="q", response="etcd-quorum-lost", reason="permanence"}', values: '1x10 stale'}
+      - {series: 'quorate_incidents_blocked{cluster="test", instance="q", response="etcd-quorum-lost", reason="capability"}', values: '1x10 stale'}
+    promql_expr_test:
+      - expr: count by (cluster, reason) (ALERTS{alertname="QuorateAsks", alertstate="firing"})
+        eval_time: 30s
+        exp_samples: []
+      - expr: count by (cluster, reason) (ALERTS{alertname="QuorateAsks", alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{cluster="prod", reason="permanence"}', value: 1}
+      - expr: count by (cluster, reason) (ALERTS{alertname="QuorateCannotRepair", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: []
+      - expr: count by (cluster, reason) (ALERTS{alertname="QuorateCannotRepair", alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{cluster="test", reason="capability"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="QuorateAsks", alertstate="firing"})
+        eval_time: 7m
+        exp_samples: []
+
+  - name: a journal that fails is told once for each cluster of that quorate, and for no other
+    interval: 30s
+    input_series:
+      - {series: 'quorate_store_healthy{instance="q"}', values: '0x10'}
+      - {series: 'quorate_store_healthy{instance="r"}', values: '1x10'}
+      - {series: 'quorate_cluster_verdict{cluster="prod", instance="q", subject="etcd", verdict="healthy"}', values: '1x10'}
+      - {series: 'quorate_cluster_verdict{cluster="prod", instance="q", subject="etcd", verdict="lost"}', values: '0x10'}
+      - {series: 'quorate_cluster_verdict{cluster="test", instance="q", subject="etcd", verdict="healthy"}', values: '1x10'}
+      - {series: 'quorate_cluster_verdict{cluster="other", instance="r", subject="etcd", verdict="healthy"}', values: '1x10'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateStoreFails", alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+          - {labels: '{cluster="test"}', value: 1}
+
+  - name: a quorate that is deaf, and then gone for hours, is told for each of its clusters until it is back
+    interval: 30s
+    input_series:
+      - {series: 'quorate_last_alert_timestamp_seconds{instance="q"}', values: '0x70 stale _x300 11000+30x20'}
+      - {series: 'quorate_cluster_verdict{cluster="prod", instance="q", subject="etcd", verdict="healthy"}', values: '1x70 stale _x300 1x20'}
+      - {series: 'quorate_cluster_verdict{cluster="test", instance="q", subject="etcd", verdict="healthy"}', values: '1x70 stale _x300 1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDeaf", alertstate="firing"})
+        eval_time: 24m
+        exp_samples: []
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDeaf", alertstate="firing"})
+        eval_time: 27m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+          - {labels: '{cluster="test"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDeaf", alertstate="firing"})
+        eval_time: 37m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+          - {labels: '{cluster="test"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDeaf", alertstate="firing"})
+        eval_time: 3h
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+          - {labels: '{cluster="test"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDeaf", alertstate="firing"})
+        eval_time: 3h10m
+        exp_samples: []
+
+  - name: each cluster has a heartbeat, also while its members are down, and their alerts name it
+    interval: 30s
+    input_series:
+      - {series: 'up{job="etcd", cluster="prod", instance="a"}', values: '1x60'}
+      - {series: 'up{job="etcd", cluster="prod", instance="b"}', values: '0x60'}
+      - {series: 'up{job="apiserver", cluster="test", instance="c"}', values: '0x60'}
+      - {series: 'etcd_server_has_leader{job="etcd", cluster="prod", instance="a"}', values: '0x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", cluster="prod", instance="a"}', values: '99x60'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", cluster="prod", instance="a"}', values: '100x60'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateHeartbeat", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+          - {labels: '{cluster="test"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="etcdMembersDown", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="etcdNoLeader", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+      - expr: count by (cluster) (ALERTS{alertname="etcdDatabaseQuotaLowSpace", alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+
+  - name: a mark that outlives its run is told after half an hour
+    interval: 30s
+    input_series:
+      - {series: 'quorate_watch_findings{cluster="prod", instance="q", kind="marks"}', values: '1x70'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateMarksLeft", alertstate="firing"})
+        eval_time: 29m
+        exp_samples: []
+      - expr: count by (cluster) (ALERTS{alertname="QuorateMarksLeft", alertstate="firing"})
+        eval_time: 31m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}

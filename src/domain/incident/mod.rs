@@ -403,6 +403,15 @@ impl Incident {
         self.standing.as_ref().is_some_and(|standing| standing.action == "escalate")
     }
 
+    /// Why no run begins, where waiting does not help: a person is asked, or has to supply something.
+    pub fn blocked_for(&self) -> Option<reason::Reason> {
+        use reason::Reason::{Capability, OwnStore, Version};
+        let standing = self.standing.as_ref()?;
+        let reason = reason::Reason::parse(standing.reason.as_deref()?)?;
+        (standing.action == "ask" || [Capability, Version, OwnStore].contains(&reason))
+            .then_some(reason)
+    }
+
     /// What it is called when it closes healthy.
     pub fn outcome(&self) -> Closed {
         let repaired = self.runs.iter().any(|(.., outcome)| *outcome == Some(Outcome::Succeeded));

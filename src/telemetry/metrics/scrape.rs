@@ -67,6 +67,8 @@ pub struct Scrape {
     pub runs_waiting: Vec<(ClusterName, &'static str)>,
     /// Open incidents that were escalated, one entry each.
     pub escalated: Vec<(ClusterName, ResponseName)>,
+    /// Open incidents that only a person can unblock, one entry each, with the reason.
+    pub blocked: Vec<(ClusterName, ResponseName, &'static str)>,
     /// Probes of members without an answer: which, and the cause.
     pub probes_failed: Vec<(ClusterName, MemberName, &'static str, &'static str)>,
     /// When the last heartbeat came, of the clusters that had one.
@@ -205,6 +207,10 @@ fn fill_calls(to: &mut Scraped, from: &Scrape) {
         *to.incidents_escalated
             .entry(labels!(cluster: cluster, response: response))
             .or_default() += 1.0;
+    }
+    for (cluster, response, reason) in &from.blocked {
+        let labels = labels!(cluster: cluster, response: response, reason: *reason);
+        *to.incidents_blocked.entry(labels).or_default() += 1.0;
     }
     for (cluster, member, probe, cause) in &from.probes_failed {
         let labels =

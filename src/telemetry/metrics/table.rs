@@ -247,6 +247,8 @@ scraped! {
     runs_waiting: gauge;
     /// Open incidents for which quorate has given up and calls a person
     incidents_escalated: gauge;
+    /// Open incidents whose repair waits for a person's word, or for something that is missing, by reason
+    incidents_blocked: gauge;
     /// 1 for each probe of a member that had no answer at the last look, with the cause
     probe_failed: gauge;
     /// When the last alert of a cluster that fires always came in, in seconds since the epoch

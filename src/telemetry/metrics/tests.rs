@@ -202,6 +202,7 @@ fn everything_happens(metrics: &Metrics) {
     metrics.set_scrape(Box::new(|| Scrape {
         last_alert: Some(Time(1)),
         heartbeats: vec![(prod(), Time(1))],
+        blocked: vec![(prod(), lost(), "permanence")],
         probes_failed: vec![(prod(), "m1".into(), "client", "timeout")],
         capability_ok: vec![(prod(), "tools", false)],
         data_loss_revisions: vec![(prod(), "upper", None)],
