@@ -11,6 +11,7 @@ mod deploy;
 mod documents;
 mod explained;
 mod notices;
+mod pages;
 mod question;
 mod reload;
 mod roles;

@@ -68,6 +68,25 @@ fn an_api_server_takes_all_that_is_installed_and_lets_its_pod_in() {
     let pod = ["get", "--namespace=quorate", "pod", "quorate-0"];
     let program = Tools::kubernetes().join("kubectl");
     eventually(GENEROUS, "the pod is let in", || kubectl.ask(&program, &pod).is_ok());
+
+    let dir = TestDir::new("readme");
+    std::os::unix::fs::symlink(repository("deploy"), dir.path().join("deploy")).unwrap();
+    let script = from_the_readme("mkdir mine ", "\nEND\n");
+    let made = Command::new("sh").args(["-ec", &script]).current_dir(dir.path()).status();
+    assert!(made.unwrap().success(), "{script}");
+    let mine = dir.path().join("mine");
+    kubectl.run(&["apply", "-k", mine.to_str().unwrap()]);
+    let set = kubectl.run(&["get", "--namespace=quorate", "statefulset", "quorate", "-ojson"]);
+    assert!(set.contains(r#""image": "registry.example/quorate:1""#), "{set}");
+    let file = format!("--from-file={}", kubectl.kubeconfig.display());
+    kubectl.run(&["--namespace=quorate", "create", "secret", "generic", "quorate", &file]);
+}
+
+/// Some lines of it, from these words up to and with those.
+fn from_the_readme(begins: &str, ends: &str) -> String {
+    let page = fs::read_to_string(repository("README.md")).unwrap();
+    let rest = &page[page.find(begins).unwrap()..];
+    rest[..rest.find(ends).unwrap() + ends.len()].to_owned()
 }
 
 #[test]
