@@ -371,7 +371,7 @@ pub(crate) struct Run {
     /// A parameter.
     #[arg(long = "set", alias = "param", value_name = "KEY=VALUE")]
     pub(crate) params: Vec<String>,
-    /// A guard to pass over, by its reason: paused, cooldown, tolerance, approval, backoff or attempts.
+    /// A guard to pass over, by its reason: paused, maintenance, cooldown, tolerance, approval, backoff or attempts.
     #[arg(long = "override", value_name = "GUARD")]
     pub(crate) overrides: Vec<String>,
     #[command(flatten)]

@@ -101,7 +101,9 @@ fn reason(reason: Reason) -> &'static str {
             "An incident of a more urgent response goes first, or its quarantine lasts."
         }
         Reason::Paused => "A person has paused the cluster: `quorate unpause`.",
-        Reason::Maintenance => "Somebody is at work on what would be repaired, or wants it off.",
+        Reason::Maintenance => {
+            "The cluster is in one of its `maintenance` windows; or somebody is at work on what would be repaired, or wants it off."
+        }
         Reason::Silenced => {
             "Every alert that would open the incident is silenced or inhibited in Alertmanager."
         }

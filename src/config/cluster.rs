@@ -6,7 +6,7 @@ use super::{
     etcd,
     field::{Folder, host_of, url},
     hosts::{self, Ssh},
-    kubernetes, schedule, services,
+    kubernetes, maintenance, schedule, services,
     shared::Shared,
 };
 use crate::domain::{
@@ -48,7 +48,7 @@ pub(super) fn read(
     let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let budget_at = fields.get("loss_budget");
     let budget = budget_at.and_then(|node| loss_budget(node, sink));
-    fields.unsupported(&["maintenance"], sink);
+    let windows = fields.get("maintenance").map(|node| maintenance::read(node, sink));
     fields.finish(sink);
 
     if let Some(node) = budget_at
@@ -79,6 +79,7 @@ pub(super) fn read(
         mode: mode.unwrap_or(Mode::Propose),
         loss_budget: budget,
         schedule: schedule.unwrap_or_default(),
+        maintenance: windows.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
     };
     // Not where a target was written and is wrong: one mistake is one problem.

@@ -30,6 +30,7 @@ mod kubernetes;
 mod lints;
 mod listener;
 mod load;
+mod maintenance;
 mod names;
 mod notify;
 mod open;

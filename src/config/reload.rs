@@ -173,6 +173,7 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         mode,
         loss_budget,
         schedule,
+        maintenance,
         probe_timeout,
     } = cluster;
     vec![
@@ -187,6 +188,7 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("mode", format!("{mode:?}")),
         ("loss_budget", format!("{loss_budget:?}")),
         ("schedule", format!("{schedule:?}")),
+        ("maintenance", format!("{maintenance:?}")),
         ("watch.timeout", format!("{probe_timeout:?}")),
     ]
 }

@@ -18,6 +18,7 @@ use super::{
         id::{ClusterName, HostName, MemberName, PlaybookName},
         small::SmallMap,
     },
+    maintenance::Window,
 };
 
 /// What quorate may do to a cluster without a person.
@@ -90,6 +91,8 @@ pub struct Cluster {
     pub loss_budget: Option<LossBudget>,
     /// What is run from time to time, with the time between two runs.
     pub schedule: Vec<(PlaybookName, Duration)>,
+    /// When no repair begins.
+    pub maintenance: Vec<Window>,
     /// Limit of one probe.
     pub probe_timeout: Duration,
 }
@@ -407,6 +410,7 @@ impl Cluster {
             mode: Mode::Propose,
             loss_budget: None,
             schedule: Vec::new(),
+            maintenance: Vec::new(),
             probe_timeout: Duration::from_secs(1),
         }
     }

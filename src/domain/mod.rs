@@ -10,6 +10,7 @@
 //! | [`base`] | ids and time: what every room uses |
 //! | [`alert`] | labels and matchers; repeats, duplicates, resolves |
 //! | [`inventory`] | one entry per cluster, validated |
+//! | [`maintenance`] | when people work on a cluster |
 //! | [`rules`] | what people write: YAML, expressions, actions' declarations, responses, playbooks |
 //! | [`incident`] | correlation, grace, decision, ledger |
 //! | [`etcd`] | the fault domain etcd: evidence, verdict, loss, and what an approval is bound to |
@@ -29,6 +30,7 @@ pub mod host;
 pub mod incident;
 pub mod inventory;
 pub mod journal;
+pub mod maintenance;
 pub mod node;
 pub mod rules;
 pub mod run;

@@ -38,6 +38,7 @@ fn fields(view: &ClusterView, page: &mut Page) {
             format!("{until} by {}: {}", pause.by, pause.reason)
         }),
     );
+    page.maybe("maintenance", view.maintenance_until.map(|end| format!("until {}", at(end))));
     for incident in &view.incidents {
         page.field("incident", incident.to_string());
     }

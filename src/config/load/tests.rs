@@ -103,11 +103,7 @@ fn keys_are_known_and_those_to_come_are_told_as_such() {
     );
     first("notify: {webhook: {url_file: tokn}}", &[("Q404", 1, 30)]);
     first("rules: [token, rulez]", &[("Q404", 1, 16)]);
-    with(
-        "    mode: auto",
-        "    kubernetes: {}\n    maintenance: []",
-        &[("Q102", 24, 17), ("Q108", 25, 5)],
-    );
+    with("    mode: auto", "    kubernetes: {}\n    maintenance: []", &[("Q102", 24, 17)]);
     with("    mode: auto", "    agent: copied", &[("Q104", 24, 12)]);
     with("layout: hosts", "layout: static_pods", &[("Q108", 7, 15)]);
     with("layout: hosts", "layout: static_pods", &[("Q108", 7, 15)]);

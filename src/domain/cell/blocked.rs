@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::{Cell, Draft, guards, quarantine::inhibited};
+use super::{Cell, Draft, quarantine::inhibited};
 use crate::domain::{
     etcd::observation::Observation,
     journal::record::Record,
@@ -110,7 +110,7 @@ impl Draft {
         if answers.is_none_or(|response| inhibited(&self.cell, response, self.now).is_none()) {
             return; // nobody wants to repair it yet
         }
-        if self.now.since(since) < GONE_FOR || guards::pause_text(&self.cell, self.now).is_some() {
+        if self.now.since(since) < GONE_FOR || self.cell.is_left_to_people(self.now) {
             return;
         }
         let undo = run.past_return.is_none();

@@ -56,10 +56,12 @@ impl Draft {
         });
         let asks = aim.always_asks(&plan) || self.cell.must_be_shown(&plan);
         let pause = guards::pause_text(&self.cell, self.now);
+        let window = self.cell.maintenance(None, self.now);
         plan.ordered = Some(Ordered {
             response: aim.response.map(|response| response.name.clone()),
             labels: aim.subject.labels,
             pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
+            maintenance: window.filter(|_| overrides.contains(&Reason::Maintenance)),
             is_routine: playbook.may_be_scheduled()
                 && self.cell.inventory().schedule.iter().any(|(name, _)| *name == playbook.name),
         });

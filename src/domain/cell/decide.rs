@@ -315,6 +315,10 @@ fn is_news(decision: &Decision, before: &Standing, now: Time) -> bool {
     let verdict = |text: &str| text.split([':', ';']).next().map(str::to_owned);
     let is_over = before.until.is_some_and(|until| until <= now);
     match decision.action {
+        // a reload may move the end of a window
+        Action::Wait(until) if decision.reason == Some(Reason::Maintenance) => {
+            before.until != Some(until)
+        }
         Action::Wait(until) => is_over && until > now,
         Action::Run | Action::Skip | Action::Ask | Action::Escalate => {
             // what is only observed names the playbook that would be run

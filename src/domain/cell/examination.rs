@@ -40,7 +40,7 @@ impl Cell {
     fn at_rest(&self, now: Time) -> Vec<MemberName> {
         let is_at_rest = |look: &&Observation| {
             self.inventory().mode != Mode::Observe
-                && self.state.pause(now).is_none()
+                && !self.is_left_to_people(now)
                 && self.state.open_run().is_none()
                 && self.claimed_by_another(look).is_none()
                 && look.judgement.voters_current

@@ -77,6 +77,7 @@ pub(super) fn decision_beside(
         ever_healthy: domain_of(response.about).ever_healthy(cell),
         blind: cell.look().and_then(|look| look.judgement.blind.as_deref()),
         paused: pause_text(cell, now),
+        maintenance: cell.maintenance(None, now),
         silenced: signals.iter().any(|s| s.silenced > 0) && signals.iter().all(|s| s.firing == 0),
         inhibited: inhibited(cell, &subject.response, now),
         grace: grace_facts(cell, incident, response, &bindings, now),
@@ -183,6 +184,8 @@ pub(super) struct Declares {
     pub loss: Expected,
     /// The pause of the cluster that a person passed over.
     pub despite_pause: Option<String>,
+    /// Until when a person passed over maintenance.
+    pub despite_maintenance: Option<Time>,
     /// Whether it changes nothing, so that it may run where the cluster is only observed.
     pub only_reads: bool,
     /// What the fault domain has against a repair, whatever is declared.
@@ -212,6 +215,7 @@ impl Declares {
             by_person: true,
             loss: Expected::FromLook,
             despite_pause: None,
+            despite_maintenance: None,
             only_reads: false,
             of_domain: Vec::new(),
         }
@@ -366,7 +370,9 @@ pub(super) fn by_hand(
     let mut of_domain = if only_reads { Vec::new() } else { aim.guards(cell, true) };
     of_domain
         .retain(|guard| !(ignores(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
-    let declares = Declares { despite_pause, only_reads, of_domain, ..declares };
+    let despite_maintenance = ignores(Reason::Maintenance).then_some(Time::MAX);
+    let declares =
+        Declares { despite_pause, despite_maintenance, only_reads, of_domain, ..declares };
     let pace = (&ledger, &guards);
     decision::decide(&facts(cell, aim.domain(), cell.look(), &declares, now, at_work(cell), pace))
 }
@@ -402,6 +408,7 @@ pub(super) fn facts<'a>(
         blind: look.and_then(|look| look.judgement.blind.as_deref()),
         paused: pause_text(cell, now)
             .filter(|pause| declares.despite_pause.as_ref() != Some(pause)),
+        maintenance: cell.maintenance(declares.despite_maintenance, now),
         silenced: false,
         inhibited: None,
         grace: GraceFacts {

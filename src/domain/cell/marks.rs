@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Cell, Draft, effect::Effect, guards};
+use super::{Cell, Draft, effect::Effect};
 use crate::domain::{
     base::{id::EtcdId, time::Time},
     inventory::Mode,
@@ -77,7 +77,7 @@ impl Cell {
             || run.entries.values().any(|row| row.stage.is_broken())
             || (is_silent && !left.is_empty());
         is_stuck
-            && guards::pause_text(self, now).is_none()
+            && !self.is_left_to_people(now)
             && run.plan.destroys == Destroys::Nothing
             && doubted
                 .iter()
@@ -112,7 +112,7 @@ impl Draft {
     pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
         let may = self.cell.state.open_run().is_none_or(Run::only_asks)
             && self.cell.inventory().mode != Mode::Observe
-            && guards::pause_text(&self.cell, self.now).is_none();
+            && !self.cell.is_left_to_people(self.now);
         let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };
         let needs_api = |call: &Call| {
             let spec = self.cell.setup.catalogue.get(call.action.as_str());

@@ -27,6 +27,7 @@
 //! | `quarantine` | what goes first, and for a while after |
 //! | [`order`], `orders` | what people want |
 //! | `words` | what people say of members |
+//! | `windows` | what a maintenance window holds back |
 //! | `others` | who else is at work on the cluster |
 //! | `schedule` | backups and drills, when their time has come |
 //! | `follow_ups` | follow-ups after a rebuild |
@@ -68,6 +69,7 @@ mod setup;
 mod tests;
 mod unseen;
 mod variables;
+mod windows;
 mod words;
 
 use std::{

@@ -110,6 +110,9 @@ impl Draft {
             let text = format!("the question ended unanswered at {}", ask.until);
             return Err(OrderError::Gone(text));
         }
+        if let Some(why) = self.cell.makes_way(found, self.now) {
+            return Err(OrderError::Gone(format!("the question is taken back: {why}")));
+        }
         if digest.is_some_and(|digest| *digest != ask.digest) {
             let text = "what is asked changed since you looked; look at the run again";
             return Err(OrderError::Gone(text.into()));

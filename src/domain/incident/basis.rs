@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Incident,
     decision::{Action, Facts, GraceFacts, Reason, decide},
+    each::clear,
     grace::Held,
     ledger::Ledger,
 };
@@ -117,20 +118,10 @@ impl Basis {
         let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);
         let (verdict, missing) = (String::new(), None);
         let decision = decide(&Facts {
-            now,
-            ever_healthy: None,
-            blind: None,
-            paused: None,
-            silenced: false,
-            inhibited: None,
             grace: GraceFacts { complete, holds, until: now, is_first: false, verdict, missing },
             has_rung: rung.is_some(),
             rung_from: incident.confirmed_at.unwrap_or(now).after(after),
-            conflict: None,
-            ledger,
-            guards: &response.guards,
-            declared: Vec::new(),
-            observes: None,
+            ..clear(now, ledger, &response.guards)
         });
         Answer {
             is_triggered: response.when.truth(&then) == Ok(true),

@@ -62,6 +62,8 @@ pub struct Facts<'a> {
     pub blind: Option<&'a str>,
     /// Who paused the cluster, why and until when.
     pub paused: Option<String>,
+    /// When the maintenance ends that is under way.
+    pub maintenance: Option<Time>,
     /// Whether every firing alert of the trigger is silenced.
     pub silenced: bool,
     /// What goes first, as a sentence.
@@ -112,7 +114,7 @@ fn observed(what: &str) -> Option<Decision> {
     blocked(Action::Skip, Reason::Observe, text)
 }
 
-/// never healthy, blind, paused, silenced, inhibited.
+/// never healthy, blind, paused, maintenance, silenced, inhibited.
 fn standing(facts: &Facts<'_>) -> Option<Decision> {
     if facts.ever_healthy == Some(false) {
         let text = "no voter set of this cluster was ever seen, so it may still be forming; it is \
@@ -129,6 +131,10 @@ fn standing(facts: &Facts<'_>) -> Option<Decision> {
             Reason::Paused,
             format!("{pause}; `quorate unpause` ends it"),
         );
+    }
+    if let Some(until) = facts.maintenance {
+        let text = format!("the cluster is in a maintenance window until {until}");
+        return blocked(Action::Wait(until), Reason::Maintenance, text);
     }
     if facts.silenced {
         return blocked(

@@ -33,13 +33,14 @@ impl Asked {
 }
 
 /// Facts against which no guard has anything.
-fn clear<'a>(now: Time, ledger: &'a Ledger, guards: &'a Guards) -> Facts<'a> {
+pub(super) fn clear<'a>(now: Time, ledger: &'a Ledger, guards: &'a Guards) -> Facts<'a> {
     let (verdict, holds) = (String::new(), Some(true));
     Facts {
         now,
         ever_healthy: None,
         blind: None,
         paused: None,
+        maintenance: None,
         silenced: false,
         inhibited: None,
         grace: GraceFacts {
@@ -64,11 +65,13 @@ fn clear<'a>(now: Time, ledger: &'a Ledger, guards: &'a Guards) -> Facts<'a> {
 pub fn standing(facts: &Facts<'_>) -> Vec<Asked> {
     let (ledger, guards) = (Ledger::default(), no_guards());
     let clear = || clear(facts.now, &ledger, &guards);
-    let Facts { ever_healthy, blind, paused, grace, conflict, observes, .. } = facts.clone();
+    let Facts { ever_healthy, blind, paused, maintenance, grace, conflict, observes, .. } =
+        facts.clone();
     let each = [
         (Facts { ever_healthy, ..clear() }, Reason::Forming, "it was once seen healthy"),
         (Facts { blind, ..clear() }, Reason::Blind, "quorate is not the one that is cut off"),
         (Facts { paused, ..clear() }, Reason::Paused, "nobody has paused the cluster"),
+        (Facts { maintenance, ..clear() }, Reason::Maintenance, "no maintenance window is open"),
         (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict allows what it destroys"),
         (Facts { conflict, ..clear() }, Reason::Conflict, "no other run is at work"),
     ];

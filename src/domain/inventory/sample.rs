@@ -44,6 +44,7 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
         mode: Mode::Auto,
         loss_budget: Some(LossBudget::Revisions(100)),
         schedule: Vec::new(),
+        maintenance: Vec::new(),
         probe_timeout: Duration::from_secs(2),
     }
 }

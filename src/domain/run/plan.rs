@@ -12,7 +12,7 @@ use super::path::Path;
 use crate::domain::{
     base::{
         id::{ClusterName, HostName, MemberName, NodeName, PlaybookName, ResponseName},
-        time,
+        time::{self, Time},
     },
     inventory::Cluster,
     node::verdict::Judgement as Nodes,
@@ -41,6 +41,9 @@ pub struct Ordered {
     /// The pause of the cluster that was passed over, in its words: a later one holds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<String>,
+    /// The end of the maintenance that was passed over: a later one holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Time>,
     /// Whether it is one of the cluster's schedule, by its turn or by hand: it is no repair, and makes way for one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_routine: bool,

@@ -21,6 +21,7 @@ mod guards;
 mod healer;
 mod in_doubt;
 mod laws;
+mod maintenance;
 mod marks;
 mod meanwhile;
 mod modes;

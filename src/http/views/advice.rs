@@ -165,6 +165,11 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
             decision.text
         ),
         "paused" => format!("end the pause: quorate unpause {name} --reason …"),
+        "maintenance" => format!(
+            "wait until {}; or, where it cannot wait: quorate run PLAYBOOK --cluster {name} --override \
+             maintenance --reason …",
+            cluster.maintenance_until?
+        ),
         "permanence" => {
             let dead = cluster.members.iter().filter(|member| {
                 let is_given_up = member.permanence.as_deref() == Some("attested");

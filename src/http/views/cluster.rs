@@ -54,6 +54,9 @@ pub struct ClusterView {
     pub last_seen: Option<LastSeen>,
     /// The pause in force.
     pub paused: Option<PauseView>,
+    /// When the maintenance ends that is under way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance_until: Option<Time>,
     /// Open incidents.
     pub incidents: Vec<IncidentId>,
     /// The run that has not ended.
@@ -238,6 +241,7 @@ impl ClusterView {
                 reason: pause.said.reason.clone(),
                 until: pause.until,
             }),
+            maintenance_until: cell.maintenance(None, state.now()),
             incidents: cell.state.open_incidents().map(|incident| incident.id).collect(),
             run: cell.state.open_run().map(|run| run.id),
             open_loss: cell.state.open_loss().map(|loss| loss.id),

@@ -270,6 +270,7 @@ impl Draft {
             by_person: approved,
             loss: Expected::Chosen(self.loss_of(chosen).map(Box::new)),
             despite_pause: run.plan.ordered.as_ref().and_then(|by_hand| by_hand.pause.clone()),
+            despite_maintenance: run.plan.despite_maintenance(),
             only_reads: false, // what only reads asks nobody
             of_domain: aim.guards_again(&self.cell, run, approved),
         };

@@ -149,7 +149,7 @@ impl Draft {
             && run.has_changed(|what| what == Changes::Service)
     }
 
-    fn cancel(&mut self, id: RunId, reason: &str) {
+    pub(super) fn cancel(&mut self, id: RunId, reason: &str) {
         let failure = Failure::new(ErrorKind::RefusedByGuard, reason);
         self.turn_back(id, Outcome::Cancelled, failure);
     }

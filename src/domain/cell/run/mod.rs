@@ -105,6 +105,10 @@ impl Draft {
             self.record(run.id, RunEvent::RunParked { why, armed });
             return true;
         }
+        if let Some(why) = self.cell.makes_way(run, self.now) {
+            self.cancel(run.id, &why);
+            return true;
+        }
         let checked = self.cell.driving.checked.clone();
         let todos = next::next(run, &checked);
         todos.into_iter().any(|todo| self.one(run, todo))

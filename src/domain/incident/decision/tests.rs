@@ -68,6 +68,7 @@ fn facts(ledger: &Ledger) -> Facts<'_> {
         ever_healthy: Some(true),
         blind: None,
         paused: None,
+        maintenance: None,
         silenced: false,
         inhibited: None,
         grace: GraceFacts {
@@ -122,6 +123,7 @@ fn the_first_guard_that_holds_is_the_reason() {
     let mut all = facts(&ledger);
     all.ever_healthy = Some(false);
     all.blind = Some("no control target answers");
+    all.maintenance = Some(Time::MAX);
     all.paused = Some("paused by ann: upgrade".into());
     all.silenced = true;
     all.inhibited = Some("etcd-quorum-lost goes first".into());
@@ -135,6 +137,8 @@ fn the_first_guard_that_holds_is_the_reason() {
     all.blind = None;
     check(&all, "skip", Some(Reason::Paused));
     all.paused = None;
+    check(&all, "wait", Some(Reason::Maintenance));
+    all.maintenance = None;
     check(&all, "skip", Some(Reason::Silenced));
     all.silenced = false;
     check(&all, "skip", Some(Reason::Inhibited));
