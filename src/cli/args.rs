@@ -73,6 +73,12 @@ pub(crate) enum Verb {
         /// Of a run that asks, also all evidence, its steps so far and the checks between its commands.
         #[arg(long)]
         full: bool,
+        /// Remove for good what this run keeps on the hosts: old data, copies and snapshots.
+        #[arg(long, requires_all = ["id", "reason"], conflicts_with = "watch")]
+        clean: bool,
+        /// Why; kept in the journal.
+        #[arg(long, requires = "clean", value_name = "TEXT")]
+        reason: Option<String>,
     },
     /// Show what may have been lost.
     Losses(One),

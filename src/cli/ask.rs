@@ -63,7 +63,10 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         Verb::Incidents(one) => {
             show(asker, "incidents", one, out, lists::incidents, story::incident::text)
         }
-        Verb::Runs { one, full } => {
+        Verb::Runs { one: One { id: Some(run), .. }, clean: true, reason, .. } => {
+            order(asker, &["runs", &whole(asker, run)?, "clean"], &json!({ "reason": reason }), out)
+        }
+        Verb::Runs { one, full, .. } => {
             show(asker, "runs", one, out, lists::runs, |run| story::run::text(run, *full))
         }
         Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, story::loss::text),

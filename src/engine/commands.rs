@@ -56,6 +56,12 @@ pub(super) fn cluster_of(order: &Order, state: &State) -> Result<ClusterName, Or
             let cell = state.cell_of_run(*run).ok_or_else(|| missing(format!("run {run}")))?;
             Ok(cell.name().clone())
         }
+        Order::Clean(run, _) => {
+            // what a run keeps may outlive its records
+            let keeps = || state.cells().iter().find(|it| it.state.kept.contains_key(run)).cloned();
+            let cell = state.cell_of_run(*run).or_else(keeps);
+            Ok(cell.ok_or_else(|| missing(format!("run {run}")))?.name().clone())
+        }
         Order::Ack(loss, _) => {
             let cell = state.cell_of_loss(*loss).ok_or_else(|| missing(format!("loss {loss}")))?;
             Ok(cell.name().clone())

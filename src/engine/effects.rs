@@ -16,13 +16,16 @@ use super::{
 };
 use crate::{
     domain::{
-        base::{id::ClusterName, time::format_duration},
+        base::{
+            id::{ClusterName, RunId},
+            time::format_duration,
+        },
         cell::{
             Cell,
             effect::{Effect, LookWanted, Pace},
             input::{Input, Looked, RunLooked},
         },
-        journal::record::FollowUp,
+        journal::{kept::Aside, record::FollowUp},
         rules::{
             action::{ActionSpec, Call},
             expr::Value,
@@ -37,6 +40,8 @@ use crate::{
 const LOOK_BEYOND: Duration = Duration::from_secs(30);
 /// Limit of one repeated proof.
 const PROOF_TIMEOUT: Duration = Duration::from_mins(1);
+/// Limit of removing what a run keeps of one member, with the wait for that member's lock.
+const CLEAN_TIMEOUT: Duration = Duration::from_mins(5);
 /// Limit of one question to an Alertmanager, beside the probe's own.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -161,6 +166,7 @@ impl Performer {
                 }
             }
             Effect::Unmark(follow_up, calls) => self.unmark(name, target, follow_up, calls, leash),
+            Effect::Clean(run, aside) => self.clean(name, target, run, aside, leash),
             Effect::Examine(at_rest) => {
                 self.show(None, cell, &target, leash); // the last time may have come to nothing
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
@@ -294,6 +300,24 @@ impl Performer {
         };
         let cancel = leash.looks.clone();
         self.spawn(name, cancel, PROOF_TIMEOUT, work, move |_| Input::Proved(untold, None));
+    }
+
+    /// It keeps its limit itself, as all that acts.
+    fn clean(
+        &self,
+        name: &ClusterName,
+        target: Arc<dyn Target>,
+        run: RunId,
+        aside: Aside,
+        leash: &Leash,
+    ) {
+        let member = aside.member.clone();
+        let work = async move {
+            let bytes = target.clean(run, &aside, &Deadline::after(CLEAN_TIMEOUT)).await;
+            Input::Cleaned(run, aside.member, bytes.map_err(|failure| failure.message))
+        };
+        let failed = move |why| Input::Cleaned(run, member, Err(why));
+        self.spawn(name, leash.looks.clone(), Duration::MAX, work, failed);
     }
 
     /// Asks a cluster's Alertmanager; what it says goes to the intake.

@@ -272,6 +272,7 @@ fn of_record(cluster: &ClusterName, record: &Record, at: Time, seq: u64) -> Told
         Record::LossAcknowledged(said) => (Topic::Loss, vec![said.loss.to_string()], None),
         Record::FollowUpSet(follow_up) => (Topic::Cluster, vec![follow_up.run.to_string()], None),
         Record::FollowUpReported(report) => (Topic::Cluster, vec![report.run.to_string()], None),
+        Record::KeptChanged(kept) => (Topic::Cluster, vec![kept.run.to_string()], None),
         Record::Attested(_)
         | Record::WordEnded(_)
         | Record::Paused(_)

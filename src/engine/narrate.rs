@@ -8,7 +8,10 @@ use super::slot::UNWRITTEN;
 use crate::{
     domain::{
         api_server::{evidence::Evidence as Servers, verdict as servers},
-        base::{id::ClusterName, time::Time},
+        base::{
+            id::{ClusterName, RunId},
+            time::Time,
+        },
         cell::{Cell, effect::Note},
         etcd::{
             evidence::Evidence,
@@ -20,7 +23,10 @@ use crate::{
             bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
             decision::Reason,
         },
-        journal::record::Record,
+        journal::{
+            kept::{KeptChanged, KeptEvent},
+            record::Record,
+        },
         node::{evidence::Evidence as Nodes, verdict as node},
         run::event::{List, RunEvent, RunRecord},
     },
@@ -292,6 +298,7 @@ fn tell_other(cluster: &ClusterName, record: &Record) {
         Record::Unpaused(said) => {
             tracing::info!(cluster = %cluster, by = said.by, reason = said.reason, "no longer paused");
         }
+        Record::KeptChanged(KeptChanged { run, event }) => tell_kept(cluster, *run, event),
         Record::FollowUpReported(report) if !report.is_well => {
             tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
         }
@@ -301,6 +308,21 @@ fn tell_other(cluster: &ClusterName, record: &Record) {
         | Record::FollowUpSet(_)
         | Record::FollowUpReported(_)
         | Record::HealthChanged(_) => {} // the verdict that changed has a line of its own
+    }
+}
+
+fn tell_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
+    match event {
+        KeptEvent::Noted { .. } => {} // the run's end has its line
+        KeptEvent::Ordered { by, reason } => {
+            tracing::info!(%cluster, run.id = %run, by, reason, "what the run keeps is to be removed");
+        }
+        KeptEvent::Removed { member, bytes } => {
+            tracing::info!(%cluster, run.id = %run, %member, bytes, "what the run kept is removed");
+        }
+        KeptEvent::Stopped { why } => {
+            tracing::warn!(%cluster, run.id = %run, "what the run keeps is not removed: {why}");
+        }
     }
 }
 

@@ -111,6 +111,7 @@ fn orders() -> Router<Arc<ApiState>> {
         .route("/api/v1/runs/{id}/deny", post(orders::deny))
         .route("/api/v1/runs/{id}/resume", post(orders::resume))
         .route("/api/v1/runs/{id}/abandon", post(orders::abandon))
+        .route("/api/v1/runs/{id}/clean", post(orders::clean))
         .route("/api/v1/losses/{id}/ack", post(orders::ack))
         .route("/api/v1/clusters/{name}/attest", post(orders::attest))
         .route("/api/v1/clusters/{name}/pause", post(orders::pause))

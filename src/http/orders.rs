@@ -7,6 +7,7 @@
 //! |---|---|
 //! | approve | what the response's `approval.role` says, else approver |
 //! | attest | approver: it settles that data may be given up |
+//! | clean | approver: it deletes data |
 //! | deny, resume, abandon, ack, pause, unpause | operator |
 
 use std::{sync::Arc, time::Duration};
@@ -188,6 +189,16 @@ pub(super) async fn abandon(
 ) -> Answer {
     caller.require(Role::Operator)?;
     api.order(commands::Order::Abandon(run_id(&id)?, caller.says(order.reason)?)).await
+}
+
+pub(super) async fn clean(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Approver)?;
+    api.order(commands::Order::Clean(run_id(&id)?, caller.says(order.reason)?)).await
 }
 
 pub(super) async fn ack(

@@ -20,6 +20,7 @@ use crate::{
         },
         etcd::evidence::Evidence,
         host::evidence::Hosts,
+        journal::kept::Aside,
         node::evidence::Evidence as Nodes,
         rules::{
             action::{Call, Done, ErrorKind, Failure, Probed},
@@ -227,6 +228,22 @@ impl Target for FakeTarget {
         Box::pin(async move {
             self.world().unclaim(run);
         })
+    }
+
+    fn clean<'a>(
+        &'a self,
+        run: RunId,
+        aside: &'a Aside,
+        _: &'a Deadline,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        Box::pin(self.question(Ask::Act, Some("clean"), move || {
+            let mut world = self.world();
+            if let Some(machine) = world.machines.get_mut(&aside.member) {
+                machine.places.retain(|place, _| !place.starts_with(&run.to_string()));
+            }
+            world.effects.push(("clean".into(), format!("{run}/{}", aside.member)));
+            0
+        }))
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {

@@ -12,7 +12,7 @@ use super::{
     alertmanager, carry, effect,
     etcd::{self, claims, user::Tokens},
     expiry::Certificates,
-    host::node::look::look_at,
+    host::{clean::Clean, node::look::look_at, remote},
     http,
     kubernetes::{
         self, Kubernetes,
@@ -31,6 +31,7 @@ use crate::domain::{
     etcd::{capability::Finding, evidence::Evidence},
     host::evidence::Hosts,
     inventory::Cluster,
+    journal::kept::Aside,
     node::evidence::Evidence as Nodes,
     rules::{
         action::{ArgType, Call, Changes, Done, Failure, Probed},
@@ -178,6 +179,16 @@ impl Target for HostsTarget {
         Box::pin(async move {
             claims::give_back(&self.cluster, run).await;
         })
+    }
+
+    fn clean<'a>(
+        &'a self,
+        run: RunId,
+        aside: &'a Aside,
+        deadline: &'a Deadline,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        let (question, limit) = (Clean(run, aside.clone()), deadline.left());
+        Box::pin(effect::whole(deadline, remote::ask(&self.cluster, &aside.host, question, limit)))
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {

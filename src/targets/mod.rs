@@ -53,6 +53,7 @@ use crate::domain::{
     },
     etcd::{capability::Finding, evidence::Evidence},
     host::evidence::Hosts,
+    journal::kept::Aside,
     node::evidence::Evidence as Nodes,
     rules::{
         action::{Call, Done, Failure, Probed},
@@ -124,6 +125,14 @@ pub trait Target: Send + Sync + Debug {
 
     /// Takes back the claim of a run, where it can be reached.
     fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()>;
+
+    /// Removes what a run keeps of one member, and tells how many bytes that was. Fine where it is gone already.
+    fn clean<'a>(
+        &'a self,
+        run: RunId,
+        aside: &'a Aside,
+        deadline: &'a Deadline,
+    ) -> BoxFuture<'a, Result<u64, Failure>>;
 
     /// The exact commands of a call, for a person who approves; holes as `<…>`.
     fn commands(&self, call: &Call) -> Vec<String>;

@@ -13,6 +13,7 @@ use super::{
         claims::AboutClaim, examine::Examine,
     },
     host::{
+        clean::Clean,
         node::look::LookAtHost,
         questions::{IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
         remote::{Limits, Question, briefing::Known, frame::Ask},
@@ -56,6 +57,7 @@ pub async fn answer(
         ReadTools,
         HashSnapshot,
         Examine,
+        Clean,
         Before,
         Act,
         Probe

@@ -4,6 +4,7 @@ use std::{
     fs,
     os::unix::fs::symlink,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
@@ -11,6 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
     losses::assert_losses_are_true,
+    restart::{on_clock, step_clock},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, attempts, attest, automatic,
         await_closed, await_member_at, await_reason, await_revision, await_run, await_seen,
@@ -27,7 +29,7 @@ const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
 fn a_majority_that_is_gone_for_good_is_rebuilt_with_every_key_that_could_be_kept() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 300);
-    let quorate = automatic(&etcd).start();
+    let mut quorate = automatic(&etcd).start();
     await_seen(&quorate, revision);
     let before = identities(&etcd);
     etcd.destroy("m2");
@@ -45,6 +47,57 @@ fn a_majority_that_is_gone_for_good_is_rebuilt_with_every_key_that_could_be_kept
     assert_eq!(Some(attempts(&quorate, "succeeded")), Some(1.0));
     assert_eq!(quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]), Some(1.0));
     assert_eq!(runs(&quorate).len(), 1);
+    what_it_keeps_goes_after_its_watches(&etcd, &mut quorate, run["id"].as_str().unwrap());
+    etcd.stop("m1");
+    etcd.start("m1");
+    eventually(GENEROUS, "m1 starts on what is left", || etcd.count_keys("m1", "k") == Some(300));
+}
+
+/// A week later, by an agent, and only where the host's keeper allows it.
+fn what_it_keeps_goes_after_its_watches(etcd: &Etcd, quorate: &mut Quorate, run: &str) {
+    let kept = |quorate: &Quorate| quorate.get(&format!("runs/{run}")).json()["kept"].clone();
+    let folders: Vec<PathBuf> =
+        serde_json::from_value(kept(quorate)["aside"][0]["folders"].clone()).unwrap();
+    let files = [folders[0].join("old/member/snap/db"), folders[1].join("snapshot.db")];
+    assert!(cli(quorate, &["runs", run]).contains(folders[1].to_str().unwrap()));
+    let clean = ["runs", run, "--clean", "--reason", "nobody needs it"];
+    assert!(quorate.cli(&clean).stderr.contains("is not acknowledged"));
+    cli(quorate, &["ack", only_loss(quorate)["id"].as_str().unwrap(), "--reason", "looked"]);
+    assert!(quorate.cli(&clean).stderr.contains("is watched until"));
+
+    quorate.kill9();
+    let (clock, limits) = (quorate.path("offset"), quorate.path("agent.yaml"));
+    let (tools, service) = (Tools::find(), Etcd::service_script());
+    let start = |quorate: &mut Quorate, paths: &[&Path]| {
+        let allowed = json!({"paths": paths, "programs": [&tools.etcd, &tools.etcdutl, &service]});
+        fs::write(&limits, allowed.to_string()).unwrap();
+        quorate.start();
+        eventually(GENEROUS, "it may go", || kept(quorate)["why"].is_null());
+    };
+    let order = |quorate: &Quorate| {
+        cli(quorate, &clean);
+        eventually(GENEROUS, "the order ends", || kept(quorate)["state"] != "removing");
+        kept(quorate)
+    };
+    let agent = json!({"command": [env!("CARGO_BIN_EXE_quorate"), "agent", "--config", &limits]});
+    let host = &etcd.member("m1").host;
+    quorate.edit(|config| config["clusters"][0]["hosts"][host]["transport"] = agent);
+    on_clock(quorate, &clock);
+    step_clock(&clock, Duration::from_hours(8 * 24));
+    let backups = folders[1].ancestors().nth(2).unwrap();
+    let all = [backups, &etcd.member("m1").data];
+    start(quorate, &all); // the proof is repeated, and the watches end
+    quorate.kill9();
+    start(quorate, &[backups]);
+    let denied = order(quorate);
+    assert!(denied["stopped"].to_string().contains("does not allow"), "{denied:#}");
+    assert!(files.iter().all(|file| file.is_file()), "{files:?}");
+
+    quorate.kill9();
+    start(quorate, &all);
+    let removed = order(quorate);
+    assert_eq!(removed["state"], "removed", "{removed:#}");
+    assert!(!folders.iter().any(|folder| folder.exists()) && !backups.join(run).exists());
 }
 
 /// The first of the list is alive and lacks the newest writes; the best data lies on a member that

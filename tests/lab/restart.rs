@@ -120,7 +120,7 @@ fn the_proof_is_repeated_ten_minutes_later_on_the_cluster_that_was_built() {
 }
 
 /// quorate reads its wall clock off this file, an offset to the real one.
-fn on_clock(quorate: &mut Quorate, clock: &Path) {
+pub(crate) fn on_clock(quorate: &mut Quorate, clock: &Path) {
     step_clock(clock, Duration::ZERO);
     for (name, value) in [
         ("LD_PRELOAD", libfaketime().to_str().unwrap()),
@@ -134,7 +134,7 @@ fn on_clock(quorate: &mut Quorate, clock: &Path) {
 }
 
 /// Renamed into place: it is read at any moment.
-fn step_clock(clock: &Path, forward: Duration) {
+pub(crate) fn step_clock(clock: &Path, forward: Duration) {
     let new = clock.with_extension("new");
     fs::write(&new, format!("+{:.1}", forward.as_secs_f64())).unwrap();
     fs::rename(new, clock).unwrap();

@@ -52,6 +52,9 @@ fn fields(view: &ClusterView, page: &mut Page) {
     for finding in &view.findings {
         page.field("found", format!("after {}: {}", finding.run, finding.text));
     }
+    for run in &view.kept_by {
+        page.field("kept", format!("old data or copies of {run}"));
+    }
     for warning in &view.warnings {
         page.field("warning", warning);
     }

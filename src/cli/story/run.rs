@@ -1,7 +1,7 @@
 //! A run: its steps as a tree, what it asks, why it is parked.
 
 use super::{Page, at, question};
-use crate::http::views::{EntryView, RunView, StepView};
+use crate::http::views::{EntryView, KeptView, RunView, StepView};
 
 /// Most lines shown of what a script said before it failed: half a screen.
 const SAID_LINES: usize = 12;
@@ -34,7 +34,27 @@ pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
         page.line(format!("give it up:    quorate abandon {} --reason …", view.id));
     }
     leftovers(view, &mut page);
+    if let Some(kept) = &view.kept {
+        self::kept(view, kept, &mut page);
+    }
     page.text
+}
+
+fn kept(view: &RunView, kept: &KeptView, page: &mut Page) {
+    page.head(&format!("old data, copies and snapshots: {}", kept.state));
+    for aside in &kept.aside {
+        let gone = aside.removed_at.map(|time| format!(" (removed {})", at(time)));
+        let (member, host, gone) = (&aside.member, &aside.host, gone.unwrap_or_default());
+        for folder in &aside.folders {
+            page.line(format!("{member} on {host}: {}{gone}", folder.display()));
+        }
+    }
+    page.maybe("removal", kept.ordered.as_ref().map(|by| format!("by {by}")));
+    page.maybe("stopped", kept.stopped.as_ref());
+    page.maybe("stays", kept.why.as_ref());
+    if kept.state == "kept" && kept.why.is_none() {
+        page.line(format!("remove it for good:  quorate runs {} --clean --reason …", view.id));
+    }
 }
 
 /// What is left to do by hand.

@@ -12,7 +12,7 @@ use crate::domain::{
     },
     etcd::warnings::Warning,
     incident::{decision::Reason, ledger::Subject},
-    journal::record::FollowUp,
+    journal::{kept::Aside, record::FollowUp},
     rules::{action::Call, expr::Value},
     run::{event::EntryKey, path::Path},
 };
@@ -39,6 +39,8 @@ pub enum Effect {
     Prove(FollowUp, Call),
     /// Take off what a run left on Kubernetes objects; brings back `Unmarked`.
     Unmark(FollowUp, Vec<Call>),
+    /// Remove what a run keeps of one member; brings back `Cleaned`.
+    Clean(RunId, Aside),
     /// Give a sign of life of a run that has claimed the cluster; brings back nothing but a `Wake`.
     Renew(RunId),
     /// Take back the claim of a run that has finished; likewise.

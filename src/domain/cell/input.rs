@@ -10,7 +10,10 @@ use super::{
 use crate::domain::{
     alert::Alert,
     api_server::evidence::Evidence as Servers,
-    base::time::Time,
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
     etcd::{capability::Finding, evidence::Evidence, versions::Toolset},
     host::evidence::Hosts,
     journal::{record::FollowUp, snapshot::Rested},
@@ -51,6 +54,8 @@ pub enum Input {
     Proved(FollowUp, Option<bool>),
     /// Whether all that a run had left on Kubernetes objects is taken off now.
     Unmarked(FollowUp, bool),
+    /// What a run kept of a member is removed, and was so many bytes; or why not.
+    Cleaned(RunId, MemberName, Result<u64, String>),
     /// A person wants something.
     Ordered(Ticket, Order),
     /// Works by something else from now on.

@@ -113,7 +113,7 @@ impl Cell {
     }
 
     /// The members of the inventory that the last look does not show as healthy voters, and why.
-    fn not_whole(&self) -> BTreeMap<MemberName, String> {
+    pub(super) fn not_whole(&self) -> BTreeMap<MemberName, String> {
         let names = self.inventory().etcd.members.iter().map(|member| &member.name);
         let missing = names.filter_map(|name| {
             let state = self.look().and_then(|look| look.judgement.members.get(name));

@@ -219,6 +219,7 @@ impl Draft {
         self.append_health();
         self.sample(asked);
         self.check_follow_ups();
+        self.start_cleaning();
         self.start_scheduled();
     }
 

@@ -32,6 +32,7 @@
 //! | `schedule` | backups and drills, when their time has come |
 //! | `follow_ups` | follow-ups after a rebuild |
 //! | `leftovers` | what a repair that was given up left to be done by hand |
+//! | `cleaning` | what runs keep on the hosts, and when that goes |
 //! | `blocked` | a parked run in the way of a graver repair |
 //! | `fault`, `node_guards` | the fault domains, and what holds the repair of a node back |
 //! | [`run`] | drives a run |
@@ -40,6 +41,7 @@ mod aim;
 mod alerts;
 mod blocked;
 mod by_hand;
+mod cleaning;
 mod decide;
 pub mod effect;
 mod examination;
@@ -194,6 +196,8 @@ pub struct Sight {
     reconciling: bool,
     reconcile_due: Time,
     proving: bool,
+    /// Whether something that a run keeps is being removed.
+    cleaning: bool,
     /// Runs whose marks are being taken off.
     unmarking: BTreeSet<RunId>,
     /// What a repair needs, as it was last tried.
@@ -253,6 +257,7 @@ impl Cell {
             reconciling: false,
             reconcile_due: now,
             proving: false,
+            cleaning: false,
             unmarking: BTreeSet::new(),
             examination: Examination::default(),
             nodes: NodeSight::default(),
@@ -397,6 +402,7 @@ impl Draft {
             Input::Reconciled => self.cell.sight.reconciling = false,
             Input::Examined(found) => self.examined(found),
             Input::Unmarked(follow_up, is_done) => self.unmarked(follow_up, *is_done),
+            Input::Cleaned(run, member, bytes) => self.cleaned(*run, member, bytes),
             Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
             Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
             Input::Reload(setup) => self.reload(setup.clone()),

@@ -53,6 +53,8 @@ pub enum Order {
     /// A parked run is given up: its finalizers run, and before the point of no return what it did
     /// is taken back.
     Abandon(RunId, Attribution),
+    /// What a run keeps on the hosts is removed.
+    Clean(RunId, Attribution),
     /// A loss is acknowledged.
     Ack(LossId, Attribution),
     /// A member will not come back.

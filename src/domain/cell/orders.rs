@@ -70,6 +70,7 @@ impl Draft {
                 Ok(self.append(run, event, "goes on"))
             }
             Order::Abandon(run, said) => self.abandon(run, &said),
+            Order::Clean(run, said) => self.clean(run, said),
             Order::Ack(loss, said) => {
                 if !self.cell.state.losses.contains_key(&loss) {
                     return Err(OrderError::NotFound(format!("loss {loss}")));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     health::{Change, Ill, Part},
+    kept::{Kept, KeptChanged},
     record::{FollowUp, FollowUpKind, FollowUpReport, Paused, Record},
     routine::Routine,
 };
@@ -53,6 +54,8 @@ pub struct ClusterState {
     pub health: SharedMap<Part, Ill>,
     /// What became of playbooks that may be scheduled, whoever ran them.
     pub routines: BTreeMap<PlaybookName, Routine>,
+    /// What runs keep on the hosts; never dropped.
+    pub kept: SharedMap<RunId, Kept>,
     open: SharedMap<Subject, IncidentId>,
     /// How many of them are about a part of the cluster, by response.
     open_with_labels: BTreeMap<ResponseName, usize>,
@@ -105,6 +108,11 @@ impl ClusterState {
             Record::Unpaused(_) => self.paused = None,
             Record::FollowUpSet(follow_up) => self.follow(follow_up),
             Record::FollowUpReported(report) => self.reported(report),
+            Record::KeptChanged(KeptChanged { run, event }) => {
+                if let Some(kept) = Kept::after(self.kept.get(run), event, at) {
+                    self.kept.insert_mut(*run, kept);
+                }
+            }
             Record::HealthChanged(record) => {
                 record.changes.iter().for_each(|change| self.health(change, at));
             }

@@ -3,6 +3,7 @@
 
 pub mod cluster;
 pub mod health;
+pub mod kept;
 pub mod record;
 pub mod routine;
 pub mod snapshot;

@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::health::HealthChanged;
+use super::{health::HealthChanged, kept::KeptChanged};
 use crate::domain::{
     base::{
         id::{EtcdId, LossId, MemberName, RunId},
@@ -91,6 +91,8 @@ pub enum Record {
     FollowUpReported(FollowUpReport),
     /// Something of the cluster is not well any more, or well again.
     HealthChanged(HealthChanged),
+    /// A run keeps something on the hosts, or that is to be removed, or was.
+    KeptChanged(KeptChanged),
 }
 
 /// See [`Record::AttemptEnded`].
@@ -220,6 +222,7 @@ kinds! { Record {
     Self::FollowUpSet(_) => "watch_set",
     Self::FollowUpReported(_) => "watch_reported",
     Self::HealthChanged(_) => "health_changed",
+    Self::KeptChanged(_) => "kept_changed",
 } else {
     Self::Incident(record) => record.event.kind(),
     Self::Run(record) => record.event.kind(),
@@ -248,6 +251,7 @@ impl Record {
             Self::FollowUpSet(record) => serde_json::to_string(record),
             Self::FollowUpReported(record) => serde_json::to_string(record),
             Self::HealthChanged(record) => serde_json::to_string(record),
+            Self::KeptChanged(record) => serde_json::to_string(record),
         };
         body.expect("our own records hold only text keys")
     }
@@ -268,6 +272,7 @@ impl Record {
             "watch_set" => serde_json::from_str(body).map(Self::FollowUpSet),
             "watch_reported" => serde_json::from_str(body).map(Self::FollowUpReported),
             "health_changed" => serde_json::from_str(body).map(Self::HealthChanged),
+            "kept_changed" => serde_json::from_str(body).map(Self::KeptChanged),
             kind if IncidentEvent::KINDS.contains(&kind) => {
                 serde_json::from_str(body).map(Self::Incident)
             }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     cluster::ClusterState,
     health::{Ill, Part},
+    kept::Kept,
     record::{FollowUp, FollowUpReport, Paused},
     routine::Routine,
 };
@@ -51,6 +52,8 @@ pub struct Snapshot {
     health: Vec<(Part, Ill)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     routines: BTreeMap<PlaybookName, Routine>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    kept: Vec<(RunId, Kept)>,
 }
 
 /// Why a snapshot is not used.
@@ -101,6 +104,7 @@ impl Snapshot {
             findings: state.findings.values().cloned().collect(),
             health: state.health.iter().map(|(part, ill)| (part.clone(), ill.clone())).collect(),
             routines: state.routines.clone(),
+            kept: state.kept.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
         }
     }
 
@@ -155,6 +159,7 @@ impl Snapshot {
         open.findings = findings.map(|found| ((found.run, found.kind), found)).collect();
         open.health = self.health.into_iter().collect();
         open.routines = self.routines;
+        open.kept = self.kept.into_iter().collect();
         open.next = upto;
         open.remember_closed();
         open

@@ -80,6 +80,15 @@ pub enum OnResume {
     Park,
 }
 
+/// What an action leaves on its member's host that outlives the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Keeps {
+    /// A data directory, beside the member's own.
+    Data,
+    /// A copy or a snapshot, among the backups.
+    Copy,
+}
+
 /// The type of an argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ArgType {
@@ -187,6 +196,8 @@ pub struct ActionSpec {
     /// Whether what it writes stays on the way back: a run that has begun it fails, and is never called undone. It
     /// fails as `denied` only where it has written nothing.
     pub stays: bool,
+    /// What it leaves on its member's host.
+    pub keeps: Option<Keeps>,
     /// What it asks of the Kubernetes API, at most.
     pub verbs: &'static [Verbs],
     /// Time limit of one try where the step names none.
@@ -228,6 +239,7 @@ impl ActionSpec {
             proves: false,
             is_shown: false,
             stays: false,
+            keeps: None,
             verbs: &[],
             timeout: if changes == Changes::Nothing { READ } else { WRITE },
         }

@@ -25,7 +25,7 @@ pub mod event;
 pub mod forecast;
 mod forward;
 mod legal;
-mod lists;
+pub(super) mod lists;
 pub mod next;
 pub mod parking;
 pub mod path;

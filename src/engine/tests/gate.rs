@@ -23,6 +23,7 @@ use crate::{
         },
         etcd::evidence::Evidence,
         host::evidence::Hosts,
+        journal::kept::Aside,
         node::evidence::Evidence as Nodes,
         rules::{
             action::{Call, Done, Failure, Probed},
@@ -326,6 +327,18 @@ impl Target for GatedPatient {
 
     fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
         self.0.unclaim(run)
+    }
+
+    fn clean<'a>(
+        &'a self,
+        run: RunId,
+        aside: &'a Aside,
+        deadline: &'a Deadline,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        Box::pin(async move {
+            self.1.pass().await;
+            self.0.clean(run, aside, deadline).await
+        })
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {

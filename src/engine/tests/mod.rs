@@ -7,6 +7,7 @@ mod away;
 mod bed;
 mod blocked;
 mod by_hand;
+mod cleaning;
 mod correlation;
 mod crowd;
 mod degraded;

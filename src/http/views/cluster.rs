@@ -61,6 +61,9 @@ pub struct ClusterView {
     pub incidents: Vec<IncidentId>,
     /// The run that has not ended.
     pub run: Option<RunId>,
+    /// The runs that keep something on its hosts; only where one cluster is asked for.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_by: Vec<RunId>,
     /// The oldest loss that nobody acknowledged.
     pub open_loss: Option<LossId>,
     /// Its API servers; none where the inventory names no Kubernetes.
@@ -244,6 +247,7 @@ impl ClusterView {
             maintenance_until: cell.maintenance(None, state.now()),
             incidents: cell.state.open_incidents().map(|incident| incident.id).collect(),
             run: cell.state.open_run().map(|run| run.id),
+            kept_by: Vec::new(),
             open_loss: cell.state.open_loss().map(|loss| loss.id),
             api: cell.nodes_seen().map(ApiView::new),
             node_counts: nodes.map(nodes::counts).unwrap_or_default(),
@@ -291,6 +295,8 @@ impl ClusterView {
                 since: said.since,
             })
             .collect();
+        let kept = cell.state.kept.iter().filter(|(_, kept)| kept.is_there());
+        view.kept_by = kept.map(|(run, _)| *run).collect();
         let findings = cell.state.findings.values();
         view.findings = findings.map(|f| Finding { run: f.run, text: f.text.clone() }).collect();
         view

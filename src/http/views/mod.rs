@@ -11,6 +11,7 @@ mod cluster;
 mod doctor;
 mod health;
 mod incident;
+mod kept;
 mod loss;
 mod nodes;
 mod plan;
@@ -27,6 +28,7 @@ pub use self::{
     doctor::{DoctorView, Tried},
     health::HealthView,
     incident::{DecisionView, IncidentView, Line, RunLink, SignalView},
+    kept::KeptView,
     loss::{Acknowledgement, LossBounds, LossView},
     nodes::{ApiView, NodeView, ServerView},
     plan::{Explanation, GuardView, PlanView},

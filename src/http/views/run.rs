@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::AskView;
+use super::{AskView, KeptView};
 use crate::domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, RunId},
@@ -70,6 +70,9 @@ pub struct RunView {
     /// What it left to be done by hand, where it was given up past its point of no return.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<LeftoverView>,
+    /// What it keeps on the hosts, once it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<KeptView>,
     /// Its steps; only where one run is asked for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepView>,
@@ -219,6 +222,7 @@ impl RunView {
             }),
             waits: None,
             leftovers: Vec::new(),
+            kept: None,
             steps: Vec::new(),
             params: BTreeMap::new(),
         }
@@ -229,6 +233,7 @@ impl RunView {
         let mut view = Self::line(run);
         view.waits = cell.awaits(run);
         view.ask = view.ask.map(|ask| ask.with_what_follows(cell, run));
+        view.kept = KeptView::of(cell, run.id, now);
         let left = cell.leftovers(run, now).into_iter();
         view.leftovers =
             left.map(|Leftover { what, commands }| LeftoverView { what, commands }).collect();

@@ -57,6 +57,7 @@ impl Life {
             Effect::Reconcile
             | Effect::LookAtNodes(_)
             | Effect::Unmark(..)
+            | Effect::Clean(..)
             | Effect::Examine(_)
             | Effect::Renew(_)
             | Effect::Answer(..)

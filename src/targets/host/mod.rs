@@ -1,13 +1,14 @@
 //! A member's host through the local transport: commands, processes, files.
 //!
 //! Nothing here knows etcd's API or a verdict. Every function that moves or starts something
-//! checks its own precondition; none deletes a member's data, and SIGKILL gets only a member that
-//! hangs, once a repair was approved that does not need it. Services beside members are in [`node`].
+//! checks its own precondition; none deletes the data that a member has ([`clean`] removes what it had), and
+//! SIGKILL gets only a member that hangs, once a repair was approved that does not need it. Services beside members are in [`node`].
 
 pub(crate) mod actions;
 pub(crate) mod alone;
 pub(super) mod child;
 pub(crate) mod claim;
+pub(crate) mod clean;
 pub(crate) mod clients;
 pub(crate) mod copy;
 pub(crate) mod data;

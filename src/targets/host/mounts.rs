@@ -72,6 +72,15 @@ pub(super) fn is_new_volume(dir: &Path) -> bool {
         && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
 }
 
+/// Whether something is mounted there, or that cannot be told.
+pub(super) fn may_be_mounted(path: &Path) -> bool {
+    let both = lies(path, false).zip(path.parent().and_then(|parent| lies(parent, true)));
+    // on an overlay a file has the device of its layer
+    both.is_none_or(|(here, around)| {
+        differ(here.mount, around.mount) || (path.is_dir() && here.device != around.device)
+    })
+}
+
 fn lies(path: &Path, follow: bool) -> Option<Lies> {
     let flags = if follow { AtFlags::empty() } else { AtFlags::SYMLINK_NOFOLLOW };
     let wanted = StatxFlags::BASIC_STATS | StatxFlags::MNT_ID;

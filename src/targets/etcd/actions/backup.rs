@@ -5,7 +5,7 @@ use std::fs;
 use super::{rehearse::tidy, snapshot};
 use crate::{
     domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
         expr::{Type, Value},
     },
     targets::{
@@ -92,6 +92,7 @@ impl Take {
             replaces_survivor: true,
             is_shown: true,
             timeout: BULK,
+            keeps: Some(Keeps::Copy),
             ..ActionSpec::new(
                 "etcd.take_backup",
                 Changes::OwnFiles,

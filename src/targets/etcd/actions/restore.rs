@@ -7,7 +7,7 @@ use crate::{
     domain::{
         inventory::Member,
         rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
             expr::{Type, Value},
         },
     },
@@ -57,6 +57,7 @@ impl RestoreSnapshot {
             ]),
             builds: true,
             timeout: BULK,
+            keeps: Some(Keeps::Data),
             ..ActionSpec::new(
                 "etcd.restore",
                 Changes::OwnFiles,

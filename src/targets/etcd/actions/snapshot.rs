@@ -18,7 +18,7 @@ use crate::{
         },
         inventory::{Cluster, Member},
         rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
             expr::{Type, Value},
         },
     },
@@ -59,6 +59,7 @@ impl Snapshot {
             ],
             output: output(),
             timeout: BULK,
+            keeps: Some(Keeps::Copy),
             ..ActionSpec::new(
                 "etcd.snapshot",
                 Changes::OwnFiles,

@@ -12,7 +12,8 @@ use crate::{
         etcd::evidence::DataState,
         rules::{
             action::{
-                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed,
+                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume,
+                Probed,
             },
             expr::{Type, Value},
         },
@@ -59,6 +60,7 @@ impl DataCopy {
                 ("sha256", Type::Str),
             ]),
             timeout: BULK,
+            keeps: Some(Keeps::Copy),
             ..ActionSpec::new(
                 "etcd.data_copy",
                 Changes::OwnFiles,
@@ -108,6 +110,7 @@ impl DataOut {
             undo: Some("etcd.data_in"),
             quiesces: true,
             fences: true,
+            keeps: Some(Keeps::Data),
             ..ActionSpec::new(
                 "etcd.data_out",
                 Changes::Data,
