@@ -203,7 +203,10 @@ fn nothing_knows_an_action_by_its_name() {
         }
         let text = fs::read_to_string(&path).unwrap();
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        for name in names.keys().filter(|name| code.contains(&format!("\"{name}\""))) {
+        // the configuration has a key of the same name
+        let is_key = |name: &str| name == "notify" && relative.starts_with("config/");
+        let found = names.keys().filter(|name| code.contains(&format!("\"{name}\"")));
+        for name in found.filter(|name| !is_key(name)) {
             offences.push(format!("{relative}: \"{name}\": put what you ask into its row"));
         }
     }

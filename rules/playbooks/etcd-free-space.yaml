@@ -63,6 +63,11 @@ spec:
                 defragmented copy takes ${steps.live.output.used}. The history is compacted; nothing else was done. Make
                 room on that disk, but not in `member/`.
 
+    - name: quiet                      # a member that is defragmented is slow, and says so; that one is down is not silenced
+      alertmanager.silence:
+        alerts: [etcdGRPCRequestsSlow, etcdMemberCommunicationSlow, etcdHighCommitDurations, etcdHighFsyncDurations]
+      finally: [{alertmanager.expire: {}}]
+
     - name: followers
       foreach:
         in: 'etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows && !etcd.members[m].leader)'

@@ -26,12 +26,15 @@ const LASTS: Duration = Duration::from_mins(4);
 /// `PagerDuty` refuses a longer summary.
 const SUMMARY_BYTES_MAX: usize = 1024;
 
+/// The kind of what a playbook says: it happens, and is never over.
+pub const NOTE: &str = "note";
+
 /// Something that a person has to see to, for as long as it stands.
 #[derive(Clone, Debug)]
 pub struct Notification {
     /// The same for as long as it is the same thing, also after a restart.
     pub key: String,
-    /// `ask`, `park`, `loss`, `escalate`, `capability`, `blind` or `deaf`.
+    /// `ask`, `park`, `loss`, `escalate`, `capability`, `blind` or `deaf`; or [`NOTE`].
     pub kind: &'static str,
     /// Whether it cannot wait for the morning.
     pub is_critical: bool,
@@ -87,6 +90,7 @@ impl Channel {
                 let Some(Endpoint { url, bearer_file }) = &told.alertmanager else { return Ok(()) };
                 (format!("{url}/api/v2/alerts"), bearer_file.as_deref(), told.alert(stands, now))
             }
+            Self::Webhook(_) if told.kind == NOTE && !stands => return Ok(()),
             Self::Webhook(file) => (secret(file).await?, None, told.message(stands)),
             Self::PagerDuty { url, key_file } => {
                 (url.clone(), None, told.event(&secret(key_file).await?, stands))

@@ -7,17 +7,25 @@ use crate::{
         base::{id::ClusterName, time::Time},
         cell::Cell,
         etcd::capability::Capability,
-        run::parking,
+        rules::playbook::model::{ActionCall, StepKind},
+        run::{
+            event::List,
+            parking,
+            state::{Run, StepRun},
+        },
     },
     engine::state::State,
     http::views::{LossView, RunView},
-    targets::notify::Notification,
+    targets::notify::{NOTE, Notification},
 };
 
 /// How long what may pass by itself has to stand.
 const PASSING: Duration = Duration::from_mins(2);
 /// Three repeats of a heartbeat that is routed as its rule asks.
 const DEAF: Duration = Duration::from_mins(15);
+
+/// For how long what a playbook has said is tried to be told.
+const NOTED: Duration = Duration::from_mins(10);
 
 /// Each with how long it has to stand first.
 pub(super) fn all(
@@ -30,6 +38,7 @@ pub(super) fn all(
             of_runs(cell, now)
                 .into_iter()
                 .chain(of_the_rest(cell))
+                .chain(notes(cell, now))
                 .map(|one| (one, Duration::ZERO)),
         );
         let silent = heartbeats.get(cell.name()).filter(|at| now.since(**at) > DEAF);
@@ -76,6 +85,41 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
         format!("{playbook} asks whether it may go on. {}", said.collect::<Vec<_>>().join(" "));
     let command = format!("quorate approve {id} --digest {} --reason …", ask.digest);
     Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
+}
+
+/// What playbooks have said lately.
+fn notes(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
+    let lately = cell.state.runs.values().rev().take_while(move |run| now.since(run.at) < NOTED);
+    lately.flat_map(move |run| {
+        calls(run).filter_map(move |(place, call, row)| {
+            let tells = cell.setup.catalogue.get(call.action.as_str())?.tells;
+            let is_told = tells && row.output().is_some() && now.since(row.at) < NOTED;
+            let text = format!(
+                "{}: {}",
+                run.plan.playbook,
+                row.args["text"].as_str().filter(|_| is_told)?
+            );
+            let (id, command) = (format!("{}/{place}", run.id), format!("quorate runs {}", run.id));
+            let is_critical = row.args["severity"] == "critical";
+            Some(Notification { is_critical, ..one(cell, NOTE, &id, text, command) })
+        })
+    })
+}
+
+/// The calls of a run that have begun, each with its place.
+fn calls(run: &Run) -> impl Iterator<Item = (String, &ActionCall, &StepRun)> {
+    let steps = run.steps.iter().filter_map(|(path, row)| {
+        let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+        Some((path.to_string(), call, row))
+    });
+    steps.chain(run.entries.iter().filter_map(|(key, row)| {
+        let step = run.plan.step(&key.step)?;
+        let (word, list) = match key.list {
+            List::Undo => ("undo", &step.undo),
+            List::Finally => ("finally", &step.finally),
+        };
+        Some((format!("{}/{word}/{}", key.step, key.index), &list.get(key.index)?.call, row))
+    }))
 }
 
 fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {

@@ -153,7 +153,7 @@ impl Matcher {
     fn takes(&self, value: &str) -> bool {
         let hit = match &self.test {
             Test::Equal(wanted) => wanted == value,
-            Test::Pattern(pattern) => pattern.is_match(value),
+            Test::Pattern(pattern, _) => pattern.is_match(value),
         };
         hit != self.negated
     }
@@ -162,7 +162,8 @@ impl Matcher {
 #[derive(Clone, Debug)]
 enum Test {
     Equal(String),
-    Pattern(regex::Regex),
+    /// With its text.
+    Pattern(regex::Regex, Box<str>),
 }
 
 /// `{alertname=~"etcd.*", pod=""}`: all must match; patterns are anchored; a missing label is empty.
@@ -205,7 +206,15 @@ impl Matchers {
             Test::Equal(value) if !matcher.negated && !value.is_empty() => {
                 Some((matcher.name.as_str(), value.as_str()))
             }
-            Test::Equal(_) | Test::Pattern(_) => None,
+            Test::Equal(_) | Test::Pattern(..) => None,
+        })
+    }
+
+    /// Each as it is written: name, value, whether that is a pattern, whether it is negated.
+    pub fn written(&self) -> impl Iterator<Item = (&str, &str, bool, bool)> {
+        self.all.iter().map(|Matcher { name, negated, test }| match test {
+            Test::Equal(value) => (name.as_str(), value.as_str(), false, *negated),
+            Test::Pattern(_, text) => (name.as_str(), &**text, true, *negated),
         })
     }
 
@@ -291,7 +300,10 @@ impl Cursor<'_> {
         let value = self.quoted()?;
         let test = if *is_pattern {
             let compiled = super::pattern::compile(&value);
-            Test::Pattern(compiled.map_err(|message| MatcherError { message, at: start })?)
+            Test::Pattern(
+                compiled.map_err(|message| MatcherError { message, at: start })?,
+                value.into(),
+            )
         } else {
             Test::Equal(value)
         };

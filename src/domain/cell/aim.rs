@@ -66,7 +66,7 @@ impl<'c> Aim<'c> {
     /// away, and of the rest only what the question showed. A run that cordoned the node finds it kept away, by itself.
     pub(super) fn guards_again(&self, cell: &Cell, run: &Run, is_weighed: bool) -> Vec<Guard> {
         let is_change = |row: &StepRun| matches!(row.stage, Stage::Done { changed: true, .. });
-        let has_begun = run.steps.values().any(is_change);
+        let has_begun = run.own_steps().any(is_change);
         let shown = run.ask.as_ref().and_then(|(_, ask)| ask.why.as_deref()).unwrap_or_default();
         let mut guards = self.guards(cell, false);
         guards.retain(|guard| {

@@ -196,6 +196,12 @@ pub struct ActionSpec {
     /// Whether what it writes stays on the way back: a run that has begun it fails, and is never called undone. It
     /// fails as `denied` only where it has written nothing.
     pub stays: bool,
+    /// Whether it is only about what people hear: no run fails or parks by it.
+    pub is_incidental: bool,
+    /// Whether its `text` goes to the channels of `notify`, once it is done.
+    pub tells: bool,
+    /// Whether it keeps the `alerts` that it names from people: it is given none that a response listens to.
+    pub silences: bool,
     /// What it leaves on its member's host.
     pub keeps: Option<Keeps>,
     /// What it asks of the Kubernetes API, at most.
@@ -239,6 +245,9 @@ impl ActionSpec {
             proves: false,
             is_shown: false,
             stays: false,
+            is_incidental: false,
+            tells: false,
+            silences: false,
             keeps: None,
             verbs: &[],
             timeout: if changes == Changes::Nothing { READ } else { WRITE },

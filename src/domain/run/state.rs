@@ -282,6 +282,17 @@ impl Run {
         })
     }
 
+    /// Whether a step is only about what people hear.
+    fn is_incidental(&self, step: &Path) -> bool {
+        let kind = self.plan.step(step).map(|step| &step.kind);
+        matches!(kind, Some(StepKind::Action(call)) if call.traits.is_incidental)
+    }
+
+    /// The steps that have begun, without those that are only about what people hear.
+    pub fn own_steps(&self) -> impl Iterator<Item = &StepRun> {
+        self.steps.iter().filter(|(path, _)| !self.is_incidental(path)).map(|(_, row)| row)
+    }
+
     /// The items a loop takes, without those left out by `until`.
     pub fn items_of(&self, looped: &Path) -> impl Iterator<Item = &Arc<str>> {
         let stopped = self.stopped.get(looped);

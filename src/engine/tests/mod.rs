@@ -21,6 +21,7 @@ mod grace;
 mod guards;
 mod healer;
 mod in_doubt;
+mod incidental;
 mod laws;
 mod maintenance;
 mod marks;

@@ -46,6 +46,8 @@ const fn asked(name: &'static str, act: Act, probe: Probe) -> Model {
 
 /// All of them: a test compares them with the catalogue.
 pub(super) const MODELS: &[Model] = &[
+    again("alertmanager.expire", |world, _| Ok(done([], world.alerts.is_some()))),
+    again("alertmanager.silence", |world, _| Ok(done([], world.alerts.is_some()))),
     again("etcd.assess", |_, _| Ok(done([], false))),
     again("etcd.choose_survivor", |world, call| etcd::choose_survivor(world, call)),
     again("etcd.claim", etcd::claim),
@@ -116,6 +118,7 @@ pub(super) const MODELS: &[Model] = &[
     again("kubernetes.taint", nodes::taint),
     again("kubernetes.uncordon", nodes::uncordon),
     again("kubernetes.untaint", nodes::untaint),
+    again("notify", |_, _| Ok(done([], false))),
     again("statefulset.close", |_, _| Ok(done([], false))),
     again("statefulset.hold", |_, _| Ok(done([], true))),
     again("statefulset.look", |world, call| Ok(pods::look(world, call))),

@@ -23,6 +23,8 @@ fn told(row: &ActionSpec) -> String {
 }
 
 const GOLDEN: &[&str] = &[
+    "alertmanager.expire() own files; Rerun",
+    "alertmanager.silence(alerts, minutes?) own files; Rerun",
     "etcd.assess() nothing; Rerun",
     "etcd.choose_survivor(among, unread?) nothing; Rerun chooses",
     "etcd.claim() own files; Rerun",
@@ -85,6 +87,7 @@ const GOLDEN: &[&str] = &[
     "kubernetes.taint(node, key, value?, effect, uid?, off?) nodes; Rerun",
     "kubernetes.uncordon(node) nodes; Rerun",
     "kubernetes.untaint(node, key, value?, effect) nodes; Rerun",
+    "notify(text, severity?) nothing; Rerun",
     "statefulset.close() own files; Rerun",
     "statefulset.hold() service; Rerun",
     "statefulset.look(around?) nothing; Rerun",

@@ -30,7 +30,7 @@ fn has_changed(run: &Run) -> bool {
         Stage::Started | Stage::Failed { .. } | Stage::Doubted { .. } => row.started,
         Stage::Skipped | Stage::Disproved => false,
     };
-    run.steps.values().any(changed)
+    run.own_steps().any(changed)
 }
 
 impl Draft {

@@ -160,6 +160,10 @@ impl Draft {
     ) {
         let Some(found) = self.cell.state.runs.get(&run) else { return };
         let Some(entry) = entry_of(&found.plan, key) else { return };
+        if entry.call.traits.is_incidental {
+            self.record(run, RunEvent::EntrySkipped { entry: key.clone(), why: failure.message });
+            return;
+        }
         let next = found.entries.get(key).map_or(1, StepRun::next_try);
         let tries = if unstarted { next } else { next - 1 };
         let is_unreached = unstarted && failure.may_pass() && !entry.call.traits.stateless;
@@ -171,7 +175,12 @@ impl Draft {
 
     /// Nobody can tell whether or how the entry is to be done: it is not, and a person must look.
     fn doubt(&mut self, run: &Run, key: EntryKey, why: String) {
-        self.record(run.id, RunEvent::EntryDoubted { entry: key, why });
+        let event = if entry_of(&run.plan, &key).is_some_and(|it| it.call.traits.is_incidental) {
+            RunEvent::EntrySkipped { entry: key, why }
+        } else {
+            RunEvent::EntryDoubted { entry: key, why }
+        };
+        self.record(run.id, event);
     }
 }
 

@@ -15,6 +15,7 @@ pub(super) mod driving;
 mod entry;
 pub mod foresight;
 mod gist;
+mod incidental;
 pub mod listing;
 mod loss;
 mod readings;

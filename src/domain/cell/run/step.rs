@@ -254,6 +254,7 @@ impl Draft {
     /// What a call that acted came to. What could not be ended at its limit may go on: it is in doubt,
     /// and neither tried again nor taken back before somebody has looked.
     pub(super) fn acted(&mut self, run: RunId, place: &Place, result: Result<Done, Failure>) {
+        let result = result.map_err(|failure| self.passed_over(run, place, failure));
         match (place, result) {
             (_, Err(failure))
                 if failure.still_running && self.is_told_later(run, place, &failure) => {}
@@ -411,6 +412,7 @@ impl Draft {
         if action.traits.releases || action.traits.changes == Changes::Nothing {
             self.add_flag(&mut call);
         }
+        self.spare_signals(&mut call);
         // its note of that may stand on a host that is down by now
         let asks = matches!(
             action.traits.changes,

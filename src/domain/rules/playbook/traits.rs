@@ -51,6 +51,9 @@ pub struct ActionTraits {
     /// Whether its output holds figures that are kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub measures: bool,
+    /// Whether no run fails or parks by it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incidental: bool,
     /// Its arguments by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub takes: BTreeMap<String, Takes>,
@@ -78,6 +81,7 @@ impl From<&ActionSpec> for ActionTraits {
             chooses: spec.chooses,
             replaces_survivor: spec.replaces_survivor,
             measures: spec.measures,
+            is_incidental: spec.is_incidental,
             takes: takes.collect(),
             times: times(&spec.output),
         }

@@ -174,6 +174,8 @@ impl Parser<'_, '_> {
         let retry = beside.retry.map(|(_, node)| retry(node, self.sink));
         let irreversible = self.flag(beside.irreversible);
         let on_error = self.on_error(beside.on_error, irreversible);
+        let on_error =
+            if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
         self.action_laws(key, spec, value, beside, irreversible.then_some(around));
 
         scope.give(&beside.name, Type::record([("output", spec.output.clone())]));

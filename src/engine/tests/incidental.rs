@@ -1,0 +1,57 @@
+//! Notes and silences: no run fails or parks by them, and no signal is silenced.
+
+use serde_json::json;
+
+use super::{
+    bed::{Bed, three},
+    rest::small,
+};
+use crate::{
+    domain::rules::action::ErrorKind,
+    sim::{Ask, Fault, Moment, Wrong},
+};
+
+const STEPS: &str = r#"
+    - name: quiet
+      alertmanager.silence: {alerts: [etcdNoLeader, etcdGRPCRequestsSlow, KubeNodeNotReady]}
+      finally:
+        - notify: {text: "${etcd.members['nobody'].revision} is not known"}
+        - alertmanager.expire: {}
+    - name: untold
+      notify: {text: "${etcd.members['nobody'].revision} is not known"}
+    - name: tell
+      notify: {text: It goes on.}
+    - name: work
+      etcd.assess: {}
+"#;
+
+#[tokio::test(start_paused = true)]
+async fn a_run_succeeds_whatever_becomes_of_its_notes_and_silences() {
+    let wrongs = [
+        (Ask::Before, Wrong::Fails(ErrorKind::Unavailable)),
+        (Ask::Act, Wrong::Fails(ErrorKind::Unavailable)),
+        (Ask::Act, Wrong::Hangs(Moment::After)),
+        (Ask::Act, Wrong::Panics(Moment::After)),
+    ];
+    for action in ["alertmanager.silence", "alertmanager.expire", "notify"] {
+        for (ask, wrong) in &wrongs {
+            let patient = three().fault(Fault::new(*ask, action, wrong.clone()).from(1));
+            patient.set_alerts(Some(Vec::new()));
+            let bed = Bed::seen(patient, small(STEPS)).await;
+            bed.lose_majority().await;
+            let run = bed.until_rest(900).await;
+            assert_eq!(run.state(), "succeeded", "{action} {wrong:?}: {:?}", run.parked);
+            assert!(bed.patient.met(wrong), "{action} {wrong:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_response_listens_to_is_not_silenced() {
+    let bed = Bed::seen(three(), small(STEPS)).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(900).await;
+    let spared = ["etcdNoLeader", "KubeNodeNotReady"];
+    let wanted = json!({"alerts": ["etcdGRPCRequestsSlow"], "spared": spared});
+    assert_eq!(run.step("quiet").unwrap().args, wanted);
+}

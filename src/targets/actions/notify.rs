@@ -1,0 +1,46 @@
+//! `notify`: a word of a playbook to people.
+//!
+//! It sends nothing. That it was done stands in the journal, and whoever calls people finds it there: so no
+//! receiver is ever waited for.
+
+use crate::{
+    domain::rules::{
+        action::{ActionSpec, ArgType, Changes, Done, OnResume},
+        expr::Value,
+    },
+    targets::action::{Action, Doing, On, arg, done, optional},
+};
+
+/// `notify`.
+#[derive(Debug)]
+pub(super) struct Notify(ActionSpec);
+
+impl Notify {
+    pub(super) fn new() -> Self {
+        let severity = ArgType::Word(&["warning", "critical"]);
+        Self(ActionSpec {
+            args: vec![
+                arg("text", ArgType::Text, "What people read. No secrets."),
+                optional("severity", severity, "`warning`, unless it is `critical`."),
+            ],
+            is_incidental: true,
+            tells: true,
+            ..ActionSpec::new(
+                "notify",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Tells the channels of the configuration's `notify`. The run neither waits for them nor fails by it.",
+            )
+        })
+    }
+}
+
+impl Action for Notify {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, _on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async { Ok(done(false)) })
+    }
+}

@@ -1,0 +1,217 @@
+//! `alertmanager.silence` and `alertmanager.expire`: the noise of a repair is kept from people while it lasts.
+//!
+//! A silence is known by its author and by the run in its comment, so no id has to outlive a crash. Neither call
+//! ever fails: without a silence people hear too much, and one that is not expired ends by itself.
+
+use std::time::Duration;
+
+use reqwest::{Method, Url};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    domain::{
+        base::time::format_duration,
+        inventory::Endpoint,
+        rules::{
+            action::{ActionSpec, ArgType, Call, Changes, Done, OnResume},
+            expr::{Type, Value},
+        },
+    },
+    targets::{
+        action::{Action, Doing, On, arg, done, optional},
+        http::{self, Trust},
+        papers,
+    },
+};
+
+/// All that a repair waits for an Alertmanager, per call.
+const LIMIT: Duration = Duration::from_secs(3);
+/// How long a silence lasts where the step does not say, and at most.
+const MINUTES: i64 = 30;
+const MINUTES_MAX: i64 = 240;
+/// A list of some ten thousand silences.
+const ANSWER_MAX: usize = 16 << 20;
+const AUTHOR: &str = "quorate";
+/// How the alerts about quorate itself begin, its notices and its heartbeat among them.
+const OWN: &str = "Quorate";
+
+/// `alertmanager.silence`.
+#[derive(Debug)]
+pub(super) struct Silence(ActionSpec);
+
+impl Silence {
+    pub(super) fn new() -> Self {
+        let names =
+            "Their whole names. Left out are quorate's own, and all that a response listens to.";
+        let lasts = "When it ends by itself: after 30, unless this says 1 to 240.";
+        Self(ActionSpec {
+            args: vec![
+                arg("alerts", ArgType::List(Box::new(ArgType::Text)), names),
+                optional("minutes", ArgType::Int, lasts),
+            ],
+            output: Type::record([("id", Type::Str), ("why_not", Type::Str)]),
+            undo: Some("alertmanager.expire"),
+            is_incidental: true,
+            silences: true,
+            ..ActionSpec::new(
+                "alertmanager.silence",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Silences these alerts of the cluster in its Alertmanager, if it has one that answers within 3 s; the run goes on in any case.",
+            )
+        })
+    }
+}
+
+impl Action for Silence {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let told = |field, text: String, changed| {
+                Ok(Done { output: Value::map([(field, Value::str(text))]), changed })
+            };
+            let Some(manager) = &on.cluster.alertmanager else {
+                return told("why_not", "the cluster names no Alertmanager".into(), false);
+            };
+            let Some(wanted) = wanted(on) else {
+                return told("why_not", "none of these alerts may be silenced".into(), false);
+            };
+            match in_time(on, put(manager, on.call, &wanted)).await {
+                Ok(id) => told("id", id, true),
+                // it may be there all the same, and is then expired
+                Err(why) => told("why_not", why, true),
+            }
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let line = |names: String| {
+            let (lasts, of) = (format_duration(lasts(on.call)), &on.cluster.matches);
+            format!("amtool silence add --duration={lasts} 'alertname=~\"{names}\"' '{of}'")
+        };
+        on.cluster.alertmanager.as_ref().and(pattern(on.call)).map(line).into_iter().collect()
+    }
+}
+
+/// `alertmanager.expire`.
+#[derive(Debug)]
+pub(super) struct Expire(ActionSpec);
+
+impl Expire {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            is_incidental: true,
+            ..ActionSpec::new(
+                "alertmanager.expire",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Ends all silences of this run, and no other; the run goes on in any case.",
+            )
+        })
+    }
+}
+
+impl Action for Expire {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let Some(manager) = &on.cluster.alertmanager else { return Ok(done(false)) };
+            Ok(done(in_time(on, expire(manager, on.call)).await == Ok(true)))
+        })
+    }
+}
+
+/// Each name stands for itself alone.
+fn pattern(call: &Call) -> Option<String> {
+    let names = call.args.get("alerts")?.as_list()?.iter().filter_map(Value::as_str);
+    let names = names.filter(|name| !name.is_empty() && !name.starts_with(OWN));
+    names.map(regex::escape).reduce(|all, one| format!("{all}|{one}"))
+}
+
+fn lasts(call: &Call) -> Duration {
+    Duration::from_mins(call.int("minutes").unwrap_or(MINUTES).clamp(1, MINUTES_MAX).unsigned_abs())
+}
+
+/// How the comments of a run's silences begin.
+fn mark(call: &Call) -> String {
+    format!("The noise of a repair: quorate runs {}", call.run)
+}
+
+/// The same at every try.
+fn wanted(on: On<'_>) -> Option<Json> {
+    let (names, from) = (pattern(on.call)?, on.call.started_at);
+    let all = on.cluster.matches.written().chain([("alertname", names.as_str(), true, false)]);
+    let matchers = all.map(|(name, value, is_pattern, is_negated)| {
+        json!({"name": name, "value": value, "isRegex": is_pattern, "isEqual": !is_negated})
+    });
+    Some(json!({
+        "matchers": matchers.collect::<Json>(), "startsAt": from, "endsAt": from.after(lasts(on.call)),
+        "createdBy": AUTHOR, "comment": format!("{} ({names})", mark(on.call)),
+    }))
+}
+
+async fn in_time<T>(
+    on: On<'_>,
+    work: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let late = |_| Err(format!("no answer within {}", format_duration(LIMIT)));
+    tokio::time::timeout(LIMIT, work).await.unwrap_or_else(late).inspect_err(|error| {
+        tracing::warn!(cluster = %on.cluster.name, run.id = %on.call.run, action = on.call.action,
+            error, "the Alertmanager did not take it; the run goes on");
+    })
+}
+
+async fn ask(
+    at: &Endpoint,
+    method: Method,
+    path: &str,
+    body: Option<&Json>,
+) -> Result<Json, String> {
+    let client = http::client(Trust::of([&at.url]), LIMIT).await.map_err(|it| it.detail)?;
+    let url = Url::parse(&format!("{}/api/v2/{path}", at.url)).map_err(|it| it.to_string())?;
+    let mut request = client.request(method, url);
+    if let Some(body) = body {
+        request = request.json(body);
+    }
+    if let Some(file) = &at.bearer_file {
+        request = request.bearer_auth(String::from_utf8_lossy(&papers::read(file).await?).trim());
+    }
+    match http::answered(request, ANSWER_MAX).await.map_err(|it| it.detail)? {
+        (200..300, body) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
+        (status, _) => Err(format!("it answers {status}")),
+    }
+}
+
+/// The ids and comments of the run's silences that have not ended.
+async fn own(at: &Endpoint, call: &Call) -> Result<Vec<(String, String)>, String> {
+    let (all, mark) = (ask(at, Method::GET, "silences", None).await?, mark(call));
+    let all = all.as_array().ok_or("its silences cannot be read")?.iter();
+    let ours = all.filter(|one| one["createdBy"] == AUTHOR && one["status"]["state"] != "expired");
+    let found = ours.filter_map(|one| Some((one["id"].as_str()?, one["comment"].as_str()?)));
+    let found = found.filter(|(_, comment)| comment.starts_with(&mark));
+    Ok(found.map(|(id, comment)| (id.to_owned(), comment.to_owned())).collect())
+}
+
+async fn put(at: &Endpoint, call: &Call, wanted: &Json) -> Result<String, String> {
+    let mut own = own(at, call).await?.into_iter();
+    if let Some((id, _)) = own.find(|(_, comment)| wanted["comment"] == *comment) {
+        return Ok(id);
+    }
+    let made = ask(at, Method::POST, "silences", Some(wanted)).await?;
+    Ok(made["silenceID"].as_str().ok_or("its answer names no silence")?.to_owned())
+}
+
+/// Whether there was any.
+async fn expire(at: &Endpoint, call: &Call) -> Result<bool, String> {
+    let own = own(at, call).await?;
+    for (id, _) in &own {
+        ask(at, Method::DELETE, &format!("silence/{id}"), None).await?;
+    }
+    Ok(!own.is_empty())
+}
