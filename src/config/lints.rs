@@ -161,8 +161,8 @@ fn signal(response: &Response, at: &Range<usize>, givers: &[&Rule], sink: &mut S
 fn cluster(entry: &Node, sink: &mut Sink<'_>) {
     let lacks = entry.get("etcd").is_some() && entry.get("alertmanager").is_none();
     if let Some(name) = entry.get("name").filter(|_| lacks) {
-        let message = "no Alertmanager is asked about this cluster: a silence does not hold a repair back, and a delivery \
-                       that is missed is made up for only by the next repeat";
+        let message = "no Alertmanager is asked about this cluster: a silence does not hold a repair back, a delivery \
+                       that is missed is made up for only by the next repeat, and `notify.alertmanager` calls nobody";
         sink.add_help(&codes::NO_ALERTMANAGER, &name.span, message, "add `alertmanager: {url: …}`");
     }
 }

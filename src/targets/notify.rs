@@ -87,7 +87,9 @@ impl Channel {
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
         let (url, token, body) = match self {
             Self::Alertmanager => {
-                let Some(Endpoint { url, bearer_file }) = &told.alertmanager else { return Ok(()) };
+                let Some(Endpoint { url, bearer_file }) = &told.alertmanager else {
+                    return if stands { Err(told.has_nowhere_to_go()) } else { Ok(()) };
+                };
                 (format!("{url}/api/v2/alerts"), bearer_file.as_deref(), told.alert(stands, now))
             }
             Self::Webhook(_) if told.kind == NOTE && !stands => return Ok(()),
@@ -112,6 +114,14 @@ impl Channel {
 impl Notification {
     fn severity(&self) -> &'static str {
         if self.is_critical { "critical" } else { "warning" }
+    }
+
+    /// With all that it says: the log is the only place where that stands then.
+    fn has_nowhere_to_go(&self) -> String {
+        let Self { cluster, text, command, .. } = self;
+        format!(
+            "cluster {cluster} names no `alertmanager`: add one to its entry. Not told: {text} `{command}`"
+        )
     }
 
     fn alert(&self, stands: bool, now: Time) -> Json {
@@ -143,5 +153,26 @@ impl Notification {
         });
         let action = if stands { "trigger" } else { "resolve" };
         json!({"routing_key": routing_key, "dedup_key": self.key, "event_action": action, "payload": payload})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_has_no_alertmanager_to_go_to_is_not_taken_for_told() {
+        let told = Notification {
+            key: "k".into(),
+            kind: "ask",
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: None,
+            text: "it asks".into(),
+            command: "quorate approve".into(),
+        };
+        let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
+        assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
+        assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
     }
 }

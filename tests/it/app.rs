@@ -172,7 +172,7 @@ impl TestApp {
             targets: Targets(Arc::new(targets)),
             sources: Sources::of(file.as_deref(), &config),
             origin: Origin { file, folder: folder.path().to_owned() },
-            clock: Clock::start(),
+            clock: Clock::at(Clock::start().now()), // a test can put it forward
             config,
             rules,
         });

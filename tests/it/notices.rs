@@ -76,3 +76,29 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
     assert_eq!(end["event_action"], "resolve");
     app.stop().await;
 }
+
+/// As after a restart during which the way of the alerts broke.
+#[tokio::test]
+async fn a_cluster_whose_heartbeat_has_not_come_since_the_start_is_told_as_deaf() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::with(|config| {
+        fs::write(config.store.join("chat"), &chat).unwrap();
+        config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+    })
+    .await;
+    let mut told = None;
+    for minute in 1..=60 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(1)).await;
+        tokio::time::resume();
+        let patience = Duration::from_millis(if minute < 18 { 20 } else { 500 });
+        if let Ok(message) = tokio::time::timeout(patience, messages.recv()).await {
+            told = message.map(|message| (minute, message["text"].to_string()));
+            break;
+        }
+    }
+    let (minute, text) = told.expect("nobody is told within an hour");
+    assert!(minute > 15 && text.contains("[deaf] c1"), "after {minute} minutes: {text}");
+    assert!(text.contains("QuorateHeartbeat"), "{text}");
+    app.stop().await;
+}

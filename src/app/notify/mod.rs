@@ -7,7 +7,7 @@
 mod outbox;
 mod standing;
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
@@ -28,6 +28,7 @@ pub(super) async fn run(
     channels: watch::Receiver<Vec<Channel>>,
 ) {
     let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
+    let mut known = BTreeMap::new();
     let mut looks = tokio::time::interval(EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -35,7 +36,7 @@ pub(super) async fn run(
             _ = looks.tick() => {
                 follow(&mut outboxes, &channels.borrow());
                 if !outboxes.is_empty() {
-                    let standing = standing::all(handle.state(), &api.heartbeats());
+                    let standing = standing::all(handle.state(), &api.heartbeats(), &mut known);
                     for (_, outbox) in &mut outboxes {
                         outbox.update(&standing, Instant::now());
                     }

@@ -27,12 +27,14 @@ const DEAF: Duration = Duration::from_mins(15);
 /// For how long what a playbook has said is tried to be told.
 const NOTED: Duration = Duration::from_mins(10);
 
-/// Each with how long it has to stand first.
+/// Each with how long it has to stand first. `known`: since when each cluster is listened for; it is kept up here.
 pub(super) fn all(
     state: &State,
     heartbeats: &BTreeMap<ClusterName, Time>,
+    known: &mut BTreeMap<ClusterName, Time>,
 ) -> Vec<(Notification, Duration)> {
     let (now, mut all) = (state.now(), Vec::new());
+    let before = std::mem::take(known);
     for cell in state.cells().iter().filter(|cell| !cell.setup.is_retired) {
         all.extend(
             of_runs(cell, now)
@@ -41,7 +43,11 @@ pub(super) fn all(
                 .chain(notes(cell, now))
                 .map(|one| (one, Duration::ZERO)),
         );
-        let silent = heartbeats.get(cell.name()).filter(|at| now.since(**at) > DEAF);
+        let since = before.get(cell.name()).copied().unwrap_or(now);
+        known.insert(cell.name().clone(), since);
+        // a start forgets the last heartbeat, and the way may have broken before it
+        let silent = Some(heartbeats.get(cell.name()).unwrap_or(&since));
+        let silent = silent.filter(|at| now.since(**at) > DEAF);
         all.extend(of_quorate(cell, silent).into_iter().map(|one| (one, PASSING)));
     }
     all
@@ -162,7 +168,7 @@ fn of_quorate(cell: &Cell, silent_since: Option<&Time>) -> Vec<Notification> {
     });
     let blind = cell.look().and_then(|look| look.judgement.blind.clone());
     let deaf = silent_since
-        .map(|at| format!("no heartbeat has arrived since {at}: its alerts do not reach quorate"));
+        .map(|at| format!("no QuorateHeartbeat has arrived since {at}: its alerts do not reach quorate, or that one is not routed here"));
     let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
     all.into_iter()
         .filter_map(|(kind, text, verb)| {
