@@ -1,11 +1,11 @@
-# The part of Alertmanager's configuration that posts to quorate. Its own `route` comes first and continues, so whoever
-# is paged today is paged as before.
+# The part of Alertmanager's configuration that posts to quorate. Its own route comes first and continues; the last one
+# takes what goes on from there, so whoever is paged today is paged as before.
 route:
   receiver: oncall
   group_by: [cluster, alertname]
   routes:
     - receiver: quorate
-      matchers: ['alertname=~"[eE]tcd.*|Kube(rnetes)?(Node|API|Api|Etcd).*|ApiServerNotReachable"']
+      matchers: ['alertname=~"[eE]tcd.*|Kube(rnetes)?(Node|API|Api|Etcd).*|ApiServerNotReachable|NoLeader|InsufficientMembers"']
       group_wait: 5s
       group_interval: 1m
       repeat_interval: 4h
@@ -14,6 +14,8 @@ route:
       matchers: ['alertname="QuorateHeartbeat"']
       group_interval: 1m
       repeat_interval: 4m
+    # Keep it last. Once a route has matched, `continue` leads to those beside it, and never to the `receiver` above.
+    - receiver: oncall
     - receiver: oncall                 # quorate as a whole: one page, however many clusters it watches
       matchers: ['alertname=~"QuorateDeaf|QuorateStoreFails"']
       group_by: [alertname]
