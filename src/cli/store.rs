@@ -3,10 +3,13 @@
 //! They judge what is stored as a start would, but go on behind what no start accepts. They change
 //! nothing: how to go on is said, and done by people.
 
+mod backup;
+
 use std::{collections::BTreeMap, path::Path};
 
 use serde_json::{Value, json};
 
+pub(super) use self::backup::backup;
 use super::{
     Failed,
     out::{Out, clean, complain},
@@ -34,22 +37,6 @@ const ORDERS: [&str; 4] = ["paused", "unpaused", "attested", "loss_acknowledged"
 /// What a person can do about the folder as a whole.
 const RESTORE: &str = "restore a backup of the folder; or set the folder aside and begin with an \
     empty one: attempts, losses and what people ordered so far are then not known any more";
-
-/// Copies it, and proves the copy by opening it as a start does.
-pub(super) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(), Failed> {
-    let seen = open(dir)?;
-    // the copy has no side record, so no start could tell from it that entries were missing
-    if let Some(problem) = seen.problems().first() {
-        return Err(Failed::No(format!("nothing was copied: {problem}")));
-    }
-    let copied = seen.copy_to(to, crate::app::VERSION);
-    copied.map_err(|error| Failed::No(format!("nothing was copied: {}", chain(&error))))?;
-    out.line(format!(
-        "{} holds a copy; a server that starts on it knows nothing of what came later",
-        to.display()
-    ));
-    Ok(())
-}
 
 /// Shows everything that is wrong.
 pub(super) fn check(dir: &Path, out: &mut Out) -> Result<(), Failed> {

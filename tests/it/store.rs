@@ -11,6 +11,7 @@ use quorate::{
             snapshot::Snapshot,
         },
     },
+    sim::{Ask, Fault, Moment, Wrong},
     store::{Append, Batch, Fence, NewEntry, StoreError, StreamName, open_embedded},
 };
 use rusqlite::Connection;
@@ -57,6 +58,28 @@ async fn a_backup_has_what_stands_in_the_log_of_a_running_server_and_overwrites_
     assert_eq!(said(&backup, &[]).await.code, 1);
     assert_eq!(verb("export", &to).await.stdout, verb("export", dir.path()).await.stdout);
     assert_eq!(verb("check", &to).await.code, 0);
+}
+
+#[tokio::test]
+async fn in_a_backup_a_run_that_was_at_work_is_parked_and_the_audit_log_is_there() {
+    let (app, run) = crate::api::asking().await;
+    app.patient.add_fault(Fault::new(Ask::Act, "etcd.restore", Wrong::Hangs(Moment::Before)));
+    assert_eq!(app.cli(&["approve", &run, "--reason", "go"]).await.code, 0);
+    app.patient.halted().await;
+    let dir = crate::trial::stored(&app).await;
+    fs::copy(app.path("audit.jsonl"), dir.path().join("audit.jsonl")).unwrap();
+    let to = dir.path().join("copy");
+    let made =
+        said(&["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()], &[])
+            .await;
+    assert!(made.stdout.contains(&format!("{run} is at work now")), "{made:?}");
+    let copied = verb("export", &to).await.stdout;
+    let last = copied.lines().rfind(|line| line.contains(&run)).unwrap();
+    assert!(last.contains("run_parked") && last.contains("is a backup"), "{last}");
+    assert!(!verb("export", dir.path()).await.stdout.contains("run_parked"));
+    assert_eq!(verb("check", &to).await.code, 0);
+    assert!(said(&["audit", to.to_str().unwrap()], &[]).await.stdout.contains("approve"));
+    drop(app.stopped().await); // the call never ends
 }
 
 #[tokio::test]

@@ -1,0 +1,125 @@
+//! `store backup`: a copy on which a server can start, and does no harm.
+//!
+//! A run that is at work now will have ended when the copy is used. Taken up again it would repeat its steps on a cluster
+//! that is whole, so in the copy it is parked.
+
+use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path};
+
+use super::open;
+use crate::{
+    app::VERSION,
+    cli::{Failed, out::Out},
+    domain::{
+        base::id::RunId,
+        journal::record::Record,
+        rules::action::Changes,
+        run::{
+            apply::apply,
+            event::{RunEvent, RunRecord},
+            parking,
+            state::Run,
+        },
+    },
+    engine::chain,
+    http::audit,
+    store::{Append, Batch, Entry, NewEntry, StoreError, StreamName, open_embedded},
+};
+
+const BEHIND: &str = "This journal is a backup that was made while the run was at work: what the run did afterwards \
+    is not in it. Look at the cluster first. If it is whole, abandon the run and do not resume it";
+
+/// Copies it, and proves the copy by opening it as a start does.
+pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(), Failed> {
+    let refused = |why: String| Failed::No(format!("nothing was copied: {why}"));
+    let seen = open(dir)?;
+    // the copy has no side record, so no start could tell from it that entries were missing
+    if let Some(problem) = seen.problems().first() {
+        return Err(refused(problem.clone()));
+    }
+    if to.symlink_metadata().is_ok() {
+        return Err(refused(format!(
+            "{} is there already; name a folder that is not",
+            to.display()
+        )));
+    }
+    seen.copy_to(to, VERSION).map_err(|error| refused(chain(&error)))?;
+    let parked = finish(dir, to).map_err(|why| {
+        drop(fs::remove_dir_all(to)); // why it failed is what has to be told
+        refused(why)
+    })?;
+    out.line(format!(
+        "{} holds a copy; a server that starts on it knows nothing of what came later",
+        to.display()
+    ));
+    for run in parked {
+        out.line(format!(
+            "{run} is at work now, and parked in the copy: make another one when it has ended"
+        ));
+    }
+    Ok(())
+}
+
+/// Adds the audit log, and parks what is at work; answers which runs.
+fn finish(dir: &Path, to: &Path) -> Result<Vec<RunId>, String> {
+    let log = Path::new(audit::FILE);
+    for file in [log.with_added_extension("1"), log.into()] {
+        match fs::copy(dir.join(&file), to.join(&file)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                return Err(format!("{}: {error}", file.display()));
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+    let mut runs = BTreeMap::new();
+    open(to).map_err(|failed| failed.text().to_owned())?.entries(|entry| {
+        // what cannot be read no start gets past either
+        if let Ok(entry) = entry {
+            follow(&entry, &mut runs);
+        }
+    });
+    runs.retain(|_, (_, run)| run.is_active() && run.has_changed(Changes::is_of_cluster));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    runtime
+        .map_err(|error| error.to_string())?
+        .block_on(park(to, &runs))
+        .map_err(|error| chain(&error))?;
+    Ok(runs.into_keys().collect())
+}
+
+/// Those that have not ended, each with its stream.
+type Open = BTreeMap<RunId, (StreamName, Run)>;
+
+fn follow(entry: &Entry, runs: &mut Open) {
+    if !RunEvent::KINDS.contains(&entry.kind.as_str()) {
+        return;
+    }
+    let Ok(Record::Run(RunRecord { run: id, event })) =
+        Record::decode(&entry.kind, entry.ver, &entry.body)
+    else {
+        return;
+    };
+    if let Some(run) = Run::start(id, &event, entry.at) {
+        runs.insert(id, (entry.stream.clone(), run));
+    } else if let Some((_, run)) = runs.get_mut(&id)
+        && (apply(run, &event, entry.at).is_err() || run.finished.is_some())
+    {
+        runs.remove(&id);
+    }
+}
+
+async fn park(copy: &Path, runs: &Open) -> Result<(), StoreError> {
+    let store = open_embedded(copy, VERSION)?;
+    for head in store.streams().await? {
+        let mut entries = Vec::new();
+        for (_, run) in runs.values().filter(|(stream, _)| *stream == head.stream) {
+            let event = RunEvent::RunParked { why: BEHIND.into(), armed: parking::armed(run) };
+            entries.push(NewEntry::of(&Record::Run(RunRecord { run: run.id, event }), run.at)?);
+        }
+        if !entries.is_empty() {
+            let append =
+                Append { stream: head.stream, expected_n: head.n, fence: head.fence, entries };
+            store.commit(Batch { appends: vec![append], ..Batch::default() }).await?;
+        }
+    }
+    store.close().await
+}
