@@ -137,7 +137,7 @@ impl App {
         let router = http::router(api.clone());
         let serving = tokio::spawn(http::serve(listener, api.clone(), router, intake.clone()));
         let (port, (channels, named)) = (address.port(), watch::channel(config.notify.clone()));
-        let notifying = notify::run(handle.clone(), api.clone(), named);
+        let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named);
         cells.spawn(intake.clone().run_until_cancelled_owned(notifying));
         let reloader = Reloader {
             origin,

@@ -160,6 +160,18 @@ spec:
               {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` names it;
               the repair begins by itself once it is there.
 
+        # What is not taken is tried again each minute.
+        - alert: QuorateNoticesFail
+          expr: increase(quorate_notices_failed_total[3m]) > 0
+          for: 5m
+          labels: {severity: critical}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenoticesfail
+            summary: quorate has something to tell a person, and a channel does not take it.
+            description: >-
+              {{ $labels.cluster }}, {{ $labels.channel }}. `quorate why {{ $labels.cluster }}` says what is the matter, and
+              quorate's log why the channel refuses.
+
         - alert: QuorateEscalated
           expr: quorate_incidents_escalated > 0
           labels: {severity: critical}

@@ -26,15 +26,18 @@ const LASTS: Duration = Duration::from_mins(4);
 /// `PagerDuty` refuses a longer summary.
 const SUMMARY_BYTES_MAX: usize = 1024;
 
+const RUNBOOK: &str =
+    "https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenoticesfail";
+
 /// The kind of what a playbook says: it happens, and is never over.
 pub const NOTE: &str = "note";
 
 /// Something that a person has to see to, for as long as it stands.
 #[derive(Clone, Debug)]
 pub struct Notification {
-    /// The same for as long as it is the same thing, also after a restart.
+    /// The same for as long as it is the same thing; of runs, losses and incidents also after a restart.
     pub key: String,
-    /// `ask`, `park`, `loss`, `escalate`, `capability`, `blind` or `deaf`; or [`NOTE`].
+    /// `ask`, `park`, `loss`, `escalate`, `down`, `capability`, `blind` or `deaf`; or [`NOTE`].
     pub kind: &'static str,
     /// Whether it cannot wait for the morning.
     pub is_critical: bool,
@@ -64,8 +67,10 @@ pub enum Channel {
     },
 }
 
+/// Of the old one and the new one, the new one.
 async fn secret(file: &Path) -> Result<String, String> {
-    Ok(String::from_utf8_lossy(&papers::read(file).await?).trim().to_owned())
+    let text = papers::read(file).await?;
+    Ok(String::from_utf8_lossy(&text).trim().lines().last().unwrap_or_default().trim().to_owned())
 }
 
 impl Channel {
@@ -129,8 +134,10 @@ impl Notification {
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
             "severity": self.severity(),
         });
-        let annotations = json!({"summary": self.text, "description": self.command});
-        json!([{"labels": labels, "annotations": annotations, "endsAt": if stands { now.after(LASTS) } else { now }}])
+        let annotations =
+            json!({"summary": self.text, "description": self.command, "runbook_url": RUNBOOK});
+        // Alertmanager keeps the earliest start of an alert that it has
+        json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(LASTS) } else { now }}])
     }
 
     fn message(&self, stands: bool) -> Json {

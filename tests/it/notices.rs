@@ -102,3 +102,56 @@ async fn a_cluster_whose_heartbeat_has_not_come_since_the_start_is_told_as_deaf(
     assert!(text.contains("QuorateHeartbeat"), "{text}");
     app.stop().await;
 }
+
+/// Hosts that answer nobody lead to no question and to no escalation.
+#[tokio::test]
+async fn a_cluster_that_stays_without_quorum_is_told_whatever_is_decided_and_a_refusal_is_counted()
+{
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::with(|config| {
+        // as while it is exchanged
+        fs::write(config.store.join("chat"), format!("http://127.0.0.1:1/old\n{chat}\n")).unwrap();
+        config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+    })
+    .await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    for member in ["m1", "m2", "m3"] {
+        app.patient.set(member, State::Unknown);
+    }
+    app.alerts(&json!([quorum_alert()])).await;
+    app.eventually("/api/v1/incidents", |all| all["items"][0]["decision"]["reason"] == "unknown")
+        .await;
+    let mut told = String::new();
+    for _ in 0..60 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(1)).await;
+        tokio::time::resume();
+        let message = tokio::time::timeout(Duration::from_millis(300), messages.recv()).await;
+        told.extend(message.ok().flatten().map(|message| message["text"].to_string()));
+        if told.contains("[down] c1") {
+            break;
+        }
+    }
+    assert!(told.contains("[down] c1") && told.contains("`quorate why c1`"), "{told}");
+    let failed = r#"quorate_notices_failed_total{cluster="c1",channel="webhook"} 1"#;
+    assert!(app.get("/metrics").await.text.contains(failed));
+    app.stop().await;
+}
+
+/// No run has begun that could ask.
+#[tokio::test]
+async fn machines_that_may_come_back_are_told_as_a_question() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::with(|config| {
+        fs::write(config.store.join("chat"), &chat).unwrap();
+        config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+    })
+    .await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Unmounted);
+    app.alerts(&json!([quorum_alert()])).await;
+    let told = next(&mut messages).await["text"].to_string();
+    assert!(told.contains("[ask] c1") && told.contains("quorate attest"), "{told}");
+    app.stop().await;
+}

@@ -446,3 +446,14 @@ tests:
         eval_time: 31m
         exp_samples:
           - {labels: '{cluster="prod"}', value: 1}
+
+  - name: a channel that goes on refusing is told, and one that refused twice is not
+    interval: 1m
+    input_series:
+      - {series: 'quorate_notices_failed_total{cluster="prod", channel="pagerduty"}', values: '1+1x20'}
+      - {series: 'quorate_notices_failed_total{cluster="test", channel="pagerduty"}', values: '1 2x19'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateNoticesFail", alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}

@@ -2,7 +2,7 @@
 //!
 //! It reads what the engine has published, as a page of the API does: no run waits for it or fails by it. What stands is
 //! told once to each channel, again until that has taken it, and once more when it is over. Nothing of this is kept: after
-//! a restart what stands is told again under the same key, and what ended meanwhile is not told.
+//! a restart what stands is told again, and what ended meanwhile is not told.
 
 mod outbox;
 mod standing;
@@ -16,7 +16,9 @@ use tokio::{
 };
 
 use self::outbox::Outbox;
-use crate::{engine::Handle, http::ApiState, targets::notify::Channel};
+use crate::{
+    engine::Handle, http::ApiState, targets::notify::Channel, telemetry::metrics::Metrics,
+};
 
 /// Between two looks at all clusters.
 const EVERY: Duration = Duration::from_secs(2);
@@ -25,6 +27,7 @@ const EVERY: Duration = Duration::from_secs(2);
 pub(super) async fn run(
     handle: Handle,
     api: Arc<ApiState>,
+    metrics: Arc<Metrics>,
     channels: watch::Receiver<Vec<Channel>>,
 ) {
     let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
@@ -55,8 +58,12 @@ pub(super) async fn run(
         for (channel, outbox) in &mut outboxes {
             for (told, stands) in outbox.due(channel.repeats(), Instant::now()) {
                 let (channel, now) = (channel.clone(), handle.state().now());
+                let metrics = Arc::clone(&metrics);
                 under_way.push(async move {
                     let sent = channel.send(&told, stands, now).await.map(|()| stands);
+                    if sent.is_err() {
+                        metrics.notice_failed(&told.cluster, channel.label());
+                    }
                     (channel, told.key, sent)
                 });
             }

@@ -25,6 +25,13 @@ struct Item {
     is_under_way: bool,
 }
 
+impl Item {
+    /// A request that failed may have arrived all the same.
+    fn may_stand_there(&self) -> bool {
+        self.failures > 0 || matches!(self.known, Some((true, _)))
+    }
+}
+
 impl Outbox {
     /// These stand now, each with how long it has to before anybody is called.
     pub(super) fn update(&mut self, standing: &[(Notification, Duration)], now: Instant) {
@@ -41,9 +48,7 @@ impl Outbox {
             let item = self.0.entry(told.key.clone()).or_insert_with(new);
             (item.told, item.stands) = (told.clone(), true);
         }
-        self.0.retain(|_, item| {
-            item.stands || item.is_under_way || matches!(item.known, Some((true, _)))
-        });
+        self.0.retain(|_, item| item.stands || item.is_under_way || item.may_stand_there());
     }
 
     /// What is to be sent now, the urgent first, and whether each stands.
@@ -55,10 +60,11 @@ impl Outbox {
         let room =
             UNDER_WAY_MAX.saturating_sub(self.0.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut Item| {
-            let is_news = item.known.map_or(item.stands, |(stood, at)| {
-                stood != item.stands
-                    || (item.stands && repeats.is_some_and(|every| now >= at + every))
-            });
+            let is_news = item.failures > 0
+                || item.known.map_or(item.stands, |(stood, at)| {
+                    stood != item.stands
+                        || (item.stands && repeats.is_some_and(|every| now >= at + every))
+                });
             is_news && !item.is_under_way && now >= item.not_before
         };
         let mut due: Vec<_> = self.0.values_mut().filter(is_due).collect();
@@ -116,6 +122,11 @@ mod tests {
             (84, false, false, Some(false)),
             (85, false, true, Some(false)),
             (200, false, true, None),
+            // its answer was lost
+            (300, true, true, None),
+            (310, true, false, Some(true)),
+            (320, false, true, Some(false)),
+            (330, false, true, None),
         ] {
             let now = began + Duration::from_secs(second);
             outbox.update(&standing[..usize::from(stands)], now);

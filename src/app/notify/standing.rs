@@ -7,7 +7,12 @@ use crate::{
         base::{id::ClusterName, time::Time},
         cell::Cell,
         etcd::capability::Capability,
-        rules::playbook::model::{ActionCall, StepKind},
+        incident::{Incident, reason::Reason},
+        inventory::Mode,
+        rules::{
+            playbook::model::{ActionCall, StepKind},
+            response::About,
+        },
         run::{
             event::List,
             parking,
@@ -21,6 +26,8 @@ use crate::{
 
 /// How long what may pass by itself has to stand.
 const PASSING: Duration = Duration::from_mins(2);
+/// How long a cluster is without quorum before that is told by itself: twice what a rebuild takes with its grace.
+const DOWN: Duration = Duration::from_mins(5);
 /// Three repeats of a heartbeat that is routed as its rule asks.
 const DEAF: Duration = Duration::from_mins(15);
 
@@ -48,7 +55,10 @@ pub(super) fn all(
         // a start forgets the last heartbeat, and the way may have broken before it
         let silent = Some(heartbeats.get(cell.name()).unwrap_or(&since));
         let silent = silent.filter(|at| now.since(**at) > DEAF);
-        all.extend(of_quorate(cell, silent).into_iter().map(|one| (one, PASSING)));
+        all.extend(
+            of_quorate(cell, silent, state.started_at).into_iter().map(|one| (one, PASSING)),
+        );
+        all.extend(down(cell).map(|one| (one, DOWN)));
     }
     all
 }
@@ -93,6 +103,29 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
     Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
 }
 
+/// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
+/// Not where people have said that quorate is to keep out.
+fn down(cell: &Cell) -> Option<Notification> {
+    let judgement = &cell.look().filter(|look| look.judgement.is_in_question())?.judgement;
+    let is_of_etcd = |incident: &&Incident| {
+        cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
+    };
+    let incidents: Vec<_> = cell.state.open_incidents().filter(is_of_etcd).collect();
+    let mut reasons =
+        incidents.iter().filter_map(|one| Reason::parse(one.standing.as_ref()?.reason.as_ref()?));
+    let keeps_out =
+        |reason| matches!(reason, Reason::Paused | Reason::Maintenance | Reason::Silenced);
+    if cell.inventory().mode == Mode::Observe || reasons.any(keeps_out) {
+        return None;
+    }
+    let first = incidents.iter().map(|incident| incident.id).min()?;
+    let text = format!(
+        "etcd is not repaired yet; its verdict is {}: {}",
+        judgement.quorum, judgement.reason
+    );
+    Some(one(cell, "down", &first.to_string(), text, format!("quorate why {}", cell.name())))
+}
+
 /// What playbooks have said lately.
 fn notes(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
     let lately = cell.state.runs.values().rev().take_while(move |run| now.since(run.at) < NOTED);
@@ -134,24 +167,26 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
         let text = format!("etcd was rebuilt from {survivor}. Loss: {}", bounds.text);
         one(cell, "loss", &id.to_string(), text, format!("quorate ack {id} --reason …"))
     });
-    let escalated =
-        cell.state.open_incidents().filter(|incident| incident.is_escalated()).map(|incident| {
-            let why = incident.standing.as_ref().map_or("", |standing| &standing.text);
-            let text = format!("{} is left to a person: {why}", incident.subject);
-            one(
-                cell,
-                "escalate",
-                &incident.id.to_string(),
-                text,
-                format!("quorate why {}", incident.id),
-            )
-        });
-    losses.chain(escalated)
+    let calls = cell.state.open_incidents().filter_map(|incident| {
+        let (standing, id) = (incident.standing.as_ref()?, incident.id);
+        let (kind, what) = match standing.action.as_str() {
+            "escalate" => ("escalate", "is left to a person"),
+            "ask" => ("ask", "waits for a person's word"),
+            _ => return None,
+        };
+        let text = format!("{} {what}: {}", incident.subject, standing.text);
+        Some(one(cell, kind, &id.to_string(), text, format!("quorate why {id}")))
+    });
+    losses.chain(calls)
 }
 
 /// What would keep quorate from answering tonight. That no alert ever arrived is so for every cluster that was always well.
-fn of_quorate(cell: &Cell, silent_since: Option<&Time>) -> Vec<Notification> {
+///
+/// Their keys are this process's own. What ends unseen during a restart stays open at a pager, and under the same key
+/// every later one would go into that, and call nobody.
+fn of_quorate(cell: &Cell, silent_since: Option<&Time>, started_at: Time) -> Vec<Notification> {
     let name = cell.name().as_str();
+    let id = format!("{name}/{}", started_at.0);
     let found = cell.sight.examination.last.iter().flat_map(|(_, found)| found.iter());
     let mut lacking: Vec<_> =
         found.filter(|one| !one.ok && one.what != Capability::Alerts).collect();
@@ -161,7 +196,7 @@ fn of_quorate(cell: &Cell, silent_since: Option<&Time>) -> Vec<Notification> {
         one(
             cell,
             "capability",
-            &format!("{name}/{what}"),
+            &format!("{id}/{what}"),
             format!("{what} of {}: {}", first.of, first.text),
             command,
         )
@@ -172,7 +207,7 @@ fn of_quorate(cell: &Cell, silent_since: Option<&Time>) -> Vec<Notification> {
     let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
     all.into_iter()
         .filter_map(|(kind, text, verb)| {
-            Some(one(cell, kind, name, text?, format!("quorate {verb} {name}")))
+            Some(one(cell, kind, &id, text?, format!("quorate {verb} {name}")))
         })
         .chain(lacks)
         .collect()

@@ -223,6 +223,14 @@ impl Metrics {
         self.events.undo.get_or_create(&labels!(outcome: outcome)).inc();
     }
 
+    /// Counts a notice that a channel did not take.
+    pub fn notice_failed(&self, cluster: &ClusterName, channel: &'static str) {
+        self.events
+            .notices_failed
+            .get_or_create(&labels!(cluster: cluster, channel: channel))
+            .inc();
+    }
+
     /// Notes how long a decision took.
     pub fn decision(&self, latency: Duration) {
         self.events.decision_latency_seconds.observe(latency.as_secs_f64());

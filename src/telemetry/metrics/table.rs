@@ -166,6 +166,8 @@ events! {
     alerts_unmatched: counter;
     /// Alerts that came in firing, under a name that no response listens to
     alerts_unheard: counter;
+    /// Tries to call a person that a channel of `notify` did not take
+    notices_failed: counters;
     /// Alerts that came in and could not be read
     alerts_invalid: counter;
     /// Alerts that the sender left out because the group was too large
