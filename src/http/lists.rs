@@ -24,12 +24,14 @@ use crate::{
         cell::Cell,
         etcd::loss::LossRecord,
         incident::Incident,
+        rules::vocabulary::QUORUM_VERDICTS,
         run::{event::Outcome, state::Run},
     },
     engine::{
         alerts::table::{Belongs, Filter},
         state::State as Engine,
     },
+    telemetry::metrics::lists::{INCIDENT_OUTCOMES, PHASES, RUN_STATES},
 };
 
 const LIMIT_DEFAULT: usize = 100;
@@ -52,6 +54,14 @@ pub(super) struct Paging {
 type Asked = Result<Query<Paging>, axum::extract::rejection::QueryRejection>;
 type Listed<T> = Result<Json<Page<T>>, Refusal>;
 
+fn no_such_state(word: &str, known: &[&str]) -> Refusal {
+    Refusal::Usage(format!(
+        "{:?} is not a state of these; there are: {}",
+        super::error::shown(word),
+        known.join(", ")
+    ))
+}
+
 impl Paging {
     fn read(asked: Asked) -> Result<Self, Refusal> {
         let Query(paging) = asked.map_err(|error| Refusal::Usage(error.body_text()))?;
@@ -61,6 +71,16 @@ impl Paging {
             }
             _ => Ok(paging),
         }
+    }
+
+    /// The same, of what can be in these states: a mistyped one must not read as "there is none".
+    fn read_of(asked: Asked, states: &[&[&str]]) -> Result<Self, Refusal> {
+        let (paging, known) = (Self::read(asked)?, states.concat());
+        let mut words = paging.state.iter().flat_map(|state| state.split(": "));
+        words
+            .find(|word| !known.contains(word))
+            .map_or(Ok(()), |word| Err(no_such_state(word, &known)))?;
+        Ok(paging)
     }
 
     fn limit(&self) -> usize {
@@ -108,7 +128,7 @@ pub(super) async fn clusters(
     _: Caller,
     asked: Asked,
 ) -> Listed<ClusterView> {
-    let paging = Paging::read(asked)?;
+    let paging = Paging::read_of(asked, &[QUORUM_VERDICTS])?;
     let page = move |state: &Engine| {
         let after = paging.after.as_deref().map(ClusterName::from);
         let cells = state.cells_after(after.as_ref(), usize::MAX);
@@ -146,7 +166,7 @@ pub(super) async fn alerts(
         None => None,
         Some("firing" | "silenced") => Some(true),
         Some("resolved") => Some(false),
-        Some(_) => return Ok(Json(Page { items: Vec::new(), next: None })),
+        Some(other) => return Err(no_such_state(other, &["firing", "silenced", "resolved"])),
     };
     let owner = paging.cluster.as_deref().map(|name| match name {
         "" | "-" | "none" => Belongs::ToNobody,
@@ -179,7 +199,7 @@ pub(super) async fn incidents(
     _: Caller,
     asked: Asked,
 ) -> Listed<IncidentView> {
-    let paging = Paging::read(asked)?;
+    let paging = Paging::read_of(asked, &[&["open", "closed"], PHASES, INCIDENT_OUTCOMES])?;
     let after = paging.after(IncidentId::parse)?;
     let page = move |state: &Engine| {
         let take = |cell: &Cell, one: &Incident| {
@@ -219,7 +239,7 @@ pub(super) async fn runs(
     _: Caller,
     asked: Asked,
 ) -> Listed<RunView> {
-    let paging = Paging::read(asked)?;
+    let paging = Paging::read_of(asked, &[RUN_STATES, &["undone", "given up"]])?;
     let after = paging.after(RunId::parse)?;
     let page = move |state: &Engine| {
         let take = |_: &Cell, one: &Run| {

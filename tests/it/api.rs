@@ -22,6 +22,22 @@ pub(crate) async fn asking() -> (TestApp, String) {
 }
 
 #[tokio::test]
+async fn a_mistyped_state_does_not_read_as_if_all_were_well() {
+    let app = TestApp::start().await;
+    for (list, state) in
+        [("runs", "parked"), ("incidents", "open"), ("clusters", "lost"), ("alerts", "firing")]
+    {
+        assert_eq!(app.get(&format!("/api/v1/{list}?state={state}")).await.code, 200);
+        let mistyped = app.get(&format!("/api/v1/{list}?state={state}s")).await;
+        assert!(
+            mistyped.code == 400 && mistyped.message().contains(&format!("{state},")),
+            "{mistyped:?}"
+        );
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn what_is_not_there_is_answered_in_json() {
     let app = TestApp::start().await;
     for path in [
