@@ -32,9 +32,9 @@ pub(crate) struct Server {
     /// Ask the server that has this name in ~/.config/quorate/contexts.yaml.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// A file that holds your API token. An order to a server on this machine that has no tokens
+    /// A file that holds your API token; else that of the context, or without one `$QUORATE_TOKEN_FILE`. An order to a server on this machine that has no tokens
     /// configured finds the server's own, where you may read it.
-    #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
+    #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
     /// The CA that signed the server's certificate (PEM), instead of the system's.
     #[arg(long, global = true, value_name = "FILE")]

@@ -19,7 +19,7 @@ pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
     let failed = |error| Failed::No(format!("{}: {error}", path.display()));
     let file = match File::open(&path) {
         Err(error) if is_folder && error.kind() == ErrorKind::NotFound => {
-            out.line("no orders");
+            out.line(format!("no orders: there is no {}", path.display()));
             return Ok(());
         }
         file => file.map_err(failed)?,
@@ -33,6 +33,10 @@ pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
         }
     }
     out.text(table(&["AT", "BY", "FROM", "ORDER", "STATUS", "REASON", "ANSWER"], &rows));
+    let before = path.with_added_extension("1");
+    if before.exists() {
+        complain(format!("earlier ones: quorate audit {}", before.display()));
+    }
     Ok(())
 }
 

@@ -42,13 +42,17 @@ impl Asker {
                 // while it is exchanged, the server's own file has two
                 Some(
                     text.lines()
-                        .rfind(|line| !line.trim().is_empty())
+                        .rfind(|line| crate::http::secret::is_secret(line))
                         .unwrap_or_default()
+                        .trim()
                         .to_owned(),
                 )
             }
         };
         let mut client = Client::builder().timeout(TIMEOUT);
+        if is_loopback(&base) {
+            client = client.no_proxy(); // it would be sent the token, and mean its own machine
+        }
         if let Some(path) = &server.ca_file {
             let pem =
                 fs::read(path).map_err(|error| usage(format!("{}: {error}", path.display())))?;

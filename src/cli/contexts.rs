@@ -42,12 +42,8 @@ impl Context {
             (None, name) => Self::named(name)?.map_or((plain(USUAL), false), |named| (named, true)),
         };
         // nor does that of the environment go to a context's server
-        let exported = env::var_os("QUORATE_TOKEN_FILE").map(PathBuf::from).filter(|_| is_named);
-        let token_file = given
-            .token_file
-            .clone()
-            .filter(|file| Some(file) != exported.as_ref())
-            .or(base.token_file);
+        let exported = set("QUORATE_TOKEN_FILE").filter(|_| !is_named);
+        let token_file = given.token_file.clone().or(exported).or(base.token_file);
         Ok(Self {
             server: base.server,
             token_file,
@@ -57,7 +53,6 @@ impl Context {
 
     /// That of this name, or the current one.
     fn named(name: Option<&str>) -> Result<Option<Self>, Failed> {
-        let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let folder = set("XDG_CONFIG_HOME").or_else(|| Some(set("HOME")?.join(".config")));
         let folder = folder.unwrap_or("/nonexistent".into()).join("quorate");
         let file = folder.join("contexts.yaml");
@@ -75,6 +70,10 @@ impl Context {
             ca_file: within(found.ca_file),
         }))
     }
+}
+
+fn set(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
 fn read(file: &Path) -> Result<Contexts, String> {

@@ -7,7 +7,7 @@ use std::{
     fs::{self, OpenOptions},
     io::{self, Write as _},
     net::IpAddr,
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
     time::Duration,
@@ -24,6 +24,9 @@ pub const FILE: &str = "audit.jsonl";
 /// Beyond this it takes the place of the one before it, as `audit.jsonl.1`: it shares its disk with the journal. Some
 /// hundred thousand orders.
 const BYTES_MAX: u64 = 32 << 20;
+
+/// What is younger than this is not pushed out.
+const KEPT: Duration = Duration::from_hours(7 * 24);
 
 /// How long an answer waits for its line.
 const WITHIN: Duration = Duration::from_millis(500);
@@ -71,11 +74,58 @@ impl Entry {
         static ALONE: Mutex<()> = Mutex::new(());
         let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
         if fs::metadata(path).is_ok_and(|full| full.len() > BYTES_MAX) {
-            fs::rename(path, path.with_added_extension("1"))?;
+            self.make_room(path)?;
         }
-        let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-        file.write_all((serde_json::to_string(self)? + "\n").as_bytes())?;
+        let mut file =
+            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
+        let mut last = [b'\n'];
+        file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+        // a line that a crash has cut off must not take this one with it
+        let apart = if last == [b'\n'] { "" } else { "\n" };
+        file.write_all(format!("{apart}{}\n", serde_json::to_string(self)?).as_bytes())?;
         drop(alone);
         file.sync_data()
+    }
+
+    /// Refused orders cost their sender nothing: where they come fast enough to push a whole file out, they are left
+    /// to the log. Those that were done fill the journal as much.
+    fn make_room(&self, full: &Path) -> io::Result<()> {
+        let before = full.with_added_extension("1");
+        let age = fs::metadata(&before)
+            .and_then(|meta| meta.modified())
+            .ok()
+            .and_then(|at| at.elapsed().ok());
+        if age.is_none_or(|age| age >= KEPT) {
+            fs::rename(full, before)
+        } else if self.status.is_some_and(|status| status < 300) {
+            Ok(())
+        } else {
+            Err(io::Error::other(
+                "it was filled within a week, and takes only orders that were done until then",
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refused_orders_pushes_out_nothing_of_this_week() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, before) = (folder.path().join(FILE), folder.path().join("audit.jsonl.1"));
+        let entry = |status: u16| {
+            let entry = serde_json::json!({"at": Time(0), "path": "/", "status": status, "answer": "", "suppressed": 0});
+            serde_json::from_value::<Entry>(entry).unwrap()
+        };
+        let fill =
+            |bytes: u64| fs::File::create(&path).unwrap().set_len(BYTES_MAX + bytes).unwrap();
+        fill(1);
+        entry(400).append(&path).unwrap();
+        fill(2);
+        assert!(entry(400).append(&path).is_err());
+        entry(200).append(&path).unwrap();
+        assert_eq!(fs::metadata(before).unwrap().len(), BYTES_MAX + 1);
     }
 }

@@ -80,9 +80,9 @@ impl Access {
             Self::Tokens(tokens) => {
                 let given = bearer(headers)?;
                 // all are compared: the time does not tell which one was close
-                let mut hits: Vec<_> =
-                    tokens.iter().filter(|token| token.secret.is(given)).collect();
-                let token = hits.pop();
+                let hits = tokens.iter().filter(|token| token.secret.is(given));
+                // who holds a secret of two roles may have been given the weaker one
+                let token = hits.min_by_key(|token| token.role);
                 let token = token.ok_or_else(|| Refusal::Unauthorized("unknown token".into()))?;
                 Ok(Caller { name: token.name.clone(), role: token.role })
             }

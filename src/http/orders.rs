@@ -60,6 +60,10 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
         if let Some(statement) = because {
             statement.note(&body);
         }
+        // serde takes a list for a struct, and the audit log would have nothing of it
+        if body.trim_ascii_start().starts_with(b"[") {
+            return Err(Refusal::Usage("an order is a JSON object, not a list".into()));
+        }
         serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
     }
 }

@@ -10,7 +10,6 @@ use std::{
     os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::SystemTime,
 };
 
 use ring::hmac;
@@ -42,8 +41,9 @@ struct Line {
     key: hmac::Key,
 }
 
-/// What tells one version of a file from the next, also when a link to it is moved.
-pub(super) type Stamp = (Option<SystemTime>, u64, u64);
+/// What tells one version of a file from the next, also when a link to it is moved. Its time of change, for that of
+/// modification is whatever `cp -p` says.
+pub(super) type Stamp = (i64, i64, u64, u64);
 
 /// A secret that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,7 @@ pub enum SecretError {
 }
 
 impl Secret {
-    /// Reads the file; a trailing line break is no part of the secret.
+    /// Reads the file; blanks around a line are no part of its secret.
     pub fn open(path: &Path) -> Result<Self, SecretError> {
         let (stamp, lines) = (stamp(path), read(path)?);
         if fs::metadata(path).is_ok_and(|meta| meta.mode() & OTHERS_READ != 0) {
@@ -135,13 +135,13 @@ impl fmt::Debug for Secret {
 
 pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     let meta = fs::metadata(path).ok()?;
-    Some((meta.modified().ok(), meta.len(), meta.ino()))
+    Some((meta.ctime(), meta.ctime_nsec(), meta.len(), meta.ino()))
 }
 
 fn read(path: &Path) -> Result<Vec<Line>, SecretError> {
     let text = read_regular(path, SECRET_BYTES_MAX);
     let text = text.map_err(|source| SecretError::Unreadable { path: path.into(), source })?;
-    let secrets = text.lines().filter(|line| !line.trim().is_empty()).map(str::as_bytes);
+    let secrets = text.lines().map(str::trim).filter(|line| is_secret(line)).map(str::as_bytes);
     let line =
         |secret| Line { digest: digest(secret), key: hmac::Key::new(hmac::HMAC_SHA256, secret) };
     let lines: Vec<Line> = secrets.take(3).map(line).collect();
@@ -150,6 +150,11 @@ fn read(path: &Path) -> Result<Vec<Line>, SecretError> {
         1 | 2 => Ok(lines),
         _ => Err(SecretError::Many { path: path.into() }),
     }
+}
+
+/// A password may begin with `#`; a remark has a blank behind it.
+pub fn is_secret(line: &str) -> bool {
+    !matches!(line.split_whitespace().next(), None | Some("#"))
 }
 
 fn digest(secret: &[u8]) -> [u8; 32] {

@@ -15,7 +15,10 @@ use axum::{
         sse::{Event, Sse},
     },
 };
-use futures::stream::{self, StreamExt as _};
+use futures::{
+    future::ready,
+    stream::{self, StreamExt as _},
+};
 use serde::Serialize;
 
 use super::{ApiState, auth::Caller, places::Place, seats::Working};
@@ -46,7 +49,7 @@ struct Data<'a> {
     count: Option<usize>,
 }
 
-/// Answers until the reader goes or quorate stops.
+/// Answers until the reader goes, its token lets nobody in any more, or quorate stops.
 pub(super) async fn stream(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -62,6 +65,7 @@ pub(super) async fn stream(
         let events = news(&mut follower).await?;
         Some((events, (follower, place, working)))
     });
+    let rest = rest.take_while(move |_| ready(api.settings().access.caller(&headers).is_ok()));
     Sse::new(
         first
             .chain(rest)

@@ -36,7 +36,8 @@ impl Statement {
     pub(super) fn note(&self, body: &[u8]) {
         let Ok(mut given) = serde_json::from_slice::<Map<String, Json>>(body) else { return };
         let reason = given.remove("reason");
-        let reason = reason.as_ref().and_then(Json::as_str).map(|text| told(text).into_owned());
+        let reason =
+            reason.as_ref().and_then(Json::as_str).map(|text| told(text.trim()).into_owned());
         let terms =
             (!given.is_empty()).then(|| told(&Json::Object(given).to_string()).into_owned());
         self.0.get_or_init(|| (reason, terms));

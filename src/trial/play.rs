@@ -108,7 +108,9 @@ async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, Tria
     let said = Attribution { by: "the scenario".into(), reason: format!("line {}", event.line) };
     let order = match &event.happens {
         Happens::State(changes) => {
-            changes.iter().for_each(|change| stage.model.change(change));
+            for change in changes {
+                stage.model.change(change);
+            }
             return Ok(None);
         }
         Happens::Alerts(all, status) => {

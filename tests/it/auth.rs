@@ -43,6 +43,7 @@ async fn assert_follows(app: &TestApp, with: impl Fn(&str) -> RequestBuilder) {
         (Some("first\nsecond\n"), [200, 200]),
         (Some(""), [401, 401]),
         (Some("second"), [401, 200]),
+        (Some("# first\nfirst \n second"), [200, 200]),
         (None, [401, 401]),
     ] {
         let path = app.path("secret");
@@ -236,5 +237,43 @@ async fn every_order_stands_in_the_audit_log_and_one_whose_token_was_emptied_is_
         assert!(page.lines().any(|line| wanted.iter().all(|part| line.contains(part))), "{page}");
     }
     assert!(!fs::read_to_string(app.path("audit.jsonl")).unwrap().contains("of-olga"));
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_secret_of_two_roles_has_the_weaker_and_its_stream_ends_with_it() {
+    let app = TestApp::with(|config| {
+        for (name, role) in [("view", Role::Viewer), ("approve", Role::Approver)] {
+            fs::write(config.store.join(name), "same").unwrap();
+            config.tokens.push(Token { name: name.into(), role, file: config.store.join(name) });
+        }
+    })
+    .await;
+    let pause = |body: Value| {
+        app.request(Method::POST, "/api/v1/clusters/c1/pause").bearer_auth("same").json(&body)
+    };
+    assert_eq!(send(pause(json!({"reason": "x"}))).await.code, 403);
+    let stream =
+        app.request(Method::GET, "/api/v1/stream").bearer_auth("same").send().await.unwrap();
+
+    // in place, as long and as old as before
+    let file = fs::File::options().write(true).open(app.path("view")).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    fs::write(app.path("view"), "sane").unwrap();
+    file.set_modified(modified).unwrap();
+    assert_eq!(send(pause(json!(["no record of this", "10m"]))).await.code, 400);
+    // a crash has cut the last line off
+    fs::write(app.path("audit.jsonl"), "{\"at\":").unwrap();
+    assert_eq!(
+        send(pause(json!({"reason": format!("{}padded", " ".repeat(2100))}))).await.code,
+        200
+    );
+    let audit = said(&["audit", app.path("").to_str().unwrap()], &[]).await;
+    assert!(audit.stdout.contains("padded"), "{audit:?}");
+
+    fs::remove_file(app.path("approve")).unwrap();
+    app.alerts(&json!([alert(&json!({"alertname": "x"}))])).await;
+    let ended = tokio::time::timeout(std::time::Duration::from_mins(1), stream.text()).await;
+    assert!(ended.is_ok(), "it goes on");
     app.stop().await;
 }

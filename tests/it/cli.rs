@@ -269,6 +269,22 @@ async fn a_context_names_a_server_and_its_token_goes_to_no_other() {
     ] {
         assert_eq!(said(&[&["clusters"], args].concat(), &env).await.code, code, "{args:?}");
     }
+    let file = folder.join("token");
+    let file = file.to_str().unwrap();
+    let env = [
+        env[0],
+        ("QUORATE_TOKEN_FILE", file),
+        ("http_proxy", "http://127.0.0.1:1"),
+        ("no_proxy", ""),
+        ("NO_PROXY", ""),
+    ];
+    for (args, code) in [
+        (&["--context", "bare"][..], 4),
+        (&["--context", "bare", "--token-file", file], 0),
+        (&["--server", &app.url], 0),
+    ] {
+        assert_eq!(said(&[&["clusters"], args].concat(), &env).await.code, code, "{args:?}");
+    }
     app.stop().await;
 }
 
