@@ -71,8 +71,10 @@ impl Cell {
         if let Some(found) = self.state.findings.values().next() {
             return Some(format!("this was found after {}: {}", found.run, found.text));
         }
-        let until = all().filter(|one| one.run == run).map(|one| one.until).max()?;
-        Some(format!("what the run did is watched until {until} at least"))
+        // what a rebuild lost may come back on a disk that a later run puts aside
+        let watches = all().filter(|one| one.run == run || one.kind != FollowUpKind::Marks);
+        let last = watches.max_by_key(|one| one.until)?;
+        Some(format!("what {} did is watched until {} at least", last.run, last.until))
     }
 
     /// Old data is of no use only beside a cluster that has all its members, and is left alone.

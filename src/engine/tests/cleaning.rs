@@ -164,3 +164,18 @@ async fn data_that_a_run_did_not_put_back_never_goes() {
     assert_eq!(kept(&bed, run.id).await.worth, Worth::NotPutBack);
     assert_refused(&bed, run.id, "only data").await;
 }
+
+/// A disk that is back may hold the only copy of what the rebuild lost.
+#[tokio::test(start_paused = true)]
+async fn while_a_rebuild_is_watched_nothing_goes_that_a_later_run_put_aside() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until_rest(900).await;
+    let loss = bed.known(|state| state.open_loss().map(|loss| loss.id)).await;
+    if let Some(loss) = loss {
+        bed.command(Order::Ack(loss, said())).await.unwrap();
+    }
+    bed.pass(700).await;
+    let later = rejoin(&bed).await;
+    assert_refused(&bed, later, "is watched until").await;
+}
