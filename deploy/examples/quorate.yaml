@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../../rules/schemas/config.schema.json
 # Three hosts with an etcd that systemd manages, reached over ssh. Put it at /etc/quorate/quorate.yaml, with the names,
 # addresses and files of yours; `quorate check` finds what is wrong with it, `quorate doctor` what a repair would lack.
 listen: 127.0.0.1:9912

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../../rules/schemas/config.schema.json
 # quorate's configuration in a pod; put your clusters here. Whatever is secret comes from the Secret `quorate`.
 listen: '[::]:9912'
 store: {embedded: {path: /var/lib/quorate}}

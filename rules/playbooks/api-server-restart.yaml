@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # API servers are down. They have no state of their own, and most often it is not their fault: so each control plane is
 # looked at before any is touched, and what a restart does not cure is told and left alone.
 #

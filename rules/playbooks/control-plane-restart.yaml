@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The revision of etcd went back, or was not raised past what was lost: whoever watches it hears nothing until it has
 # caught up, and goes on believing in what is gone. Called by etcd-force-new-cluster; by hand after a restore of your own.
 #

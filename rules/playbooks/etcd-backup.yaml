@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A snapshot of every voter that serves, each on its own host: `schedule: {etcd-backup: 6h}` in the cluster's entry.
 #
 # It is kept only when it was restored beside the member, started, and found to hold what the member held. It lies in

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A rebuild, rehearsed while nothing is wrong: `schedule: {etcd-drill: 7d}` in the cluster's entry.
 #
 # Every voter's host is asked for what a rebuild would need there. Then a follower's snapshot is restored on its host,

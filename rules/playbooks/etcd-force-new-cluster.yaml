@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The majority of the voters is gone for good, and the cluster has to keep its id and its revisions: a client or a
 # tool depends on them. Mode force; run by hand:
 #

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The quota is used up: etcd raised the NOSPACE alarm, and refuses every write until somebody makes room.
 #
 #   ASK - compact - is there room to make - defragment each member, the leader last - disarm - a write is taken

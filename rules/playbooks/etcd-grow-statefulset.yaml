@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A rebuild of a stateful set was given up when its cluster worked already: the set is held, and runs only some pods.
 #
 #   quorate run etcd-grow-statefulset --cluster NAME --reason …

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A member on an empty directory joins the cluster: as a learner, which votes only once it has what the others
 # have. Called by the playbooks that emptied the directory; by itself it repairs nothing.
 #

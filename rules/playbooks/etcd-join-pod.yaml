@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A stateful set that is held grows by one pod, which joins as a learner. Called by the playbooks that hold it.
 #
 # The template is shared, so it tells a pod to join only for as long as that takes. The pod is replaced by one of the

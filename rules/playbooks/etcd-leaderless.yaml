@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # Members run and have no leader, or lose it again and again. Their data is there, so nothing is forced or restarted:
 # what keeps them apart is found out, and told to whoever can mend it.
 #

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A cluster of one member that was just built takes writes. Called by the playbooks that build one.
 apiVersion: quorate/v1
 kind: Playbook

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The machine of a voter is gone for good, and the inventory names a member on another host that is none of the
 # cluster's yet, under the same name or another one. The old voter is taken out by its id, and that member joins.
 #

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A learner runs and has what the others have, and nobody promoted it: it does not vote, and no other member can be added.
 apiVersion: quorate/v1
 kind: Playbook

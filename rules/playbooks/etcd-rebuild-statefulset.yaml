@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The majority of the voters is gone for good; the members are the pods of a stateful set.
 #
 #   look - save - choose - ASK - hold the set - shrink it to the survivor - stop that - restore beside - swap

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A member of the inventory is none of the cluster's, or was added and never came up. What its host holds is of no
 # use to the cluster: the data of a member that was removed, of another cluster, or none. It joins on an empty
 # directory; what was there is renamed to .quorate/<run>/old inside its data directory.

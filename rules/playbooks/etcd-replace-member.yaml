@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A voter is lost for good, and the others are a quorum without it. It is taken out of the cluster by its id and
 # joins again on an empty directory, on its own host.
 #

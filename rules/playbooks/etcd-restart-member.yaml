@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # One member runs and serves nobody, while the others hold the quorum: it hangs, or it finds no leader.
 #
 #   look - ASK - the others are a quorum without it - stop - start - it follows the leader again

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # No member has data that could be kept. The last resort, by hand and always with a question:
 #
 #   quorate run etcd-restore-backup --cluster NAME --reason … [--set backup=RUN]

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The commonest way to lose a quorum: processes ended, and their data is there. They are started again.
 #
 # All at once, in any order: a member that is alone has no leader and waits for the others, and a start

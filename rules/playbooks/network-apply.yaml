@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # The daemon set of the pod network, or its config map, is gone or was spoilt: no restart helps. It is put back from a
 # manifest that you keep where quorate runs, and pin by its digest. Nothing is ever fetched.
 #

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # Many nodes are not ready at once while the API answers: what they share is their network. Its daemon sets are
 # restarted as they stand there; nothing is fetched and no manifest applied.
 #

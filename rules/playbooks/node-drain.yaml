@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A node is emptied: no new pods, and those that run there leave it, each as its disruption budget allows.
 #
 #   ASK - pause other healers - cordon - drain

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A join that somebody else began has failed, and has left a node that is never ready, or a member that does not take part.
 #
 #   look - ASK ==== point of no return ==== take its member out - stop the kubelet - delete the node - clear the host

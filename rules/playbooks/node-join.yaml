@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A host that is set up and not running becomes a node, and its member of the inventory, if it has one, a voter:
 #
 #   quorate run node-join --cluster NAME --set host=h4 --set node=n4 --reason …

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A node does not come back. Its pods leave it, and its machine is replaced: by Cluster API, or by a request to
 # whatever makes machines here.
 #

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
 # A node is not ready, and its host answers: what is dead there is started anew, the container runtime or the kubelet.
 #
 #   look - would a restart help? - ASK - pause other healers - restart - ready, and heard of twice since

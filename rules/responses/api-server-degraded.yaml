@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # An API server is away while others serve. It may stay so for days, and no restart may help: what is tried for it must
 # not use up the attempts of `api-server-down`, which the last one will need.
 apiVersion: quorate/v1

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # An API server that is away while its etcd has a quorum. While it has none, that goes first (`etcd-quorum-lost`), with
 # or without an alert.
 apiVersion: quorate/v1

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # Enough members live, and none leads, or another one each minute. There is nothing to repair in etcd: a certificate, a
 # firewall, a name, a disk is at fault. quorate finds out which, and a person mends it.
 apiVersion: quorate/v1

@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # Nothing is lost yet, and one more failure may be the one too many. Nobody waits for this repair: it is made with one
 # member at a time, later than a lost quorum's, and never where it would cost the quorum.
 apiVersion: quorate/v1

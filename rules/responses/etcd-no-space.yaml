@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # An etcd whose quota is used up has its quorum and refuses every write. The alert comes earlier, at 95 %: nothing is
 # done until the alarm stands.
 apiVersion: quorate/v1

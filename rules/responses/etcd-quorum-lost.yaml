@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 apiVersion: quorate/v1
 kind: Response
 metadata:

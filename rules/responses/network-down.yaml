@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # Many kubelets say at once that their nodes are not ready, and the API answers: no single node is to blame.
 apiVersion: quorate/v1
 kind: Response

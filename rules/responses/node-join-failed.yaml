@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/response.schema.json
 # A node that is new and never was ready. It is taken back only when a person says so: it may yet come up.
 apiVersion: quorate/v1
 kind: Response

@@ -53,11 +53,13 @@ pub(crate) enum Verb {
     Simulate(Simulate),
     /// Show the incidents of a journal that edited responses would have decided otherwise. Exits 1 if there are any.
     Backtest(Backtest),
-    /// Say what a diagnostic, a reason or an action means; without one, all of them.
+    /// Say what a diagnostic, a reason, an action, a key of rules or a name in expressions means; without one, all of them.
     Explain {
         /// As `Q217`, `permanence` or `etcd.restore`.
         name: Option<String>,
     },
+    /// Print what a kind of file may hold, as a JSON Schema for editors.
+    Schema(Schema),
     /// Print the least role that quorate needs in a cluster's Kubernetes, for these rules.
     Rbac(Rbac),
     /// Show the clusters and their verdicts, or one with every member's readings.
@@ -268,6 +270,22 @@ pub(crate) struct Check {
     /// Warnings fail too.
     #[arg(long)]
     pub(crate) strict: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Schema {
+    /// The kind of file.
+    pub(crate) kind: FileKind,
+    /// As a reference page for people.
+    #[arg(long)]
+    pub(crate) markdown: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum FileKind {
+    Response,
+    Playbook,
+    Config,
 }
 
 #[derive(Debug, Args)]

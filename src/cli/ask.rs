@@ -95,6 +95,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         | Verb::Simulate(_)
         | Verb::Backtest(_)
         | Verb::Rbac(_)
+        | Verb::Schema(_)
         | Verb::Store(_)
         | Verb::Agent(_)
         | Verb::Version

@@ -1,6 +1,13 @@
-//! `quorate explain`: what a diagnostic, a reason or an action means, from the tables that the program itself goes by.
+//! `quorate explain`: what a diagnostic, a reason, an action, a key or a name in expressions means,
+//! from the tables that the program itself goes by.
 
-use super::{Failed, out::Out};
+use super::{
+    Failed,
+    args::FileKind,
+    out::Out,
+    render::keys::{self, Entry},
+    schema::grammar,
+};
 use crate::{
     domain::{
         incident::decision::Reason,
@@ -8,6 +15,7 @@ use crate::{
             action::{ActionSpec, OnResume},
             codes,
             expr::{Type, near},
+            glossary,
         },
     },
     targets::catalogue::catalogue,
@@ -16,18 +24,31 @@ use crate::{
 const HEAD: &str = "# Reference
 
 What `quorate explain` prints; `quorate explain NAME` prints one entry. `responses` say which alerts lead to which repair,
-`playbooks` how each goes, `alerts` are for Prometheus.
+`playbooks` how each goes, `alerts` are for Prometheus, `schemas` for editors. The keys of `quorate.yaml` have
+[their own page](../deploy/configuration.md).
+
+Expressions have the grammar of CEL, and their types are checked with the file. A reading that is unknown is absent, and
+what touches it is unknown, too, unless the other side of `&&` or `||`, or another item of `all` or `exists`, decides. Only
+`true` satisfies a condition. A text that is one `${…}` keeps the type of its value; `$${` is a literal `${`.
 ";
 
-/// A name and what is said of it.
-type Entry = (&'static str, String);
-
-fn parts() -> [(&'static str, Vec<Entry>); 3] {
+fn parts() -> Vec<(&'static str, Vec<Entry>)> {
+    let entry = |name: &str, text: &str| (name.to_owned(), text.to_owned());
+    let keys = |kind| keys::entries(&grammar(kind)).into_iter().flat_map(|(_, all)| all).collect();
+    let variables = glossary::variables().into_iter().map(|(path, ty, about)| match ty {
+        Some(ty) => entry(path, &format!("{about} ({ty})")),
+        None => entry(path, about),
+    });
+    let functions = glossary::FUNCTIONS.iter().map(|(name, about)| entry(name, about));
     let problems =
-        codes::ALL.iter().map(|code| (code.id, format!("{}: {}", code.severity, code.about)));
-    [
-        ("Actions", catalogue().values().map(|spec| (spec.name, action(spec))).collect()),
-        ("Reasons not to act", Reason::ALL.map(|one| (one.label(), reason(one).to_owned())).into()),
+        codes::ALL.iter().map(|code| entry(code.id, &format!("{}: {}", code.severity, code.about)));
+    vec![
+        ("Keys of a response", keys(FileKind::Response)),
+        ("Keys of a playbook", keys(FileKind::Playbook)),
+        ("Variables", variables.collect()),
+        ("Functions", functions.collect()),
+        ("Actions", catalogue().values().map(|spec| entry(spec.name, &action(spec))).collect()),
+        ("Reasons not to act", Reason::ALL.map(|one| entry(one.label(), reason(one))).into()),
         ("Diagnostics", problems.collect()),
     ]
 }
@@ -45,13 +66,19 @@ pub(super) fn explain(wanted: Option<&str>, out: &mut Out) -> Result<(), Failed>
         return Ok(());
     };
     let entries = || parts.iter().flat_map(|(_, entries)| entries);
-    let Some((name, text)) = entries().find(|(name, _)| name.eq_ignore_ascii_case(wanted)) else {
-        let help = near(wanted, entries().map(|(name, _)| *name));
+    // a key may be one of responses and of playbooks, and be the same in both
+    let mut found: Vec<_> =
+        entries().filter(|(name, _)| name.eq_ignore_ascii_case(wanted)).collect();
+    found.dedup();
+    if found.is_empty() {
+        let help = near(wanted, entries().map(|(name, _)| name.as_str()));
         let help = help
             .map_or("`quorate explain` lists all".into(), |name| format!("did you mean `{name}`?"));
-        return Err(Failed::No(format!("{wanted} is no diagnostic, reason or action: {help}")));
-    };
-    out.line(format!("{name}: {text}"));
+        return Err(Failed::No(format!("nothing is called {wanted}: {help}")));
+    }
+    for (name, text) in found {
+        out.line(format!("{name}: {text}"));
+    }
     Ok(())
 }
 

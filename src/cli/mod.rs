@@ -23,6 +23,7 @@ mod local;
 mod out;
 mod rbac;
 pub mod render;
+mod schema;
 mod store;
 mod story;
 mod trial;
@@ -102,6 +103,10 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         Verb::Simulate(simulate) => trial::simulate(&simulate, out),
         Verb::Backtest(backtest) => trial::backtest(&backtest, out),
         Verb::Explain { name } => explain::explain(name.as_deref(), out),
+        Verb::Schema(asked) => {
+            schema::schema(&asked, out);
+            Ok(())
+        }
         Verb::Audit(audit) => audit::audit(&audit, out),
         Verb::Man { folder } => clap_mangen::generate_to(Cli::command(), &folder)
             .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),

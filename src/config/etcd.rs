@@ -28,12 +28,14 @@ use crate::domain::{
 };
 
 /// Revisions per second: no etcd writes more than the upper bound.
-const RATE: std::ops::RangeInclusive<i64> = 1..=1_000_000;
+pub(super) const RATE: std::ops::RangeInclusive<i64> = 1..=1_000_000;
 /// How long a backup may be kept: an hour at least, ten years at most.
-const AGE: std::ops::RangeInclusive<Duration> =
+pub(super) const AGE: std::ops::RangeInclusive<Duration> =
     Duration::from_hours(1)..=Duration::from_hours(24 * 3650);
+/// Backups of one member.
+pub(super) const KEEP: std::ops::RangeInclusive<u32> = 1..=1000;
 /// Risks that can be accepted by name.
-const ALLOW: &[&str] = &["restore_without_bump", "force_new_cluster_below_fix"];
+pub(super) const ALLOW: &[&str] = &["restore_without_bump", "force_new_cluster_below_fix"];
 
 /// What may be given for all members or for one.
 #[derive(Clone, Copy, Default)]
@@ -308,7 +310,7 @@ fn backups(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Back
     let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return backups };
     let dir = fields.get("dir").and_then(|node| host_path(node, "", sink));
     let min_free = fields.get("min_free").and_then(|node| factor(node, sink));
-    let keep = fields.get("keep").and_then(|node| count(node, &(1..=1000), sink));
+    let keep = fields.get("keep").and_then(|node| count(node, &KEEP, sink));
     backups.max_age = fields.get("max_age").and_then(|node| duration(node, &AGE, sink));
     fields.finish(sink);
     backups.keep = keep.map_or(backups.keep, |keep| keep as usize);

@@ -43,10 +43,12 @@ pub(super) fn names(paths: &[PathBuf]) -> (Vec<PathBuf>, Vec<Diagnostic>) {
     (names, problems)
 }
 
-/// The files in these folders that are neither YAML nor for people to read.
+/// The files in these folders that are neither YAML nor for people or their editors to read.
 pub(super) fn others(paths: &[PathBuf]) -> Vec<PathBuf> {
-    let is_other =
-        |path: &Path| !is_yaml(path) && path.extension().is_none_or(|ending| ending != "md");
+    let is_other = |path: &Path| {
+        let name = path.as_os_str().as_encoded_bytes();
+        !is_yaml(path) && !name.ends_with(b".md") && !name.ends_with(b".schema.json")
+    };
     let mut names = Vec::new();
     for folder in paths.iter().filter(|path| path.is_dir()) {
         walk(folder, &is_other, &mut names).unwrap_or_default(); // told where the others are read

@@ -36,10 +36,10 @@ const OPTIONS: &[&str] = &[
     "-oLogLevel=ERROR",
 ];
 /// Where the package puts the program.
-const PROGRAM: &str = "/usr/bin/quorate";
+pub(super) const PROGRAM: &str = "/usr/bin/quorate";
 
 /// Where `deploy/kubernetes/agent` puts its pods.
-const AGENTS: &str = "quorate-agent";
+pub(super) const AGENTS: &str = "quorate-agent";
 
 /// How ssh is called for all hosts of a cluster.
 #[derive(Debug, Default)]

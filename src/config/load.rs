@@ -13,24 +13,32 @@ use super::{
     notify,
     shared::Shared,
 };
-use crate::domain::rules::{
-    codes,
-    diagnostic::Diagnostic,
-    has_errors,
-    response::Role,
-    yaml::{
-        Node,
-        read::{Bounds, Fields, Sink, count, duration, list, text, word},
+use crate::domain::{
+    base::time::DURATION_MAX,
+    rules::{
+        codes,
+        diagnostic::Diagnostic,
+        has_errors,
+        response::Role,
+        yaml::{
+            Node,
+            read::{Bounds, Fields, Sink, count, duration, list, text, word},
+        },
     },
 };
 
 #[cfg(test)]
 mod tests;
 
-const EVERY: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_mins(5);
-const PROBE: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_mins(1);
-const RETENTION: Bounds<Duration> = Duration::from_hours(1)..=Duration::from_hours(3660 * 24);
-const GRACE: Bounds<Duration> = Duration::ZERO..=Duration::from_mins(10);
+pub(super) const EVERY: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_mins(5);
+pub(super) const PROBE: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_mins(1);
+pub(super) const RETENTION: Bounds<Duration> = Duration::from_hours(1)..=DURATION_MAX;
+pub(super) const GRACE: Bounds<Duration> = Duration::ZERO..=Duration::from_mins(10);
+pub(super) const RUNS: Bounds<u32> = 1..=1000;
+pub(super) const LOOKS: Bounds<u32> = 1..=10_000;
+/// 256 MiB: more alerts than a responder of one machine is made for.
+pub(super) const BODY: Bounds<u64> = (1 << 10)..=(256 << 20);
+pub(super) const BODIES: Bounds<u64> = (1 << 10)..=(4 << 30);
 
 /// A configuration that was read, with the files of clusters that it names.
 #[derive(Debug)]
@@ -124,7 +132,7 @@ fn read<'t>(
     if let Some(node) = fields.get("runs")
         && let Some(mut inner) = Fields::of(node, sink)
     {
-        let concurrent = inner.get("concurrent").and_then(|node| count(node, &(1..=1000), sink));
+        let concurrent = inner.get("concurrent").and_then(|node| count(node, &RUNS, sink));
         config.runs_concurrent = concurrent.unwrap_or(config.runs_concurrent);
         inner.finish(sink);
     }
@@ -202,12 +210,10 @@ fn store(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::p
 fn webhook(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sink<'_>) -> bool {
     let Some(mut fields) = Fields::of(node, sink) else { return false };
     let auth = fields.get("auth");
-    // 256 MiB: more alerts than a responder of one machine is made for.
-    let bounds = (1 << 10)..=(256 << 20);
-    let max_body = fields.get("max_body").and_then(|node| size(node, &bounds, sink));
+    let max_body = fields.get("max_body").and_then(|node| size(node, &BODY, sink));
     let max_body = max_body.unwrap_or(config.webhook.max_body);
     let bodies = fields.get("bodies_max");
-    let bodies_max = bodies.and_then(|node| size(node, &((1 << 10)..=(4 << 30)), sink));
+    let bodies_max = bodies.and_then(|node| size(node, &BODIES, sink));
     if let (Some(node), Some(bodies_max)) = (bodies, bodies_max)
         && bodies_max < max_body
     {
@@ -252,7 +258,7 @@ fn poll(node: &Node, poll: &mut Poll, sink: &mut Sink<'_>) {
     let Some(mut fields) = Fields::of(node, sink) else { return };
     let every = fields.get("every").and_then(|node| duration(node, &EVERY, sink));
     let timeout = fields.get("timeout").and_then(|node| duration(node, &PROBE, sink));
-    let concurrent = fields.get("concurrent").and_then(|node| count(node, &(1..=10_000), sink));
+    let concurrent = fields.get("concurrent").and_then(|node| count(node, &LOOKS, sink));
     fields.finish(sink);
     poll.every = every.unwrap_or(poll.every);
     poll.timeout = timeout.unwrap_or(poll.timeout);

@@ -9,7 +9,7 @@ use crate::{
     targets::notify::Channel,
 };
 
-const PAGER_DUTY: &str = "https://events.pagerduty.com";
+pub(super) const PAGER_DUTY: &str = "https://events.pagerduty.com";
 
 pub(super) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Vec<Channel>> {
     let mut fields = Fields::of(node, sink)?;

@@ -20,9 +20,14 @@ async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for(
         said(&["explain"], &[]).await.stdout == written,
         "run `quorate explain >rules/README.md`"
     );
-    for (id, part) in
-        [("q217", "takes it back"), ("loss_budget", "approve"), ("etcd.restore", "`snapshot`")]
-    {
+    for (id, part) in [
+        ("q217", "takes it back"),
+        ("loss_budget", "approve"),
+        ("etcd.restore", "`snapshot`"),
+        ("spec.grace.samples", "2 to 1000"),
+        ("etcd.verdict", "leaderless_alive"),
+        ("quorum", "majority"),
+    ] {
         assert!(said(&["explain", id], &[]).await.stdout.contains(part), "{id}");
     }
     let wrong = said(&["explain", "etcd.restor"], &[]).await;

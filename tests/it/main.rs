@@ -15,6 +15,7 @@ mod pages;
 mod question;
 mod reload;
 mod roles;
+mod schemas;
 mod senders;
 mod serve;
 mod store;

@@ -10,6 +10,8 @@ pub mod diagnostic;
 pub mod document;
 pub mod entry;
 pub mod expr;
+pub mod form;
+pub mod glossary;
 mod loader;
 pub mod output;
 pub mod playbook;

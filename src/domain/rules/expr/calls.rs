@@ -32,6 +32,11 @@ const METHODS: [&str; 11] = [
 /// Names written `hosts.name(…)`.
 const HOST_METHODS: [HostOf; 2] = [HostOf::Node, HostOf::Member];
 
+/// Every name that can be called, in whichever way.
+pub fn callable() -> impl Iterator<Item = &'static str> {
+    FUNCTIONS.into_iter().chain(METHODS).chain(HOST_METHODS.map(HostOf::method))
+}
+
 impl Checker<'_> {
     pub(super) fn call(
         &mut self,

@@ -33,6 +33,7 @@ use std::{fmt, ops::Range, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 pub use self::{
+    calls::callable,
     near::near,
     template::Template,
     trace::Trace,

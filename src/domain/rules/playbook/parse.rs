@@ -26,6 +26,7 @@ use crate::domain::{
 
 pub mod call;
 mod control;
+pub mod grammar;
 mod laws;
 mod params;
 mod scope;

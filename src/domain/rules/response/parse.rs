@@ -26,6 +26,7 @@ use crate::domain::{
     },
 };
 
+pub mod grammar;
 mod guards;
 
 /// Everything up to a week: what is longer is a mistyped unit.

@@ -359,6 +359,14 @@ impl Names {
             && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == joint)
     }
 
+    /// The same as a pattern, for schemas.
+    pub fn pattern(self) -> &'static str {
+        match self {
+            Self::Snake => "^[a-z][a-z0-9_]{0,62}$",
+            Self::Kebab => "^[a-z][a-z0-9-]{0,62}$",
+        }
+    }
+
     /// Reports a name that does not fit.
     pub fn check(self, name: &str, span: &Range<usize>, sink: &mut Sink<'_>) -> bool {
         let fits = self.fits(name);

@@ -16,13 +16,15 @@ use crate::domain::rules::{
 /// Loops inside each other: two are enough for members of zones.
 pub(super) const LOOPS_MAX: usize = 2;
 /// Items worked on at once: more than members of the largest cluster helps nobody.
-const AT_ONCE: Bounds<u32> = 1..=16;
+pub(super) const AT_ONCE: Bounds<u32> = 1..=16;
 /// How long a condition must hold: none by default.
-const FOR: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+pub(super) const FOR: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// Between two looks: a look asks every member, so never more often than ten times a second.
-const POLL: Bounds<Duration> = Duration::from_millis(100)..=Duration::from_mins(5);
+pub(super) const POLL: Bounds<Duration> = Duration::from_millis(100)..=Duration::from_mins(5);
 /// Between two looks where the step does not say.
-const POLL_DEFAULT: Duration = Duration::from_secs(1);
+pub(super) const POLL_DEFAULT: Duration = Duration::from_secs(1);
+/// What a question can show.
+pub(super) const SHOWN: [&str; 3] = ["evidence", "loss", "commands"];
 
 impl Parser<'_, '_> {
     /// The loop, and what it gives.
@@ -198,15 +200,14 @@ impl Parser<'_, '_> {
     }
 
     pub(super) fn approve(&mut self, node: &Node, around: Around) -> Option<StepKind> {
-        let words = ["evidence", "loss", "commands"];
         let all = [Show::Evidence, Show::Loss, Show::Commands];
         let mut fields = Fields::of(node, self.sink)?;
         let shown = fields.need("show", self.sink);
         fields.finish(self.sink);
         let mut show = Vec::new();
         for item in list(shown?, self.sink)? {
-            let got = word(item, &words, self.sink);
-            let found = words.iter().zip(all).find(|(word, _)| Some(**word) == got);
+            let got = word(item, &SHOWN, self.sink);
+            let found = SHOWN.iter().zip(all).find(|(word, _)| Some(**word) == got);
             show.extend(found.map(|(_, kind)| kind));
         }
         self.question(&node.span, around);

@@ -26,9 +26,9 @@ use crate::domain::rules::{
 pub(super) const CONTROL: &[&str] = &["foreach", "wait", "expect", "record", "approve", "call"];
 
 /// Tries of one step: at the shortest useful delay of 500 ms a thousand take 8 minutes.
-const ATTEMPTS: Bounds<u32> = 1..=1000;
+pub(super) const ATTEMPTS: Bounds<u32> = 1..=1000;
 /// Between two tries.
-const DELAY: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
+pub(super) const DELAY: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(1);
 /// How long `expect` reads an unknown again where the step does not say.
 const EXPECT_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -13,15 +13,15 @@ use crate::domain::rules::{
 };
 
 /// A factor below 1 would shorten the wait after each failure.
-const FACTOR: Bounds<f64> = 1.0..=10.0;
-const JITTER: Bounds<f64> = 0.0..=1.0;
+pub(super) const FACTOR: Bounds<f64> = 1.0..=10.0;
+pub(super) const JITTER: Bounds<f64> = 0.0..=1.0;
 /// The first wait: below a second it is no wait.
-const INITIAL: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
-const ATTEMPTS: Bounds<u32> = 1..=100;
+pub(super) const INITIAL: Bounds<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+pub(super) const ATTEMPTS: Bounds<u32> = 1..=100;
 /// More nodes than any cluster has.
-const NODES: Bounds<u32> = 0..=100_000;
+pub(super) const NODES: Bounds<u32> = 0..=100_000;
 /// The window attempts are counted in.
-const WINDOW: Bounds<Duration> = Duration::from_mins(1)..=Duration::from_hours(30 * 24);
+pub(super) const WINDOW: Bounds<Duration> = Duration::from_mins(1)..=Duration::from_hours(30 * 24);
 
 pub(super) fn read(node: &Node, sink: &mut Sink<'_>) -> Option<Guards> {
     let mut fields = Fields::of(node, sink)?;

@@ -1,0 +1,196 @@
+//! The keys of a cluster's entry, and what each means.
+
+use super::values::{ADDRESS, FILE, HOST_PATH, LABEL, NAME, NAMES, UNIT, URL, WORD};
+use crate::{
+    config::{cluster, etcd, hosts, schedule},
+    domain::{
+        inventory::{Backups, Mode},
+        rules::{
+            form::{Form, Key, key, need, one_of},
+            vocabulary::LAYOUTS,
+            yaml::read::Names,
+        },
+    },
+};
+
+pub(super) fn parts() -> Vec<(&'static str, Form)> {
+    vec![
+        ("cluster", Form::Keys(entry())),
+        ("host", Form::Keys(host())),
+        ("etcd", Form::Keys(etcd())),
+        ("member", Form::Keys(member())),
+        ("service", Form::Keys(service())),
+        ("args", args()),
+        ("endpoint", Form::Keys(endpoint())),
+    ]
+}
+
+#[rustfmt::skip]
+fn entry() -> Vec<Key> {
+    let budget = vec![
+        one_of("window", Form::Duration(cluster::WINDOW), "What clients wrote in so long a time."),
+        one_of("revisions", Form::Int(0..=i64::MAX), "So many revisions, by the upper bound; needs `etcd.write_rate_max`."),
+    ];
+    let ssh = vec![
+        key("user", WORD, "Who logs in."),
+        key("key_file", FILE, "The only key that is offered."),
+        key("known_hosts_file", FILE, "The hosts' keys; a host that is not in it is refused."),
+        key("config_file", FILE, "A configuration of ssh, in the place of the user's."),
+    ];
+    let mut kubernetes = way();
+    kubernetes.extend([
+        key("management", Form::Keys(way()), "The cluster from which Cluster API and Argo CD manage this one, where that is another."),
+        key("services", services(), "Units and static pods of all hosts, where `kubelet`, `runtime`, `api_server`, `controller_manager` and `scheduler` are not as kubeadm has them."),
+    ]);
+    vec![
+        need("name", Form::name(Names::Kebab), "What it is called; unique."),
+        key("match", Form::MATCHERS, "Which alerts are about it. Required where there are several clusters."),
+        key("labels", Form::map(Form::TEXT), "Your own, as `cluster.labels` in expressions."),
+        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only tells; `propose` asks before the first change; `auto` repairs by itself, within `loss_budget`.").or(Mode::Propose.label()),
+        key("loss_budget", Form::Keys(budget), "What `auto` may lose unasked; without it a person is asked."),
+        need("etcd", Form::Part("etcd"), "Its etcd."),
+        key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "Its machines, by name. Required, save with layout `statefulset`, which has none."),
+        key("ssh", Form::Keys(ssh), "How hosts with `transport: ssh` are reached."),
+        key("agent", Form::words(&["installed", "push"]), "Whether quorate is on those hosts, or copies itself there.").or("installed"),
+        key("kubernetes", Form::Keys(kubernetes), "What leads to its API: `kubeconfig` or `in_cluster`. With layout `statefulset` it is required, and is the cluster that runs the pods."),
+        key("prometheus", Form::Part("endpoint"), "Its Prometheus."),
+        key("alertmanager", Form::Part("endpoint"), "Its Alertmanager, which is asked what fires and what is silenced."),
+        key("schedule", Form::named(Names::Kebab, Form::Duration(schedule::EVERY)), "Playbooks that are run unasked, with the time between two runs; none may change the cluster."),
+    ]
+}
+
+#[rustfmt::skip]
+fn way() -> Vec<Key> {
+    vec![
+        key("kubeconfig", FILE, "A kubeconfig that leads there."),
+        key("context", Form::TEXT, "Which of its contexts; required where it has several."),
+        key("in_cluster", Form::Bool, "Whether quorate runs in a pod there, and uses its service account.").or(false),
+    ]
+}
+
+fn services() -> Form {
+    Form::named(Names::Snake, Form::Either(vec![UNIT, HOST_PATH]))
+}
+
+/// The absolute path of a program, and its words.
+fn command() -> Form {
+    Form::some(Form::TEXT)
+}
+
+#[rustfmt::skip]
+fn host() -> Vec<Key> {
+    let pod = vec![
+        key("namespace", Form::TEXT, "Where the agents' pods are.").or(hosts::AGENTS),
+        key("node", Form::TEXT, "The node's name, where it is not the host's."),
+    ];
+    let transport = Form::Either(vec![
+        Form::words(&["local", "ssh"]),
+        Form::Keys(vec![need("command", command(), "Starts `quorate agent` there: the absolute path of a program of this machine, and its words.")]),
+        Form::Keys(vec![need("pod", Form::Keys(pod), "Through the API server into a pod of `deploy/kubernetes/agent`; needs `kubernetes`.")]),
+    ]);
+    vec![
+        need("transport", transport, "How quorate gets there; `local` is the machine that it runs on."),
+        key("address", WORD, "Its address or name. Required for ssh, and of a control plane."),
+        key("become", Form::list(WORD), "Over ssh, what stands before the agent's command, as `[sudo, -n]`."),
+        key("path", WORD, "Over ssh, where quorate is there.").or(hosts::PROGRAM),
+        key("zone", Form::TEXT, "The zone that it is in."),
+        key("provider_id", Form::TEXT, "What its node has as `spec.providerID`."),
+        key("control_plane", Form::Bool, "Whether an API server runs there; it is asked at `address`.").or(false),
+        key("services", services(), "Its own units and static pods, by the names that playbooks use; they go before `kubernetes.services`."),
+    ]
+}
+
+#[rustfmt::skip]
+fn etcd() -> Vec<Key> {
+    let tls = vec![
+        need("ca_file", FILE, "Who signed the members' certificates."),
+        key("cert_file", FILE, "quorate's own certificate; it goes with `key_file`."),
+        key("key_file", FILE, "Its key."),
+    ];
+    let auth = vec![
+        need("username", Form::TEXT, "A user of etcd."),
+        need("password_file", FILE, "Holds the password."),
+    ];
+    let tools = vec![
+        key("etcdutl", HOST_PATH, "Restores snapshots. Without it `/usr/bin/etcdutl`; in a stateful set `/usr/local/bin/etcdutl`."),
+        key("etcd", HOST_PATH, "Runs copies of the data. Without it `/usr/bin/etcd`; in a stateful set `/usr/local/bin/etcd`."),
+    ];
+    let usual = Backups::at("");
+    let backups = vec![
+        key("dir", HOST_PATH, "Their folder. Without it `/var/backups/etcd`; in a stateful set `.quorate/copies` in `data_dir`."),
+        key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free space that a repair needs there, in sizes of the data.").or(format!("{}x", usual.min_free_factor)),
+        key("keep", Form::count(etcd::KEEP), "How many backups of a member stay.").or(usual.keep),
+        key("max_age", Form::Duration(etcd::AGE), "A backup that is older goes, unless it is the newest."),
+    ];
+    vec![
+        need("layout", Form::words(LAYOUTS), "How the members run; the `service` of each has to be of that kind."),
+        need("members", Form::some(Form::Part("member")), "All of them."),
+        key("data_dir", HOST_PATH, "The data directory of members that name none; `${member}` is the member's name."),
+        key("wal_dir", HOST_PATH, "Their WAL directory, where it is not in `data_dir`."),
+        key("service", Form::Part("service"), "Who starts and stops members that name none."),
+        key("args", Form::Part("args"), "How a start gets other arguments: `command` appends them to `start`; a unit gets them by `drop_in`, its default, or by a file. Not for pods."),
+        key("tls", Form::Keys(tls), "What quorate trusts, and shows to the members."),
+        key("auth", Form::Keys(auth), "Where etcd knows its users by password."),
+        key("tools", Form::Keys(tools), "Programs on the members' hosts."),
+        key("backups", Form::Keys(backups), "Snapshots and copies, on each member's own host."),
+        key("write_rate_max", Form::Int(etcd::RATE), "Revisions a second that clients can write at most; it bounds a loss in revisions."),
+        key("allow", Form::list(Form::words(etcd::ALLOW)), "Risks that you accept: a restore by an `etcdutl` that cannot raise the revision; `--force-new-cluster` by an etcd that is known to harm its result."),
+        key("scratch_ports", Form::Anything, "Has no effect: leave it out."),
+    ]
+}
+
+#[rustfmt::skip]
+fn member() -> Vec<Key> {
+    vec![
+        need("name", NAME, "As etcd's `--name`; in a stateful set, that of its pod."),
+        need("client", ADDRESS, "Where clients reach it."),
+        need("peer", ADDRESS, "Where the others reach it; it is found by this in etcd's list."),
+        key("metrics", ADDRESS, "Its listener for metrics, where it has one."),
+        key("host", NAME, "One of the cluster's `hosts`. Required, save in a stateful set."),
+        key("data_dir", HOST_PATH, "In the place of `etcd.data_dir`; one of the two is required."),
+        key("wal_dir", HOST_PATH, "In the place of `etcd.wal_dir`."),
+        key("service", Form::Part("service"), "In the place of `etcd.service`; one of the two is required."),
+        key("args", Form::Part("args"), "In the place of `etcd.args`."),
+    ]
+}
+
+#[rustfmt::skip]
+fn service() -> Vec<Key> {
+    let commands = vec![
+        need("start", command(), "Starts it; the arguments in force are appended."),
+        need("stop", command(), "Sends SIGTERM, and returns when the process is gone."),
+        need("status", command(), "Prints the pid, or nothing."),
+        key("mask", command(), "Keeps anybody from starting it; it goes with `unmask`."),
+        key("unmask", command(), "Takes `mask` back."),
+        key("is_masked", command(), "Exits 0 where it is masked and 1 where it is not; without it every mask counts as quorate's."),
+    ];
+    let set = vec![
+        need("namespace", LABEL, "Its namespace."),
+        need("name", LABEL, "Its name."),
+        key("container", LABEL, "The container that runs etcd; without it the first."),
+        need("agent_image", Form::TEXT, "quorate's image, for the pods that work on the volumes."),
+    ];
+    vec![
+        one_of("systemd", UNIT, "A unit, as `etcd.service` or `etcd@${member}.service`."),
+        one_of("command", Form::Keys(commands), "Your own commands: each the absolute path of a program and its words, which may hold `${member}`. No shell reads them."),
+        one_of("static_pod", HOST_PATH, "A static pod, by its manifest."),
+        one_of("statefulset", Form::Keys(set), "A pod of a stateful set."),
+    ]
+}
+
+#[rustfmt::skip]
+fn args() -> Form {
+    let files = Form::Keys(vec![
+        one_of("env_file", HOST_PATH, "As variables, beside this file of them, which is not changed."),
+        one_of("config_file", HOST_PATH, "By a copy of this configuration file of etcd."),
+    ]);
+    Form::Either(vec![Form::words(&["drop_in", "command"]), files])
+}
+
+#[rustfmt::skip]
+fn endpoint() -> Vec<Key> {
+    vec![
+        need("url", URL, "Where its API begins."),
+        key("auth", Form::Keys(vec![need("bearer_file", FILE, "Holds a bearer token.")]), "What quorate shows there."),
+    ]
+}
