@@ -261,7 +261,8 @@ pub(crate) enum LogFormat {
 pub(crate) struct Check {
     /// Files and folders, and - for standard input; without any ./rules and ./quorate.yaml.
     pub(crate) paths: Vec<PathBuf>,
-    /// Rule files of Prometheus, or folders of them, to hold the signals of responses against.
+    /// Rule files of Prometheus, or folders of them, to hold the signals of responses against. Its
+    /// configuration may be among them, for its `external_labels`.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     pub(crate) alerts: Vec<PathBuf>,
     /// How problems are printed.

@@ -1,6 +1,7 @@
 //! `quorate check`: every problem of the files.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Read as _},
     path::{Path, PathBuf},
 };
@@ -34,8 +35,8 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
         return Err(Failed::Usage("there is nothing to check here; name files or folders".into()));
     }
     if matches!(format, Format::Full | Format::Concise) {
-        let is_checked = |file: &&String| checked.skipped.iter().all(|(other, _)| other != *file);
-        let files = match checked.files.keys().filter(is_checked).count() {
+        let skipped: BTreeSet<&String> = checked.skipped.iter().map(|(file, _)| file).collect();
+        let files = match checked.files.keys().filter(|file| !skipped.contains(file)).count() {
             1 => "1 file".to_owned(),
             count => format!("{count} files"),
         };
@@ -64,6 +65,6 @@ fn read(check: &Check) -> Result<Checked, Failed> {
         let text = text.map_err(|error| Failed::Usage(format!("standard input: {error}")))?;
         config::check_text("<stdin>", text, &paths, &catalogue())
     };
-    checked.lint(&alerts);
+    checked.lint(&alerts, &catalogue());
     Ok(checked)
 }

@@ -6,17 +6,21 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use super::{
     Loaded, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
     rules_files, schedule,
 };
-use crate::domain::rules::{
-    self, Rules,
-    action::Catalogue,
-    diagnostic::{Diagnostic, Severity},
-    yaml::documents,
+use crate::domain::{
+    inventory::Cluster,
+    rules::{
+        self, Rules,
+        action::Catalogue,
+        diagnostic::{Diagnostic, Severity},
+        yaml::documents,
+    },
 };
 
 #[cfg(test)]
@@ -33,6 +37,8 @@ pub struct Checked {
     pub rules: Rules,
     /// Files that were not checked, and why.
     pub skipped: Vec<(String, &'static str)>,
+    /// The clusters of all configurations; none where some could not be read, for a name may be theirs.
+    pub clusters: Vec<Arc<Cluster>>,
 }
 
 impl Checked {
@@ -50,11 +56,16 @@ impl Checked {
 
     /// Adds what works and is hardly meant. `alerts` are the texts of Prometheus' rule files, which signals are held
     /// against where there are any.
-    pub fn lint(&mut self, alerts: &[(String, String)]) {
-        let known: Vec<_> = alerts.iter().flat_map(|(_, text)| lints::Rule::all_of(text)).collect();
-        let known = (!alerts.is_empty()).then_some(&known[..]);
-        let each =
-            self.files.iter().flat_map(|(name, text)| lints::check(name, text, &self.rules, known));
+    pub fn lint(&mut self, alerts: &[(String, String)], catalogue: &Catalogue) {
+        let mut alerts = (!alerts.is_empty()).then(|| lints::Alerts::read(alerts));
+        self.skipped.extend(alerts.iter_mut().flat_map(|alerts| alerts.skipped.drain(..)));
+        let (clusters, rules) = (&self.clusters, &self.rules);
+        let inventory =
+            (!clusters.is_empty()).then(|| lints::Inventory::of(clusters, rules, catalogue));
+        let plain = if inventory.is_none() { lints::plain(rules) } else { BTreeSet::new() };
+        let each = self.files.iter().filter(|(_, text)| !plain.contains(text.trim())).flat_map(
+            |(name, text)| lints::check(name, text, rules, alerts.as_ref(), inventory.as_ref()),
+        );
         self.found.extend(each);
         self.found
             .sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
@@ -125,6 +136,12 @@ fn check_files(
         loaded.push((real(Path::new(name)), found, files));
     }
     let mut checked = Checked::default();
+    let is_read = |name: &String| {
+        valid.iter().any(|(read, ..)| *read == name) || part_of.contains(&real(Path::new(name)))
+    };
+    if configs.iter().chain(&clusters).all(|(name, _)| is_read(name)) {
+        checked.clusters = valid.iter().flat_map(|(.., clusters)| clusters).cloned().collect();
+    }
     // a file of clusters may look like a configuration of its own
     for (_, problems, files) in loaded.into_iter().filter(|(path, ..)| !part_of.contains(path)) {
         found.extend(problems);
@@ -177,6 +194,11 @@ impl ByContent {
 }
 
 fn content(text: &str) -> Content {
+    // most files are rules, and are not read once more for that
+    let may_be_alerts = text.contains("groups") || text.contains("rule_files");
+    if !may_be_alerts && text.lines().any(|line| line.starts_with("kind:")) {
+        return Content::Rules;
+    }
     let (documents, _) = documents(text);
     let has = |key: &str| documents.iter().any(|document| document.root.get(key).is_some());
     // A text too broken to tell: the keys stand at the start of lines.

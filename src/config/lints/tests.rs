@@ -1,7 +1,10 @@
 //! One small file for each thing that is hardly meant.
 
-use super::{Rule, check};
+use std::fs;
+
+use super::{Alerts, check};
 use crate::{
+    config::check_paths,
     domain::rules::{self, diagnostic::Diagnostic},
     targets::catalogue::catalogue,
 };
@@ -33,8 +36,10 @@ spec:
 fn found(texts: &[&str], alerts: Option<&str>) -> Vec<Diagnostic> {
     let files: Vec<_> =
         (0..).zip(texts).map(|(n, text)| (format!("{n}"), (*text).to_owned())).collect();
-    let ((rules, found), alerts) = (rules::load(&files, &catalogue()), alerts.map(Rule::all_of));
-    let more = files.iter().flat_map(|(name, text)| check(name, text, &rules, alerts.as_deref()));
+    let (rules, found) = rules::load(&files, &catalogue());
+    let alerts = alerts.map(|text| Alerts::read(&[("alerts".to_owned(), text.to_owned())]));
+    let more =
+        files.iter().flat_map(|(name, text)| check(name, text, &rules, alerts.as_ref(), None));
     found.into_iter().chain(more).collect()
 }
 
@@ -57,6 +62,9 @@ fn what_does_nothing_is_told() {
         None,
         &[("Q308", 13)],
     );
+    let rung = |when: &str| RESPONSE.replace("look}", &format!("look, when: '{when}'}}"));
+    assert_found(&[PLAYBOOK, &rung("1 > 2 && ledger.open_loss")], None, &[("Q308", 13)]);
+    assert_found(&[PLAYBOOK, &rung("has(cluster.labels.a)")], None, &[]);
 }
 
 #[test]
@@ -70,6 +78,136 @@ fn signals_are_held_against_the_rules_of_prometheus() {
     with("labels: {severity: '{{ $x }}'}", "for: 10m", &[]);
     with("labels: {severity: warning}", "for: 11m", &[("Q309", 7), ("Q310", 8)]);
     assert_found(&[PLAYBOOK, RESPONSE], Some("groups: []"), &[("Q309", 7), ("Q309", 8)]);
+}
+
+/// What is said of the second signal with these matchers, where its rule is this.
+fn told(matchers: &str, rule: &str) -> Vec<String> {
+    let response = RESPONSE.replace(r#"'{alertname="B"}'"#, matchers);
+    let alerts = format!("groups:\n- rules:\n  - {{alert: A}}\n  - {{alert: B, {rule}}}\n");
+    found(&[PLAYBOOK, &response], Some(&alerts)).iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_matcher_that_the_expression_rules_out_is_told_with_its_label_and_the_rule() {
+    let node = r#"'{alertname="B", node!=""}'"#;
+    for (matchers, rule, wanted) in [
+        (
+            node,
+            "expr: sum by (zone) (up)",
+            Some("`node` that is asked for here: B at alerts:4 has no label"),
+        ),
+        (node, "expr: sum by (node) (up)", None),
+        (node, "expr: sum(up), labels: {node: n1}", None),
+        (node, "expr: up, labels: {node: ''}", Some("has no label `node`")),
+        (node, "expr: sum(up) or up", None),
+        (node, "expr: 'sum(up) default 0'", None),
+        (node, "expr: sum(up)}\n  - {alert: B, expr: up", None),
+        (node, "expr: sum(up)}\n  labels: {node: n1", None),
+        (node, "expr: sum(up)}\nglobal: {external_labels: {node: n1}", None),
+        (node, "expr: sum(up), annotations: &a {node: n1}, labels: *a", None),
+        (r#"'{alertname="B", cluster="a"}'"#, "expr: sum(up)", None),
+        (
+            r#"'{alertname="B", cluster="a"}'"#,
+            r#"expr: 'up{cluster="b"}'"#,
+            Some(r#"has cluster="b""#),
+        ),
+        (r#"'{alertname="B", pod=""}'"#, r#"expr: 'up{pod=~".+"}'"#, Some("other values of `pod`")),
+        (r#"['{alertname="B"}', '{alertname="OfAnotherSet"}']"#, "expr: up", None),
+        (r#"['{alertname="A"}', '{alertname="B", a="b"}']"#, "expr: sum(up)", Some("1:8:33:")),
+        (r#"'{alertname=~"A|B"}'"#, "for: 1h", Some("B at alerts:4 waits for 1h")),
+    ] {
+        let told = told(matchers, rule);
+        assert_eq!(told.len(), wanted.iter().count(), "{matchers} {rule}: {told:?}");
+        assert!(told.iter().zip(wanted).all(|(told, wanted)| told.contains(wanted)), "{told:?}");
+    }
+}
+
+#[test]
+fn a_rule_that_cannot_be_followed_is_named() {
+    let skipped = |text: &str| Alerts::read(&[("f".to_owned(), text.to_owned())]).skipped;
+    let unread = skipped("groups: [{rules: [{alert: A, expr: 'sum('}, {alert: B, expr: up}]}]");
+    assert!(unread.len() == 1 && unread[0].0 == "the expression of A at f:1", "{unread:?}");
+    assert_eq!(skipped("groups: [")[0].0, "some of f");
+}
+
+const CONFIG: &str = r#"clusters:
+  - name: demo
+    alertmanager: {url: "http://127.0.0.1:9093"}
+    hosts: {h1: {transport: local}}
+    etcd:
+      layout: hosts
+      data_dir: /opt/demo
+      members: [{name: m1, client: "http://127.0.0.1:12379", peer: "http://127.0.0.1:12380", host: h1}]
+      service: {command: {start: [/bin/sh], stop: [/bin/sh], status: [/bin/sh], mask: [/bin/sh], unmask: [/bin/sh]}}
+"#;
+
+/// As `quorate check` of these files: each problem with the text that it is about.
+fn checked(texts: &[&str]) -> Vec<(&'static str, String)> {
+    let folder = tempfile::tempdir().unwrap();
+    for (n, text) in texts.iter().enumerate() {
+        fs::write(folder.path().join(format!("{n}.yaml")), text).unwrap();
+    }
+    let mut checked = check_paths(&[folder.path().to_owned()], folder.path(), &catalogue());
+    checked.lint(&[], &catalogue());
+    let shown = |one: &Diagnostic| (one.id, checked.text(&one.file)[one.span.clone()].to_owned());
+    checked.found.iter().map(shown).collect()
+}
+
+#[test]
+fn a_member_or_host_that_no_cluster_has_is_told_wherever_it_is_written() {
+    let called = PLAYBOOK.replace("string, default: a", "member, default: m1");
+    let playbook = r#"apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: own}
+spec:
+  params: {at: {type: host, default: h1}}
+  steps:
+    - {name: a, etcd.log: {member: m1}, when: 'hosts.h1.reachable && hosts[params.at].reachable'}
+    - {name: b, etcd.compare: {members: [m1]}, undo: [{host.run: {host: h1, argv: [/a], changes: nothing}}]}
+    - {name: c, call: {playbook: look, with: {note: m1}}}
+    - {name: d, record: {note: 'm1 ${hosts.of_member("m1")} ${cluster.hosts["h1"].zone}'}}
+  verify: 'etcd.members["m1"].alive || etcd.members["http://a:1"].alive'
+"#;
+    let response = RESPONSE.replace("look}", "look, with: {note: m1}}");
+    assert_eq!(checked(&[CONFIG, &called, playbook, &response]), []);
+    let [playbook, response] =
+        [playbook, &response].map(|it| it.replace("m1", "m9").replace("h1", "h9"));
+    let wanted = [
+        "h9",
+        "m9",
+        "hosts.h9",
+        "m9",
+        "h9",
+        "m9",
+        r#"hosts.of_member("m9")"#,
+        r#"cluster.hosts["h9"]"#,
+        r#"etcd.members["m9"]"#,
+        "m9",
+    ];
+    assert_eq!(
+        checked(&[CONFIG, &called, &playbook, &response]),
+        wanted.map(|it| ("Q311", it.to_owned()))
+    );
+    assert_eq!(checked(&[&called, &playbook, &response]), [], "no inventory is checked along");
+    let other = CONFIG.replace("m1", "m9").replace("h1", "h9");
+    assert_eq!(checked(&[CONFIG, &other, &called, &playbook, &response]), [], "another has them");
+    let broken = checked(&[CONFIG, &format!("{other}lisen: a\n"), &called, &playbook]);
+    assert_eq!(broken, [("Q101", "lisen".to_owned())], "one that cannot be read may have them");
+}
+
+#[test]
+fn a_playbook_is_read_again_where_there_is_something_to_say_of_it() {
+    let unused = PLAYBOOK.replace("${params.note}", "a");
+    assert_eq!(checked(&[&unused]), [("Q222", "note".to_owned())]);
+}
+
+#[test]
+fn a_program_that_a_local_member_cannot_run_is_told() {
+    for path in ["/nowhere/${member}", "/etc/passwd", "/etc"] {
+        let config = CONFIG.replace("stop: [/bin/sh]", &format!("stop: ['{path}', a]"));
+        assert_eq!(checked(&[&config]), [("Q419", format!("'{path}'"))]);
+        assert_eq!(checked(&[&config.replace("local", "ssh, address: a")]), []);
+    }
 }
 
 #[test]
@@ -109,7 +247,7 @@ fn a_file_that_is_no_yaml_is_one_problem_and_its_cure_is_named() {
 #[test]
 fn a_cluster_without_an_alertmanager_is_told_what_it_lacks() {
     let ids = |text| {
-        check("a", text, &rules::Rules::default(), None)
+        check("a", text, &rules::Rules::default(), None, None)
             .iter()
             .map(|one| one.id)
             .collect::<Vec<_>>()

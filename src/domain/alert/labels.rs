@@ -218,6 +218,20 @@ impl Matchers {
         })
     }
 
+    /// The labels that are asked about.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().map(|matcher| matcher.name.as_str())
+    }
+
+    /// The one value that a label must have, also where that is the empty one.
+    pub fn wanted(&self, name: &str) -> Option<&str> {
+        let mut own = self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
+        own.find_map(|matcher| match &matcher.test {
+            Test::Equal(value) => Some(value.as_str()),
+            Test::Pattern(_) => None,
+        })
+    }
+
     /// Matchers that no label set satisfies.
     pub fn none() -> Self {
         let never = "{__name__=\"\", __name__!=\"\"}";

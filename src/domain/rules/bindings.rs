@@ -52,8 +52,8 @@ impl Variables for Bindings {
 
 /// The entry and the parameters, and whether anything else was asked for.
 struct Given<'p> {
-    cluster: &'p Value,
-    params: &'p Value,
+    cluster: Option<&'p Value>,
+    params: Option<&'p Value>,
     more: Cell<bool>,
 }
 
@@ -62,15 +62,20 @@ impl Given<'_> {
         self.more.set(true);
         None
     }
+
+    fn rules_out(&self, when: &Expr) -> bool {
+        when.truth(self) == Ok(false) && !self.more.get()
+    }
 }
 
 impl Variables for Given<'_> {
     fn root(&self, name: &str) -> Option<Value> {
-        match name {
-            "params" => Some(self.params.clone()),
-            "cluster" => Some(self.cluster.clone()),
-            _ => self.unknown(),
-        }
+        let given = match name {
+            "params" => self.params,
+            "cluster" => self.cluster,
+            _ => None,
+        };
+        given.cloned().or_else(|| self.unknown())
     }
 
     fn host_of(&self, _: HostOf, _: &str) -> Option<Value> {
@@ -85,8 +90,12 @@ impl Variables for Given<'_> {
 
 /// Whether the cluster's entry and parameters alone make a condition false, whatever else will be.
 pub fn rule_out(cluster: &Value, params: &Value, when: &Expr) -> bool {
-    let given = Given { cluster, params, more: Cell::new(false) };
-    when.truth(&given) == Ok(false) && !given.more.get()
+    Given { cluster: Some(cluster), params: Some(params), more: Cell::new(false) }.rules_out(when)
+}
+
+/// Whether a condition is false before it has asked for anything, as `false && …` is.
+pub fn is_never(when: &Expr) -> bool {
+    Given { cluster: None, params: None, more: Cell::new(false) }.rules_out(when)
 }
 
 /// `cluster`: the inventory entry.

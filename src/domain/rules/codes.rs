@@ -80,6 +80,7 @@ codes! {
     DEAD_RUNG "Q308" Warning "A rung whose condition is never true.";
     DEAD_SIGNAL "Q309" Warning "A signal that no rule of the given Prometheus files can produce.";
     LATE_SIGNAL "Q310" Warning "An alert that waits for longer than its response remembers the others.";
+    UNKNOWN_NAME "Q311" Warning "A member or host that no cluster of the configuration has.";
     // The configuration.
     UNKNOWN_HOST "Q401" Error "A member's host is not among the cluster's hosts.";
     NOT_UNIQUE "Q402" Error "A name or URL is used twice.";
@@ -98,6 +99,7 @@ codes! {
     BAD_KUBECONFIG "Q416" Error "A kubeconfig that leads to no cluster.";
     LOOKS_TOO_SLOW "Q417" Warning "A look may take longer than a response lets pass between two.";
     NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
+    NO_PROGRAM "Q419" Warning "The service of a member on this machine names a program that cannot be run.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or which expects nothing.";

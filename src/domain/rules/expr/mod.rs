@@ -14,6 +14,7 @@ mod calls;
 mod check;
 mod eval;
 mod lex;
+mod named;
 mod near;
 mod ops;
 mod parse;
@@ -34,6 +35,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     calls::callable,
+    named::{Named, named_in_expression, named_in_template},
     near::near,
     template::Template,
     trace::Trace,

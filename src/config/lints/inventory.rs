@@ -1,0 +1,175 @@
+//! What is held against the inventory: members and hosts that rules name, and programs of this machine.
+//!
+//! Rules serve all clusters, so a name is known where any cluster has it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    ops::Range,
+    os::unix::fs::PermissionsExt,
+    sync::Arc,
+};
+
+use super::nodes::{items, one_or_all, pairs};
+use crate::domain::{
+    inventory::{Cluster, Transport},
+    rules::{
+        Rules,
+        action::{ArgType, Catalogue},
+        codes,
+        expr::{Named, named_in_expression, named_in_template, near},
+        playbook::params::ParamType,
+        yaml::{Kind, Node, locate, read::Sink},
+    },
+};
+
+/// Keys that hold an expression; any other text may hold some in `${…}`.
+const EXPRESSIONS: [&str; 6] = ["when", "until", "that", "in", "confirm", "verify"];
+
+/// All clusters of the configurations that are checked.
+#[derive(Debug)]
+pub(in crate::config) struct Inventory<'i> {
+    clusters: BTreeMap<&'i str, &'i Cluster>,
+    members: BTreeSet<&'i str>,
+    hosts: BTreeSet<&'i str>,
+    rules: &'i Rules,
+    catalogue: &'i Catalogue,
+}
+
+impl<'i> Inventory<'i> {
+    pub(in crate::config) fn of(
+        all: &'i [Arc<Cluster>],
+        rules: &'i Rules,
+        catalogue: &'i Catalogue,
+    ) -> Self {
+        let members = all.iter().flat_map(|cluster| &cluster.etcd.members);
+        let hosts = all.iter().flat_map(|cluster| cluster.hosts.iter());
+        Self {
+            clusters: all.iter().map(|cluster| (cluster.name.as_str(), &**cluster)).collect(),
+            members: members.map(|member| member.name.as_str()).collect(),
+            hosts: hosts.map(|(name, _)| name.as_str()).collect(),
+            rules,
+            catalogue,
+        }
+    }
+
+    /// Tells the names in the spec of a response or playbook that no cluster has.
+    pub(super) fn check_rules(&self, spec: &Node, sink: &mut Sink<'_>) {
+        for (_, param) in pairs(spec.get("params")) {
+            let ty = param.get("type").and_then(Node::as_str).and_then(ParamType::parse);
+            self.written(ty.and_then(of_param), param.get("default"), sink);
+        }
+        self.walk("", spec, sink);
+    }
+
+    fn walk(&self, key: &str, node: &Node, sink: &mut Sink<'_>) {
+        match &node.kind {
+            Kind::Scalar(..) => {
+                let find = if EXPRESSIONS.contains(&key) {
+                    named_in_expression
+                } else {
+                    named_in_template
+                };
+                for (kind, name, span) in node.as_str().map(find).unwrap_or_default() {
+                    self.tell(kind, &name, &locate(sink.text(), node, &span), sink);
+                }
+            }
+            Kind::Seq(items) => items.iter().for_each(|item| self.walk("", item, sink)),
+            Kind::Map(pairs) => {
+                for arg in self.catalogue.get(key).iter().flat_map(|row| &row.args) {
+                    self.written(of_argument(&arg.ty), node.get(arg.name), sink);
+                }
+                // a rung, or a call
+                let called =
+                    node.get("playbook").and_then(|name| self.rules.playbooks.get(name.as_str()?));
+                for param in called.iter().flat_map(|playbook| &playbook.params) {
+                    let given = node.get("with").and_then(|with| with.get(&param.name));
+                    self.written(of_param(param.ty), given, sink);
+                }
+                for (key, value) in pairs {
+                    self.walk(&key.name, value, sink);
+                }
+            }
+        }
+    }
+
+    /// A name, or a list of them, as far as it is written out. An empty one stands for none.
+    fn written(&self, kind: Option<Named>, node: Option<&Node>, sink: &mut Sink<'_>) {
+        let (Some(kind), Some(node)) = (kind, node) else { return };
+        for item in one_or_all(node) {
+            if let Some(name) = item.as_str().filter(|it| !it.is_empty() && !it.contains("${")) {
+                self.tell(kind, name, &item.span, sink);
+            }
+        }
+    }
+
+    fn tell(&self, kind: Named, name: &str, span: &Range<usize>, sink: &mut Sink<'_>) {
+        let (noun, known) = match kind {
+            Named::Member => ("member", &self.members),
+            Named::Host => ("host", &self.hosts),
+        };
+        // a voter that the inventory does not know is called by its peer URL
+        if known.contains(name) || name.contains("://") {
+            return;
+        }
+        let help = near(name, known.iter().copied()).map_or_else(
+            || "name it as the configuration does, or by a parameter".to_owned(),
+            |near| format!("did you mean `{near}`?"),
+        );
+        let message = format!("no cluster of the configuration has a {noun} `{name}`");
+        sink.add_help(&codes::UNKNOWN_NAME, span, message, help);
+    }
+
+    /// Tells the programs that the services of a cluster's local members name in vain.
+    pub(super) fn check_programs(&self, entry: &Node, sink: &mut Sink<'_>) {
+        let cluster = entry.get("name").and_then(|name| self.clusters.get(name.as_str()?));
+        let (Some(cluster), Some(etcd)) = (cluster, entry.get("etcd")) else { return };
+        for (member, node) in cluster.etcd.members.iter().zip(items(etcd.get("members"))) {
+            let is_here =
+                cluster.hosts.get(&member.host).is_some_and(|it| it.transport == Transport::Local);
+            let service = node.get("service").or(etcd.get("service")).filter(|_| is_here);
+            for (_, words) in pairs(service.and_then(|service| service.get("command"))) {
+                let Some(first) = items(Some(words)).first() else { continue };
+                let path =
+                    first.as_str().unwrap_or_default().replace("${member}", member.name.as_str());
+                if let Some(why) = why_not_run(&path) {
+                    let help = "its host says `transport: local`: install it on the machine that quorate runs on, or mend the path";
+                    sink.add_help(
+                        &codes::NO_PROGRAM,
+                        &first.span,
+                        format!("the program {path} {why}"),
+                        help,
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Nothing is said of one that this user may not look at: the server may.
+fn why_not_run(path: &str) -> Option<&'static str> {
+    match fs::metadata(path) {
+        Ok(meta) if !meta.is_file() => Some("is not a file"),
+        Ok(meta) => (meta.permissions().mode() & 0o111 == 0).then_some("is not executable"),
+        Err(error) => {
+            (error.kind() != std::io::ErrorKind::PermissionDenied).then_some("is not there")
+        }
+    }
+}
+
+fn of_param(ty: ParamType) -> Option<Named> {
+    match ty {
+        ParamType::Member | ParamType::Voter | ParamType::Voters => Some(Named::Member),
+        ParamType::Host => Some(Named::Host),
+        _ => None,
+    }
+}
+
+fn of_argument(ty: &ArgType) -> Option<Named> {
+    match ty {
+        ArgType::Member => Some(Named::Member),
+        ArgType::Host => Some(Named::Host),
+        ArgType::List(item) => of_argument(item),
+        _ => None,
+    }
+}

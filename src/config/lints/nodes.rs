@@ -1,0 +1,25 @@
+//! YAML that another reader has judged: what has not the shape that is looked for holds nothing.
+
+use crate::domain::rules::yaml::{Key, Kind, Node};
+
+pub(super) fn items(node: Option<&Node>) -> &[Node] {
+    match node.map(|node| &node.kind) {
+        Some(Kind::Seq(items)) => items,
+        Some(Kind::Scalar(..) | Kind::Map(_)) | None => &[],
+    }
+}
+
+pub(super) fn pairs(node: Option<&Node>) -> &[(Key, Node)] {
+    match node.map(|node| &node.kind) {
+        Some(Kind::Map(pairs)) => pairs,
+        Some(Kind::Scalar(..) | Kind::Seq(_)) | None => &[],
+    }
+}
+
+/// The items of a list; anything else is its only one.
+pub(super) fn one_or_all(node: &Node) -> &[Node] {
+    match &node.kind {
+        Kind::Seq(items) => items,
+        Kind::Scalar(..) | Kind::Map(_) => std::slice::from_ref(node),
+    }
+}
