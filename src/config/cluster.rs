@@ -118,7 +118,11 @@ fn systems(
     let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
     let ways = hosts::Ways { ssh, push, kubernetes: way.as_ref() };
     let hosts_at = if has_pods { None } else { fields.need("hosts", sink) };
+    let errors = sink.errors();
     let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
+    if let Some(node) = hosts_at.filter(|_| sink.errors() > errors) {
+        hosts::forgive(node, &mut hosts);
+    }
     let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
     if let Some(common) = &common {
         services::spread(&mut hosts, common);

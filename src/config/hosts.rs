@@ -15,7 +15,7 @@ use crate::domain::{
     rules::{
         codes,
         yaml::{
-            Node,
+            Kind, Node,
             read::{Fields, Sink, boolean, list, text, word},
         },
     },
@@ -116,6 +116,15 @@ pub(super) fn read(node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> BTreeMa
         }
     }
     hosts
+}
+
+/// Stands in for those that could not be read, so that their members are not told that they are missing.
+pub(super) fn forgive(node: &Node, hosts: &mut BTreeMap<HostName, Host>) {
+    let Kind::Map(pairs) = &node.kind else { return };
+    for (key, _) in pairs {
+        let nowhere = || Host::by(Transport::Agent(vec![key.name.clone()]));
+        hosts.entry(HostName::from(key.name.as_str())).or_insert_with(nowhere);
+    }
 }
 
 fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option<Host> {

@@ -16,7 +16,8 @@ use crate::domain::{
 };
 
 /// Between two runs: each is journalled, and a year is no schedule.
-pub(super) const EVERY: RangeInclusive<Duration> = Duration::from_secs(10)..=Duration::from_hours(24 * 366);
+pub(super) const EVERY: RangeInclusive<Duration> =
+    Duration::from_secs(10)..=Duration::from_hours(24 * 366);
 
 /// Reads `{etcd-backup: 6h, etcd-drill: 7d}`.
 pub(super) fn read(node: &Node, sink: &mut Sink<'_>) -> Vec<(PlaybookName, Duration)> {

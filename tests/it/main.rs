@@ -7,6 +7,7 @@ mod auth;
 mod child;
 mod cli;
 mod crowd;
+mod deletions;
 mod deploy;
 mod documents;
 mod explained;

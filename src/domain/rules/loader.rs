@@ -29,6 +29,7 @@ use super::{
         Scenario,
         parse::{Loaded, scenario},
     },
+    unread::Unread,
     yaml::{
         Document, documents,
         read::{Sink, suggest},
@@ -42,8 +43,8 @@ use crate::domain::base::id::{PlaybookName, ResponseName};
 pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Diagnostic>) {
     let mut loader = Loader::default();
     let mut sinks: Vec<Sink<'_>> = files.iter().map(|(name, text)| Sink::new(name, text)).collect();
-    let read: Vec<_> =
-        files.iter().zip(&mut sinks).map(|((_, text), sink)| yaml(text, sink)).collect();
+    let unread = &mut loader.callees.unread;
+    let read: Vec<_> = sinks.iter_mut().map(|sink| yaml(sink, unread)).collect();
     for (index, (documents, sink)) in read.iter().zip(&mut sinks).enumerate() {
         loader.file(index, documents, sink);
     }
@@ -52,7 +53,7 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
         loader.across(response, places, &mut sinks[*file]);
     }
     let scenarios = loader.scenarios(catalogue, &mut sinks);
-    let found = without_follow_ups(sinks.into_iter().flat_map(Sink::finish).collect(), files);
+    let found = sinks.into_iter().flat_map(Sink::finish).collect();
     let responses = loader
         .responses
         .into_iter()
@@ -60,25 +61,12 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     (Rules { responses: responses.collect(), playbooks: loader.callees.read, scenarios }, found)
 }
 
-/// What a file names that is no YAML is not told to be missing everywhere else.
-fn without_follow_ups(mut found: Vec<Diagnostic>, files: &[(String, String)]) -> Vec<Diagnostic> {
-    let broken = [codes::NOT_YAML.id, codes::TAG.id, codes::FLOW_TEMPLATE.id];
-    let broken: BTreeSet<_> =
-        found.iter().filter(|one| broken.contains(&one.id)).map(|one| one.file.clone()).collect();
-    let texts = files.iter().filter(|(name, _)| broken.contains(name)).map(|(_, text)| text);
-    let named = texts.flat_map(|text| text.split("name:").skip(1)).filter_map(|rest| {
-        rest.split(|c: char| c.is_whitespace() || ",}\"'".contains(c)).find(|word| !word.is_empty())
-    });
-    let named: Vec<String> = named.map(|name| format!("`{name}`")).collect();
-    let missing = [codes::UNKNOWN_PLAYBOOK.id, codes::UNKNOWN_RESPONSE.id];
-    found.retain(|one| {
-        !missing.contains(&one.id) || !named.iter().any(|name| one.message.contains(name))
-    });
-    found
-}
-
-fn yaml(text: &str, sink: &mut Sink<'_>) -> Vec<Document> {
-    let (documents, found) = documents(text);
+fn yaml(sink: &mut Sink<'_>, unread: &mut Unread) -> Vec<Document> {
+    let (documents, found) = documents(sink.text());
+    if !found.is_empty() {
+        // reading may have ended there
+        unread.add_text(&sink.text()[documents.last().map_or(0, |last| last.span.end)..]);
+    }
     for (code, span, message, help) in found {
         sink.push(code, &span, message, help);
     }
@@ -114,7 +102,10 @@ impl<'d> Loader<'d> {
             // what only parts it from the document before is no part of it
             let source = text[document.span.clone()].trim();
             let source = source.strip_prefix("---").unwrap_or(source).trim_start();
-            let Some(head) = document::head(&document.root, sink) else { continue };
+            let Some(head) = document::head(&document.root, sink) else {
+                self.callees.unread.add_document(&document.root);
+                continue;
+            };
             self.unique(&head, sink);
             match head.kind {
                 DocumentKind::Response => {
@@ -162,8 +153,14 @@ impl<'d> Loader<'d> {
             let sink = &mut sinks[file];
             let before = sink.errors();
             let read = parse::playbook(&head, source, catalogue, &self.callees, sink);
-            if let Some(playbook) = read.filter(|_| is_sound && sink.errors() == before) {
-                self.callees.read.insert(playbook.name.clone(), Arc::new(playbook));
+            if !is_sound || sink.errors() > before {
+                continue;
+            }
+            match read {
+                Some(playbook) => {
+                    self.callees.read.insert(playbook.name.clone(), Arc::new(playbook));
+                }
+                None => self.callees.unread.add_playbook(&head.name),
             }
         }
     }
@@ -198,6 +195,12 @@ impl<'d> Loader<'d> {
         names.map(|(_, name)| name.as_str()).collect()
     }
 
+    /// Whether no document has this name, nor may have it.
+    fn is_missing(&self, kind: DocumentKind, name: &str) -> bool {
+        !self.names.contains_key(&(kind == DocumentKind::Response, name.to_owned()))
+            && !self.callees.unread.may_be(kind, name)
+    }
+
     /// A response, those that it inhibits, and so on.
     fn inhibited_from<'s>(&'s self, first: &'s ResponseName) -> BTreeSet<&'s ResponseName> {
         let (mut all, mut open) = (BTreeSet::from([first]), vec![first]);
@@ -214,11 +217,10 @@ impl<'d> Loader<'d> {
 
     /// What a response says about other documents.
     fn across(&self, response: &Response, places: &Places, sink: &mut Sink<'_>) {
-        let responses = self.known(DocumentKind::Response);
         for (name, place) in response.inhibits.iter().zip(&places.inhibits) {
-            if !responses.contains(&name.as_str()) {
+            if self.is_missing(DocumentKind::Response, name.as_str()) {
                 let message = format!("there is no response `{name}`");
-                let help = suggest(name.as_str(), &responses);
+                let help = suggest(name.as_str(), &self.known(DocumentKind::Response));
                 sink.push(&codes::UNKNOWN_RESPONSE, place, message, help);
             } else if self.inhibited_from(name).contains(&response.name) {
                 let message =
@@ -235,7 +237,6 @@ impl<'d> Loader<'d> {
             let message = "a quarantine goes on inhibiting, but `inhibits` is empty";
             sink.add(&codes::QUARANTINE_ALONE, place, message);
         }
-        let playbooks = self.known(DocumentKind::Playbook);
         for (rung, place) in response.ladder.iter().zip(&places.rungs) {
             if let Some(playbook) = self.callees.read.get(&rung.playbook) {
                 with(rung, place, playbook, sink);
@@ -247,9 +248,9 @@ impl<'d> Loader<'d> {
                     let help = "leave `mode` out: then the cluster's own mode decides";
                     sink.add_help(&codes::UNASKED_DESTROYS, mode, message, help);
                 }
-            } else if !playbooks.contains(&rung.playbook.as_str()) {
+            } else if self.is_missing(DocumentKind::Playbook, rung.playbook.as_str()) {
                 let message = format!("there is no playbook `{}`", rung.playbook);
-                let help = suggest(rung.playbook.as_str(), &playbooks);
+                let help = suggest(rung.playbook.as_str(), &self.known(DocumentKind::Playbook));
                 sink.push(&codes::UNKNOWN_PLAYBOOK, &place.playbook, message, help);
             }
         }

@@ -19,6 +19,7 @@ pub mod response;
 pub mod scenario;
 #[cfg(test)]
 mod tests;
+pub mod unread;
 pub mod vocabulary;
 pub mod yaml;
 

@@ -110,6 +110,50 @@ fn a_file_holds_several_documents_and_each_problem_is_told() {
     assert_eq!(alone.playbooks["q"].digest, rules.playbooks["q"].digest);
 }
 
+/// The ids of all problems, by file.
+fn problems(texts: &[&str]) -> (Rules, Vec<(usize, &'static str)>) {
+    let files: Vec<_> =
+        (0..).zip(texts).map(|(n, text)| (format!("{n}"), (*text).to_owned())).collect();
+    let (rules, found) = load(&files, &catalogue());
+    (rules, found.iter().map(|one| (one.file.parse().unwrap(), one.id)).collect())
+}
+
+fn calling(own: &str, other: &str) -> String {
+    let steps = format!(
+        "    - {{name: look, etcd.look: {{}}}}\n    - {{name: a, call: {{playbook: {other}, with: {{m: m1}}}}}}\n    - {{name: b, record: {{note: '${{steps.a.output.look.id}}'}}}}\n"
+    );
+    playbooks::with_steps(&steps).replace("name: p,", &format!("name: {own},"))
+}
+
+#[test]
+fn a_document_that_cannot_be_read_is_missed_by_nobody() {
+    let good = playbooks::with_steps("    - {name: look, etcd.look: {}}\n");
+    let (caller, outer) = (calling("q", "p"), calling("r", "q"));
+    assert_eq!(problems(&[&good, &caller, &outer]).1, []);
+    for (broken, id) in [
+        (format!("{good}  ]\n"), "Q001"),
+        (format!("]\n{good}"), "Q001"),
+        (format!("{good}  ]\n").replace("name: p,", "\"name\" : p,"), "Q001"),
+        (format!("{good}  verify: {}{}\n", "[".repeat(40), "]".repeat(40)), "Q006"),
+        (good.replace("{name: p,", "{name: [p,"), "Q001"),
+        (good.replace("name: p,", ""), "Q102"),
+        (good.replace("kind: Playbook", "kind: Playbok"), "Q109"),
+    ] {
+        let (rules, found) = problems(&[&broken, &caller, &outer]);
+        assert_eq!(found, [(0, id)], "{broken}");
+        assert!(rules.playbooks.is_empty(), "none is loaded without a step of its own");
+    }
+}
+
+#[test]
+fn a_document_that_cannot_be_read_hides_no_other_that_is_missing() {
+    let broken = format!("{}  ]\n", playbooks::with_steps("    - {name: look, etcd.look: {}}\n"));
+    // `look` is a step of it, and a response is no playbook
+    assert_eq!(problems(&[&broken, &calling("q", "look")]).1, [(0, "Q001"), (1, "Q301")]);
+    let response = broken.replace("kind: Playbook", "kind: Response");
+    assert_eq!(problems(&[&response, &calling("q", "p")]).1, [(0, "Q001"), (1, "Q301")]);
+}
+
 #[test]
 fn the_head_says_what_a_document_is() {
     let good = playbooks::with_steps("    - {name: look, etcd.look: {}}\n");

@@ -46,7 +46,8 @@ const STEPS_MAX: usize = 100;
 
 /// Reads the spec of a playbook. `text` is the document it came from, `callees` what it may call.
 ///
-/// The result may be there although problems were reported; it must not be used then.
+/// The result may be there although problems were reported; it must not be used then. There is none, and no
+/// problem of its own, where it calls one that could not be read.
 pub fn playbook(
     head: &Head<'_>,
     document: &str,
@@ -69,14 +70,20 @@ pub fn playbook(
     });
     let kind = destroys.as_ref().map_or(Destroys::Nothing, |(kind, _)| *kind);
     let params = declared.map(|node| params::declared(node, sink)).unwrap_or_default();
-    let outer = Scope::new(vocabulary::playbook_schema(params::record(&params)));
+    let outer = Scope::new(vocabulary::playbook_schema(params::record(declared, &params)));
     let mut scope = outer.clone();
     let (laws, called) = (Laws::default(), BTreeMap::new());
-    let mut parser = Parser { catalogue, callees, sink, destroys: kind, laws, called };
+    let mut parser =
+        Parser { catalogue, callees, sink, destroys: kind, laws, called, calls_unread: false };
     let steps = steps.map(|node| parser.list(node, &mut scope, Around::default()));
-    let Parser { laws, called, .. } = parser;
+    let Parser { laws, called, calls_unread, .. } = parser;
+    // without steps, what it lacks and what `verify` names would only say so again
+    let steps = steps?;
     laws.check(destroys.as_ref(), &params, verify.is_some(), sink);
     let verify = verify.and_then(|node| condition(node, &scope.schema(), sink));
+    if calls_unread {
+        return None;
+    }
     let parts = std::iter::once(document).chain(called.values().map(|text| &**text));
     let text = parts.collect::<Vec<_>>().join("\n---\n");
     Some(Playbook {
@@ -85,7 +92,7 @@ pub fn playbook(
         destroys: kind,
         params,
         timeout: timeout.unwrap_or(TIMEOUT),
-        steps: steps.unwrap_or_default(),
+        steps,
         verify,
         digest: digest(&text),
         text,
@@ -152,6 +159,8 @@ struct Parser<'s, 't> {
     laws: Laws,
     /// The documents of all playbooks that are called, also by called ones.
     called: BTreeMap<PlaybookName, Arc<str>>,
+    /// Whether it calls one whose problem was told in its own file.
+    calls_unread: bool,
 }
 
 /// The loops around a list of steps.

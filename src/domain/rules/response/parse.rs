@@ -87,7 +87,13 @@ fn read(
     let words = About::ALL.map(About::label);
     let about = fields.need("about", sink).and_then(|node| word(node, &words, sink));
     let about = about.and_then(About::parse);
-    let subject = fields.get("subject").and_then(|node| subject(node, about, sink));
+    // the default names no node
+    let labels = if about == Some(About::Node) {
+        fields.need("subject", sink)
+    } else {
+        fields.get("subject")
+    };
+    let subject = labels.and_then(|node| subject(node, about, sink));
     let subject = subject.unwrap_or_else(|| vec!["cluster".to_owned()]);
     let signals = fields.need("signals", sink).map(|node| signals(node, sink)).unwrap_or_default();
     let when = fields.need("when", sink);

@@ -11,12 +11,14 @@ use crate::domain::{
     base::id::PlaybookName,
     rules::{
         codes,
+        document::DocumentKind,
         expr::{Expr, Template},
         playbook::{
             arguments,
             model::{Arg, OnError, Outline, Playbook, Retry, Step, StepKind, VERIFY_TIMEOUT},
             params::Param,
         },
+        unread::Unread,
         yaml::{
             Kind, Node,
             read::{Fields, Names, suggest},
@@ -40,6 +42,8 @@ pub struct Callees {
     pub circles: BTreeMap<PlaybookName, Vec<PlaybookName>>,
     /// Every name that was given, also by documents with errors.
     pub names: Vec<String>,
+    /// Those of which a problem was told before they could be read.
+    pub unread: Unread,
 }
 
 /// The names of the playbooks that a spec calls, told without reading it.
@@ -95,6 +99,10 @@ impl Parser<'_, '_> {
             let names: Vec<_> = circle.iter().map(PlaybookName::as_str).collect();
             let message = format!("`{name}` leads back to itself: {}", names.join(" calls "));
             self.sink.add(&codes::CALL_CIRCLE, span, message);
+        } else if self.callees.unread.has(DocumentKind::Playbook, name)
+            || !known.contains(&name) && self.callees.unread.may_be(DocumentKind::Playbook, name)
+        {
+            self.calls_unread = true;
         } else if known.contains(&name) {
             let message = format!("the playbook `{name}` has problems of its own");
             self.sink.add(&codes::UNKNOWN_PLAYBOOK, span, message);

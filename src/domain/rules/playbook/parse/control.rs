@@ -66,7 +66,10 @@ impl Parser<'_, '_> {
         let body = body.map(|node| self.list(node, &mut inner, around));
         self.laws.approved = asked; // there may be nothing to go through
         // Item to step to output; only steps that give one.
-        let output = Type::map(Type::record_of(inner.outputs_beyond(scope)));
+        let item =
+            if body.is_some() { Type::record_of(inner.outputs_beyond(scope)) } else { Type::Any };
+        let output = Type::map(item);
+        self.laws.has_gap |= body.is_none();
         let until = until.map(|node| {
             let mut seen = scope.clone();
             let fields = [("output", output.clone())].into_iter().chain(ended.clone());

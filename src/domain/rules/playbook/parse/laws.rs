@@ -25,6 +25,8 @@ pub(super) struct Laws {
     pub(super) approved: bool,
     /// Questions, with what they show.
     pub(super) questions: Vec<(Range<usize>, Vec<Show>)>,
+    /// Whether a step could not be read: it may be the one that asks, chooses or cannot be taken back.
+    pub(super) has_gap: bool,
     pub(super) chose_survivor: bool,
     pub(super) recorded_loss: bool,
     /// Loops inside each other, those of called playbooks too.
@@ -70,12 +72,12 @@ impl Laws {
     }
 
     fn data(&self, span: &Range<usize>, sink: &mut Sink<'_>) {
-        if !(self.chose_survivor && self.recorded_loss) {
+        if !(self.has_gap || self.chose_survivor && self.recorded_loss) {
             let message = "data is destroyed without etcd.choose_survivor and record: {loss: …}";
             let help = "without them nobody can tell afterwards what was lost";
             sink.add_help(&codes::LOSS_NOT_RECORDED, span, message, help);
         }
-        if self.irreversible.is_empty() {
+        if self.irreversible.is_empty() && !self.has_gap {
             let message = "data is destroyed, but no step is the point of no return";
             let help = "mark the step after which nothing can be taken back `irreversible: true`";
             sink.add_help(&codes::NO_IRREVERSIBLE, span, message, help);

@@ -18,11 +18,13 @@ pub(super) fn declared(node: &Node, sink: &mut Sink<'_>) -> Vec<Param> {
     fields.rest().into_iter().filter_map(|(key, node)| param(key, node, sink)).collect()
 }
 
-/// The type of the variable `params`.
-pub(super) fn record(params: &[Param]) -> Type {
-    Type::record_of(
-        params.iter().map(|param| (Arc::from(param.name.as_str()), param.ty.variable())),
-    )
+/// The type of the variable `params`. One that was `written` and not understood may be anything.
+pub(super) fn record(written: Option<&Node>, params: &[Param]) -> Type {
+    let Some(Kind::Map(written)) = written.map(|node| &node.kind) else { return Type::record([]) };
+    Type::record_of(written.iter().map(|(key, _)| {
+        let read = params.iter().find(|param| param.name == key.name);
+        (Arc::from(key.name.as_str()), read.map_or(Type::Any, |param| param.ty.variable()))
+    }))
 }
 
 fn param(key: &Key, node: &Node, sink: &mut Sink<'_>) -> Option<Param> {

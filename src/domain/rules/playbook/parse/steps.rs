@@ -85,6 +85,7 @@ impl Parser<'_, '_> {
             self.unique(name, &beside.name_span);
         }
         let found = self.kind_key(&mut fields, CONTROL);
+        self.laws.has_gap |= found.is_none();
         let beside = Beside { name: name.unwrap_or_default(), ..beside };
         let step = found.and_then(|(key, value)| {
             if CONTROL.contains(&key.name.as_str()) {
@@ -212,20 +213,21 @@ impl Parser<'_, '_> {
                 let message = "the undo of an irreversible step never runs";
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
-        } else if spec.is_final && !self.laws.passed {
+        } else if spec.is_final && !self.laws.passed && !self.laws.has_gap {
             let message = format!("{} cannot be taken back", spec.name);
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
         self.laws.chose_survivor |= spec.chooses;
-        if spec.fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
+        let fences = spec.fences && !self.laws.has_gap;
+        if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
             let message =
                 format!("{} takes down what may serve, and a failure would leave it so", spec.name);
             let help = "add `undo`, or move it behind the point of no return";
             self.sink.add_help(&codes::FENCE_WITHOUT_UNDO, &key.span, message, help);
         }
         let member = value.get("member").and_then(Node::as_str);
-        if let Some(member) = member.filter(|_| spec.fences && !self.laws.approved)
+        if let Some(member) = member.filter(|_| fences && !self.laws.approved)
             && !guarded(beside.when, member)
         {
             let message =
@@ -301,12 +303,20 @@ impl Parser<'_, '_> {
             "foreach" => self.foreach(&beside.name, value, scope, around),
             "wait" => (self.wait(value, scope), None),
             "expect" => (self.expect(value, scope), None),
-            "record" => (self.record(value, scope), None),
+            "record" => {
+                let kind = self.record(value, scope);
+                self.laws.has_gap |= kind.is_none();
+                (kind, None)
+            }
             "approve" => {
                 self.laws.approved |= always;
                 (self.approve(value, around), None)
             }
-            _ => self.call(value, scope, (around, always), on_error),
+            _ => {
+                let (kind, gives) = self.call(value, scope, (around, always), on_error);
+                self.laws.has_gap |= gives.is_none();
+                (kind, gives.or_else(|| Some(Gives::new(Type::Any, []))))
+            }
         }
     }
 
