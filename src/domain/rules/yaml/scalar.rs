@@ -21,10 +21,15 @@ fn text(source: &str) -> Option<&str> {
     for quote in ['"', '\''] {
         let inner = source.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote));
         if let Some(inner) = inner {
-            let is_plain =
-                |c: char| c == ' ' || c.is_ascii_graphic() && !matches!(c, '"' | '\'' | '\\');
+            let is_escape = |c: char| c == quote || (quote == '"' && c == '\\');
+            let is_plain = |c: char| c == ' ' || c.is_ascii_graphic() && !is_escape(c);
             return inner.chars().all(is_plain).then_some(inner);
         }
+    }
+    // a duration
+    let count = source.strip_suffix(['s', 'm', 'h']).filter(|count| !count.is_empty());
+    if count.is_some_and(|count| count.bytes().all(|c| c.is_ascii_digit())) {
+        return Some(source);
     }
     let is_plain = |c: u8| c.is_ascii_alphanumeric() || matches!(c, b'_' | b'-' | b'.' | b'/');
     let begins = source.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/');
@@ -63,7 +68,16 @@ mod tests {
 
     #[test]
     fn what_is_a_text_at_the_first_glance_is_one() {
-        for source in ["m1", "/var/lib/etcd", "\"https://10.0.0.1:2379\"", "'a # b'", "e5", "inf"] {
+        for source in [
+            "m1",
+            "/var/lib/etcd",
+            "\"https://10.0.0.1:2379\"",
+            "'a # b'",
+            "e5",
+            "inf",
+            "90s",
+            r#"'a == "\b"'"#,
+        ] {
             assert!(text(source).is_some(), "{source}");
             is_no_other_than_parsed(source);
         }
