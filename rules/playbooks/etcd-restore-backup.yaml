@@ -140,9 +140,11 @@ spec:
           - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
             expect: {that: '!(m in etcd.voters)', message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."}
           - name: empty_stop
+            when: '!(m in etcd.voters)'      # quorate may have been away since that
             host.service.stop: {member: "${m}"}
             timeout: 90s
           - name: empty_data
+            when: '!(m in etcd.voters)'
             etcd.data_out: {member: "${m}", to: failed}
           - name: join
             call:

@@ -14,6 +14,7 @@ async fn a_rebuild_that_is_taken_up_from_an_old_journal_leaves_the_healthy_clust
         "fence[m2].fence_stop",
         "swap_out",
         "single",
+        "rejoin[m2].still_out",
         "rejoin[m2].empty_stop",
         "rejoin[m2].join.promote",
     ] {
@@ -23,7 +24,7 @@ async fn a_rebuild_that_is_taken_up_from_an_old_journal_leaves_the_healthy_clust
         assert_eq!(bed.until_rest(900).await.state(), "succeeded");
         let all = bed.store.read(&stream, 0).await.unwrap();
         let begun =
-            all.iter().position(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
+            all.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
         let entries = all[..=begun.unwrap_or_else(|| panic!("no {step}"))].iter().map(|entry| {
             NewEntry::of(&Record::decode(&entry.kind, entry.ver, &entry.body).unwrap(), entry.at)
                 .unwrap()
@@ -37,11 +38,13 @@ async fn a_rebuild_that_is_taken_up_from_an_old_journal_leaves_the_healthy_clust
         let old = memory();
         old.commit(Batch { appends: vec![append], observed, ..Batch::default() }).await.unwrap();
         let (patient, setup, now) = (bed.patient.clone(), bed.setup.clone(), bed.now());
+        let moved = patient.effects_of("etcd.data_out");
         bed.stop().await;
 
         let bed = Bed::on(patient, old, setup, now).await;
         bed.until_rest(3600).await;
         bed.show().await;
         assert!(bed.patient.write(1), "from {step} on: {:?}", bed.patient.effects());
+        assert_eq!(bed.patient.effects_of("etcd.data_out"), moved, "from {step} on");
     }
 }
