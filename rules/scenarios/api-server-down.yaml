@@ -1,3 +1,4 @@
+# yaml-language-server: $schema=../schemas/scenario.schema.json
 apiVersion: quorate/v1
 kind: Scenario
 metadata:

@@ -286,6 +286,7 @@ pub(crate) struct Schema {
 pub(crate) enum FileKind {
     Response,
     Playbook,
+    Scenario,
     Config,
 }
 

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     config,
-    domain::rules::{form::Grammar, playbook, response},
+    domain::rules::{form::Grammar, playbook, response, scenario},
     targets::catalogue::catalogue,
 };
 
@@ -21,6 +21,7 @@ pub(super) fn grammar(kind: FileKind) -> Grammar {
     match kind {
         FileKind::Response => response::parse::grammar::grammar(),
         FileKind::Playbook => playbook::parse::grammar::grammar(&catalogue()),
+        FileKind::Scenario => scenario::grammar::grammar(),
         FileKind::Config => config::grammar(),
     }
 }

@@ -3,10 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{
-    ApiState, NodeState,
-    services::{Services, address, node_on},
-};
+use super::services::{Services, address, node_on};
 use crate::domain::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     base::{id::NodeName, time::Time},
@@ -15,6 +12,7 @@ use crate::domain::{
         evidence::{Evidence as Nodes, Lease, Node, Taint},
         verdict::fixtures::{condition, ready},
     },
+    rules::scenario::state::{ApiState, NodeState},
 };
 
 /// Between two renewals of a lease.

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use super::PlaneState;
 use crate::domain::{
     api_server::evidence::{Readiness, Server},
     base::{
@@ -14,6 +13,7 @@ use crate::domain::{
     },
     etcd::reading::{Cause, Reading},
     host::trouble::Trouble,
+    rules::scenario::state::PlaneState,
 };
 
 /// An API server, by its static pod.

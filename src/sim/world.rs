@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{Filled, State, faults::Faults, kubernetes::Kubernetes};
+use super::{faults::Faults, kubernetes::Kubernetes};
 use crate::{
     domain::{
         base::{
@@ -15,7 +15,10 @@ use crate::{
             time::Time,
         },
         etcd::claim::Claim,
-        rules::action::{Call, Done, Failure},
+        rules::{
+            action::{Call, Done, Failure},
+            scenario::state::{Filled, State},
+        },
     },
     targets::{AlertState, effect::UnderWay, notice::Notice},
 };

@@ -2,10 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    play::ZERO,
-    stage::{Stage, TrialError},
-};
+use super::stage::{Stage, TrialError, ZERO};
 use crate::domain::{
     base::time::{Time, format_duration},
     cell::response_bindings,

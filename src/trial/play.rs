@@ -8,12 +8,11 @@ use std::{sync::Arc, time::Duration};
 use super::{
     coverage::Coverage,
     judge::{Judged, Miss},
-    stage::{Line, Stage, TrialError, inventory, on_virtual_time, story},
+    stage::{Line, Stage, TrialError, ZERO, inventory, on_virtual_time, story},
 };
 use crate::{
     domain::{
         alert::Incoming,
-        base::time::Time,
         cell::order::{Order, Terms},
         journal::record::Attribution,
         rules::{
@@ -23,9 +22,6 @@ use crate::{
     },
     sim::{Ask, Fault, Wrong},
 };
-
-/// 2030-01-01T00:00:00Z: a time in a decision reads as the time since zero.
-pub(super) const ZERO: Time = Time(1_893_456_000_000);
 
 /// What is due at a moment is done this much later.
 const SETTLED: Duration = Duration::from_millis(1);

@@ -24,6 +24,9 @@ use crate::{
     telemetry::metrics::Metrics,
 };
 
+/// 2030-01-01T00:00:00Z, where a scenario begins, so that a time in a decision reads as the time since zero.
+pub(super) const ZERO: Time = Time(1_893_456_000_000);
+
 /// Why rules could not be tried; none of it is their fault.
 #[derive(Debug, thiserror::Error)]
 pub enum TrialError {

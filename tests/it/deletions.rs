@@ -99,9 +99,11 @@ impl Place<'_> {
             "Q102" if found.message.contains("names none for all") => {
                 self.names().iter().any(is_named)
             }
-            "Q102" | "Q103" | "Q107" | "Q202" | "Q204" => is_at_head,
+            "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
+            "Q101" => self.key.name == "metric" && is_at_head,
             // where it is used, by its name
             "Q111" | "Q401" => self.names().iter().any(is_named),
+            "Q501" => ["cluster", "nodes", "control_planes"].contains(&self.key.name.as_str()),
             // at the name of the playbook that is given too little
             "Q304" => {
                 let called = text[..self.key.span.start].rfind("playbook:");
@@ -187,6 +189,26 @@ fn a_key_that_rules_lose_is_missed_at_its_place_or_not_at_all() {
     let told: usize = each.iter().map(|(_, told)| told).sum();
     let wrong: Vec<String> = each.into_iter().flat_map(|(wrong, _)| wrong).collect();
     assert!(wrong.is_empty() && told > 1000, "{told}\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_key_that_a_scenario_loses_is_missed_at_its_place_or_not_at_all() {
+    // each is read by itself, without the rules that it names
+    let read = |text: &str| {
+        let mut found = rules::load(&[(String::new(), text.to_owned())], &catalogue()).1;
+        found.retain(|one| {
+            !["there is no response", "there is no playbook"]
+                .iter()
+                .any(|it| one.message.starts_with(it))
+        });
+        found
+    };
+    for (name, text) in config::rules_files(&[repository("rules/scenarios")]).0 {
+        for scenario in text.split("\n---\n") {
+            let (wrong, told) = deletions(&name, scenario, &read);
+            assert!(wrong.is_empty() && told > 8, "{told}\n{}\n{scenario}", wrong.join("\n"));
+        }
+    }
 }
 
 #[test]

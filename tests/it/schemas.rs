@@ -74,6 +74,7 @@ fn every_shipped_file_names_a_schema_that_takes_it() {
     let is_of_rules = |path: &PathBuf| !path.ends_with("alerts") && !path.ends_with("schemas");
     let folders = files_in(&repository("rules")).into_iter().filter(|path| path.is_dir());
     let rules = folders.filter(is_of_rules).flat_map(|folder| files_in(&folder));
+    let rules = rules.filter(|path| !path.ends_with("README.md"));
     let files: Vec<_> = rules.chain(CONFIGURATIONS.map(repository)).collect();
     assert!(files.len() > 30, "{files:?}");
     let mut editor = Editor::default();

@@ -2,10 +2,11 @@
 
 use super::values::{ADDRESS, FILE, HOST_PATH, LABEL, NAME, NAMES, UNIT, URL, WORD};
 use crate::{
-    config::{cluster, etcd, hosts, schedule},
+    config::{etcd, hosts, schedule},
     domain::{
         inventory::{Backups, Mode},
         rules::{
+            entry::loss_budget_form,
             form::{Form, Key, key, need, one_of},
             vocabulary::LAYOUTS,
             yaml::read::Names,
@@ -27,10 +28,6 @@ pub(super) fn parts() -> Vec<(&'static str, Form)> {
 
 #[rustfmt::skip]
 fn entry() -> Vec<Key> {
-    let budget = vec![
-        one_of("window", Form::Duration(cluster::WINDOW), "What clients wrote in so long a time."),
-        one_of("revisions", Form::Int(0..=i64::MAX), "So many revisions, by the upper bound; needs `etcd.write_rate_max`."),
-    ];
     let ssh = vec![
         key("user", WORD, "Who logs in."),
         key("key_file", FILE, "The only key that is offered."),
@@ -47,7 +44,7 @@ fn entry() -> Vec<Key> {
         key("match", Form::MATCHERS, "Which alerts are about it. Required where there are several clusters."),
         key("labels", Form::map(Form::TEXT), "Your own, as `cluster.labels` in expressions."),
         key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only tells; `propose` asks before the first change; `auto` repairs by itself, within `loss_budget`.").or(Mode::Propose.label()),
-        key("loss_budget", Form::Keys(budget), "What `auto` may lose unasked; without it a person is asked."),
+        key("loss_budget", loss_budget_form(), "What `auto` may lose unasked; without it a person is asked."),
         need("etcd", Form::Part("etcd"), "Its etcd."),
         key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "Its machines, by name. Required, save with layout `statefulset`, which has none."),
         key("ssh", Form::Keys(ssh), "How hosts with `transport: ssh` are reached."),
@@ -55,8 +52,32 @@ fn entry() -> Vec<Key> {
         key("kubernetes", Form::Keys(kubernetes), "What leads to its API: `kubeconfig` or `in_cluster`. With layout `statefulset` it is required, and is the cluster that runs the pods."),
         key("prometheus", Form::Part("endpoint"), "Its Prometheus."),
         key("alertmanager", Form::Part("endpoint"), "Its Alertmanager, which is asked what fires and what is silenced."),
+        key("maintenance", Form::list(window()), "Times in which no repair is begun: once, or as one of Alertmanager's `time_intervals`."),
         key("schedule", Form::named(Names::Kebab, Form::Duration(schedule::EVERY)), "Playbooks that are run unasked, with the time between two runs; none may change the cluster."),
     ]
+}
+
+#[rustfmt::skip]
+fn window() -> Form {
+    let ranges = || Form::some(Form::Either(vec![Form::TEXT, Form::Int(i64::MIN..=i64::MAX)]));
+    let times = vec![
+        need("start_time", Form::TEXT, "As `09:30`."),
+        need("end_time", Form::TEXT, "Later on that day, up to `24:00`."),
+    ];
+    Form::Either(vec![
+        Form::Keys(vec![
+            need("from", Form::TEXT, "When it begins, as `2027-01-09T22:00:00+01:00`."),
+            need("to", Form::TEXT, "When it ends."),
+        ]),
+        Form::Keys(vec![
+            key("times", Form::some(Form::Keys(times)), "Times of the day; without it all day."),
+            key("weekdays", Form::some(Form::TEXT), "As `saturday` or `monday:friday`; a week begins on sunday."),
+            key("days_of_month", ranges(), "As `1:5`, or `-3:-1` for the last three."),
+            key("months", ranges(), "As `january:march` or `1:3`."),
+            key("years", ranges(), "As `2027:2028`."),
+            key("location", Form::TEXT, "The time zone, as `Europe/Berlin`, or `Local`.").or("UTC"),
+        ]),
+    ])
 }
 
 #[rustfmt::skip]
@@ -119,7 +140,7 @@ fn etcd() -> Vec<Key> {
     let backups = vec![
         key("dir", HOST_PATH, "Their folder. Without it `/var/backups/etcd`; in a stateful set `.quorate/copies` in `data_dir`."),
         key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free space that a repair needs there, in sizes of the data.").or(format!("{}x", usual.min_free_factor)),
-        key("keep", Form::count(etcd::KEEP), "How many backups of a member stay.").or(usual.keep),
+        key("keep", Form::count(etcd::KEEP), "How many backups of a member stay, and of how many repairs the old data.").or(usual.keep),
         key("max_age", Form::Duration(etcd::AGE), "A backup that is older goes, unless it is the newest."),
     ];
     vec![

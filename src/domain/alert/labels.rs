@@ -228,7 +228,7 @@ impl Matchers {
         let mut own = self.all.iter().filter(|matcher| matcher.name == name && !matcher.negated);
         own.find_map(|matcher| match &matcher.test {
             Test::Equal(value) => Some(value.as_str()),
-            Test::Pattern(_) => None,
+            Test::Pattern(..) => None,
         })
     }
 

@@ -4,35 +4,22 @@
 //! Nothing that acts ever reads it. Both answers, the one of then and the one of now, come from [`Basis::ask`] on the
 //! same values, so they differ only where the responses do.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Incident,
-    decision::{Action, Facts, GraceFacts, Reason, decide},
-    each::clear,
-    grace::Held,
-    ledger::Ledger,
-};
+use super::grace::Held;
 use crate::domain::{
     base::{id::PlaybookName, time::Time},
-    rules::{
-        expr::{HostOf, Value, Variables, stored::exact_map},
-        response::Response,
-    },
+    rules::expr::{Value, stored::exact_map},
 };
-
-/// Nodes or hosts that are written down whole: 2 KiB. Of more only the subject's own are, or a thousand incidents of
-/// one cluster would each write all of it.
-const ENTRIES_MAX: usize = 16;
 
 /// The readings at one decision.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Basis {
     /// The variables of the response's expressions.
     #[serde(with = "exact_map")]
-    values: BTreeMap<String, Value>,
+    pub(super) values: BTreeMap<String, Value>,
     /// Whether nodes or hosts were left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
@@ -57,113 +44,4 @@ pub struct Answer {
     pub until: Option<Time>,
     /// The playbook of the rung that is next, once the grace is over.
     pub playbook: Option<PlaybookName>,
-}
-
-/// The values as of their own time.
-struct Then<'b>(&'b BTreeMap<String, Value>, Time);
-
-impl Variables for Then<'_> {
-    fn root(&self, name: &str) -> Option<Value> {
-        self.0.get(name).cloned()
-    }
-
-    fn host_of(&self, kind: HostOf, name: &str) -> Option<Value> {
-        let all = match kind {
-            HostOf::Member => self.0.get("etcd")?.get("members")?,
-            HostOf::Node => self.0.get("nodes")?,
-        };
-        all.get(name)?.get("host").cloned()
-    }
-
-    fn now(&self) -> i64 {
-        self.1.0
-    }
-}
-
-impl Basis {
-    /// Whether a decision for this reason is worth its basis: no response changes the others, and waiting out a grace
-    /// is told by the decision that ends it.
-    pub fn is_kept_for(reason: Option<Reason>) -> bool {
-        use Reason::{Blind, Forming, Grace, Inhibited, Maintenance, Paused, Silenced};
-        !matches!(
-            reason,
-            Some(Forming | Blind | Paused | Maintenance | Silenced | Inhibited | Grace)
-        )
-    }
-
-    /// Of these values, with what the response in force says of them.
-    pub fn new(
-        mut values: BTreeMap<String, Value>,
-        held: Held,
-        response: &Response,
-        of: (&Incident, &Ledger),
-        now: Time,
-    ) -> Self {
-        let is_partial = cut_down(&mut values, of.0.subject.node());
-        let basis = Self { values, is_partial, held, answer: Answer::default() };
-        Self { answer: basis.ask(response, of, now), ..basis }
-    }
-
-    /// What a response says, of an incident and its ledger as they were before the decision at `now`.
-    pub fn ask(
-        &self,
-        response: &Response,
-        (incident, ledger): (&Incident, &Ledger),
-        now: Time,
-    ) -> Answer {
-        let then = Then(&self.values, now);
-        let holds = response.confirm.truth(&then).ok();
-        let rung = response.rung_for(next_rung(incident, response)..response.ladder.len(), &then);
-        let complete = holds == Some(true) && self.held.is_enough(&response.grace);
-        let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);
-        let (verdict, missing) = (String::new(), None);
-        let decision = decide(&Facts {
-            grace: GraceFacts { complete, holds, until: now, is_first: false, verdict, missing },
-            has_rung: rung.is_some(),
-            rung_from: incident.confirmed_at.unwrap_or(now).after(after),
-            ..clear(now, ledger, &response.guards)
-        });
-        Answer {
-            is_triggered: response.when.truth(&then) == Ok(true),
-            was_confirmed: self.held.longest >= response.grace.r#for,
-            action: decision.action.label().into(),
-            reason: decision.reason.map(|reason| reason.label().into()),
-            until: match decision.action {
-                Action::Wait(until) => Some(until).filter(|_| complete),
-                Action::Run | Action::Skip | Action::Ask | Action::Escalate => None,
-            },
-            playbook: rung.filter(|_| complete).map(|(_, rung)| rung.playbook.clone()),
-        }
-    }
-}
-
-/// Where an attempt goes on in a ladder that may have got or lost rungs: behind the playbook that ran last.
-fn next_rung(incident: &Incident, response: &Response) -> usize {
-    let Some((_, last, _)) = incident.runs.last().filter(|_| incident.rung > 0) else { return 0 };
-    let places = response.ladder.iter().enumerate().filter(|(_, rung)| rung.playbook == *last);
-    let behind = places.map(|(index, _)| index + 1);
-    behind.min_by_key(|next| next.abs_diff(incident.rung)).unwrap_or(0)
-}
-
-/// Leaves of many nodes and hosts only this node and its host; whether anything was left out.
-fn cut_down(values: &mut BTreeMap<String, Value>, node: Option<&str>) -> bool {
-    let host = node.and_then(|node| values.get("nodes")?.get(node)?.get("host").cloned());
-    let host = host.as_ref().and_then(Value::as_str);
-    let is_many = |all: &Value| all.as_map().is_some_and(|all| all.len() > ENTRIES_MAX);
-    let mut is_partial = false;
-    for (name, own) in [("nodes", node), ("hosts", host)] {
-        let Some(all) = values.get(name).filter(|all| is_many(all)) else { continue };
-        match own.and_then(|own| Some((own, all.get(own)?.clone()))) {
-            Some(entry) => values.insert(name.into(), Value::map([entry])),
-            None => values.remove(name),
-        };
-        is_partial = true;
-    }
-    let entry = values.get("cluster").filter(|entry| entry.get("hosts").is_some_and(is_many));
-    if let Some(mut fields) = entry.and_then(Value::as_map).cloned() {
-        fields.remove("hosts");
-        values.insert("cluster".into(), Value::map(fields));
-        is_partial = true;
-    }
-    is_partial
 }

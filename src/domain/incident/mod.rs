@@ -11,6 +11,7 @@ pub mod decision;
 pub mod each;
 pub mod grace;
 pub mod guard;
+mod hindsight;
 pub mod ledger;
 pub mod owners;
 pub mod reason;

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use super::{
     codes,
+    form::{Form, one_of},
     yaml::{
         Node,
         read::{Fields, Sink, duration, head, int, text},
@@ -41,4 +42,13 @@ pub fn loss_budget(node: &Node, sink: &mut Sink<'_>) -> Option<LossBudget> {
             None
         }
     }
+}
+
+/// What [`loss_budget`] reads.
+#[rustfmt::skip]
+pub fn loss_budget_form() -> Form {
+    Form::Keys(vec![
+        one_of("window", Form::Duration(WINDOW), "What clients wrote in so long a time."),
+        one_of("revisions", Form::Int(0..=i64::MAX), "So many revisions, by the upper bound; needs `etcd.write_rate_max`."),
+    ])
 }

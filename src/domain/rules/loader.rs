@@ -25,10 +25,7 @@ use super::{
         Response, Rung,
         parse::{Places, RungPlaces, response},
     },
-    scenario::{
-        Scenario,
-        parse::{Loaded, scenario},
-    },
+    scenario::{Scenario, names::Loaded, parse::scenario},
     unread::Unread,
     yaml::{
         Document, documents,
@@ -168,7 +165,12 @@ impl<'d> Loader<'d> {
     fn scenarios(&self, catalogue: &Catalogue, sinks: &mut [Sink<'_>]) -> Vec<Arc<Scenario>> {
         let [responses, playbooks] =
             [DocumentKind::Response, DocumentKind::Playbook].map(|kind| self.known(kind));
-        let loaded = Loaded { responses: &responses, playbooks: &playbooks, catalogue };
+        let loaded = Loaded {
+            responses: &responses,
+            playbooks: &playbooks,
+            unread: &self.callees.unread,
+            catalogue,
+        };
         let read = self.scenarios.iter().filter_map(|(file, head)| {
             let sink = &mut sinks[*file];
             let before = sink.errors();
@@ -197,7 +199,7 @@ impl<'d> Loader<'d> {
 
     /// Whether no document has this name, nor may have it.
     fn is_missing(&self, kind: DocumentKind, name: &str) -> bool {
-        !self.names.contains_key(&(kind == DocumentKind::Response, name.to_owned()))
+        !self.names.contains_key(&(kind, name.to_owned()))
             && !self.callees.unread.may_be(kind, name)
     }
 

@@ -36,6 +36,7 @@ impl Unread {
         let kind = match kind.and_then(Node::as_str) {
             Some("Response") => Some(DocumentKind::Response),
             Some("Playbook") => Some(DocumentKind::Playbook),
+            Some("Scenario") => Some(DocumentKind::Scenario),
             Some(_) | None => None,
         };
         let name = metadata.and_then(|metadata| metadata.get("name")?.as_str());

@@ -17,6 +17,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("deploy/demo/run", "tests/run", "bounded deploy/demo/run --ci"),
     // the model has no hosts to examine
     ("quorate doctor", "tests/lab/package.rs", "quorate doctor"),
+    ("quorate test rules", "tests/run", r#""$program" test "#),
     ("tests/run", ".ci/run", "/../tests/run"),
     ("systemctl enable --now quorate", "tests/lab/package.rs", "systemctl start quorate"),
     ("podman build --file deploy/Containerfile ", "tests/image", "--file deploy/Containerfile"),

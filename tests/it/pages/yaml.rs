@@ -48,7 +48,8 @@ fn furnish(value: &mut Value, dir: &Path) {
     for (key, inner) in value.as_object_mut().into_iter().flatten() {
         match inner.as_str() {
             Some(name)
-                if key == "kubeconfig" || (key.ends_with("_file") && key != "config_file") =>
+                if ["kubeconfig", "file"].contains(&key.as_str())
+                    || (key.ends_with("_file") && key != "config_file") =>
             {
                 let file = dir.join(Path::new(name).file_name().unwrap());
                 let text = if key == "kubeconfig" { KUBECONFIG } else { "http://127.0.0.1/secret" };
@@ -96,7 +97,13 @@ async fn check(text: &str) -> Result<(), String> {
     } else {
         write_configuration(&part, text.len() - text.trim_start_matches(' ').len(), dir.path())?
     };
-    let checked = said(&["check", "--format", "concise", &file], &[]).await;
+    let is_scenario = part["kind"] == "Scenario";
+    let verb: &[&str] = if is_scenario {
+        &["test", "rules/responses", "rules/playbooks"]
+    } else {
+        &["check", "--format", "concise"]
+    };
+    let checked = said(&[verb, &[file.as_str()]].concat(), &[]).await;
     let is_good = checked.code == 0 && !checked.stderr.contains("is not checked");
     if is_good { Ok(()) } else { Err(checked.stdout + &checked.stderr) }
 }

@@ -13,7 +13,7 @@ use quorate::{
             self,
             diagnostic::Diagnostic,
             form::{Form, Grammar, Key, Need},
-            playbook, response,
+            playbook, response, scenario,
         },
     },
     targets::catalogue::catalogue,
@@ -37,6 +37,11 @@ fn the_table_of_responses_is_what_their_reader_knows() {
 #[test]
 fn the_table_of_playbooks_is_what_their_reader_knows() {
     assert_same(&playbook::parse::grammar::grammar(&catalogue()), &of_rules);
+}
+
+#[test]
+fn the_table_of_scenarios_is_what_their_reader_knows() {
+    assert_same(&scenario::grammar::grammar(), &of_rules);
 }
 
 #[test]
@@ -96,6 +101,11 @@ fn put(document: &Value, at: &str, value: Value) -> Value {
 }
 
 impl<'w> Walk<'w> {
+    /// Of a key, or of a place below one.
+    fn is_action(&self, name: &str) -> bool {
+        self.grammar.title == "Playbook" && name.split('/').any(|key| catalogue().contains_key(key))
+    }
+
     fn part(&self, name: &str) -> &'w Form {
         &self.grammar.parts.iter().find(|(known, _)| *known == name).unwrap().1
     }
@@ -134,7 +144,7 @@ impl<'w> Walk<'w> {
             Form::Either(forms) => forms.iter().for_each(|form| self.visit(form, document, at)),
             Form::Part(name) if self.seen.insert(name) => self.visit(self.part(name), document, at),
             // the reader of arguments goes by the catalogue itself
-            _ if at.contains('.') => {}
+            _ if self.is_action(at) => {}
             Form::Words(words) => self.words(words, &own, at),
             Form::Int(bounds) if *bounds.start() > i64::MIN => {
                 self.bounds(&own, at, json!(-1), bounds.start(), bounds.end());
@@ -177,7 +187,7 @@ impl<'w> Walk<'w> {
             self.problems(&with(name)).iter().any(|one| one.message == told)
         };
         // the names of actions are not listed, and are tried one by one below
-        let table = keys.iter().filter(|key| !key.name.contains('.'));
+        let table = keys.iter().filter(|key| !self.is_action(key.name));
         let table: BTreeSet<String> = table.map(|key| key.name.to_owned()).collect();
         let known = self.known(&with(STRAY)).map(|mut known| {
             known.retain(|name| table.contains(name) || !is_refused(name));

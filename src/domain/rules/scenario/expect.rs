@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     Expectation, Fact, Modelled, Reading, Series,
-    parse::{Loaded, TIME, named, response},
+    names::{Loaded, TIME, document, named, response},
 };
 use crate::domain::{
     base::id::ResponseName,
@@ -13,25 +13,29 @@ use crate::domain::{
     rules::{
         codes,
         diagnostic::position,
+        document::DocumentKind,
         expr::{Expr, Type},
         playbook::parse::literal,
         vocabulary::response_schema,
         yaml::{
             Node,
-            read::{Fields, Sink, count, duration, head, list, number, text, texts, word},
+            read::{Bounds, Fields, Sink, count, duration, head, list, number, text, texts, word},
         },
     },
 };
 
 /// The facts that are one word: their key, their words, and what they are read as.
 #[expect(clippy::type_complexity, reason = "a table")]
-pub const FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> Fact); 5] = [
+pub(super) const FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> Fact); 5] = [
     ("decision", || vec!["run", "wait", "skip", "ask", "escalate", "none"], Fact::Decision),
     ("reason", || Reason::ALL.map(Reason::label).into(), Fact::Reason),
     ("run", || RUNS.into(), Fact::Run),
     ("incident", || PHASES.into(), Fact::Incident),
     ("outcome", || Closed::ALL.map(Closed::label).into(), Fact::Outcome),
 ];
+
+/// Of a metric; none of ours is negative.
+pub(super) const VALUE: Bounds<f64> = 0.0..=1e15;
 
 const PHASES: [&str; 6] = ["pending", "confirmed", "repairing", "quarantine", "closed", "none"];
 
@@ -94,12 +98,16 @@ fn one(
 }
 
 fn window(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Duration, Duration)> {
-    match ["at", "from", "by"].map(|key| fields.get(key)) {
-        [Some(at), None, None] => duration(at, &TIME, sink).map(|at| (at, at)),
-        [None, from, Some(by)] => {
-            let by = duration(by, &TIME, sink)?;
-            let before = Duration::ZERO..=by;
-            Some((from.map_or(Some(Duration::ZERO), |from| duration(from, &before, sink))?, by))
+    let nodes = ["at", "from", "by"].map(|key| fields.get(key));
+    match nodes.map(|node| node.map(|node| (node, duration(node, &TIME, sink)))) {
+        [Some((_, at)), None, None] => at.zip(at),
+        [None, None, Some((_, by))] => Some((Duration::ZERO, by?)),
+        [None, Some((node, from)), Some((_, by))] => {
+            let (from, by) = from.zip(by)?;
+            if from > by {
+                sink.add(&codes::OUT_OF_RANGE, &node.span, "this is later than `by`");
+            }
+            Some((from, by))
         }
         _ => {
             let message = "one of `at` and `by` was expected here";
@@ -118,7 +126,8 @@ fn facts(fields: &mut Fields<'_>, loaded: Loaded<'_>, sink: &mut Sink<'_>) -> Ve
         facts.extend(got.map(|word| fact(word.to_owned())));
     }
     let playbook = fields.get("playbook");
-    let playbook = playbook.and_then(|node| named(node, "playbook", loaded.playbooks, sink));
+    let playbook = playbook
+        .and_then(|node| document(node, (DocumentKind::Playbook, loaded.playbooks), loaded, sink));
     facts.extend(playbook.map(|name| Fact::Playbook(name.to_owned())));
     facts.extend(fields.get("steps").and_then(|node| steps(node, sink)).map(Fact::Steps));
     facts.extend(fields.get("undone").and_then(|node| steps(node, sink)).map(Fact::Undone));
@@ -142,7 +151,7 @@ fn steps(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
 
 fn metric(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Reading, String)> {
     let node = fields.get("metric")?;
-    let value = fields.need("value", sink).and_then(|node| number(node, &(0.0..=f64::MAX), sink));
+    let value = fields.need("value", sink).and_then(|node| number(node, &VALUE, sink));
     let series = Series::parse(text(node, sink)?);
     if series.is_none() {
         let help = "write its name and all its labels, as /metrics has it: name{label=\"value\"}";

@@ -13,13 +13,15 @@ use crate::domain::{
 };
 
 mod expect;
+pub mod grammar;
+pub(super) mod names;
 pub(super) mod parse;
 pub mod state;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
-pub use self::{expect::FACTS, timeline::REVISIONS_MAX};
+pub use self::timeline::REVISIONS_MAX;
 
 /// One valid scenario.
 #[derive(Clone, Debug)]
@@ -128,6 +130,12 @@ pub enum Status {
     Silenced,
     /// It has ended.
     Resolved,
+}
+
+impl Status {
+    /// Each with its word.
+    pub const WORDS: [(&str, Self); 3] =
+        [("firing", Self::Firing), ("silenced", Self::Silenced), ("resolved", Self::Resolved)];
 }
 
 /// Orders that need no words: they are about the cluster, its open run or its open loss.

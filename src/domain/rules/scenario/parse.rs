@@ -1,13 +1,15 @@
 //! From a YAML document to a valid [`Scenario`]: its cluster here, its timeline and expectations beside.
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use super::{Modelled, Scenario, expect, timeline};
+use super::{
+    Modelled, Scenario, expect,
+    names::{Loaded, TIME, named, one_of, response},
+    timeline,
+};
 use crate::domain::{
-    base::id::ResponseName,
     inventory::Mode,
     rules::{
-        action::Catalogue,
         codes,
         diagnostic::position,
         document::Head,
@@ -15,24 +17,13 @@ use crate::domain::{
         vocabulary::LAYOUTS,
         yaml::{
             Node,
-            read::{Bounds, Fields, Names, Sink, count, duration, list, suggest, text, word},
+            read::{Fields, Names, Sink, count, duration, list, word},
         },
     },
 };
 
-/// A scenario ends within two days: beyond every guard that is shipped, and seconds of work.
-pub(super) const TIME: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(48);
-
 /// Long enough for every first look, and for nodes not to be taken for new ones.
-const HEALTHY_FOR: Duration = Duration::from_mins(10);
-
-/// The names that a scenario may use.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::domain::rules) struct Loaded<'l> {
-    pub responses: &'l [&'l str],
-    pub playbooks: &'l [&'l str],
-    pub catalogue: &'l Catalogue,
-}
+pub(super) const HEALTHY_FOR: Duration = Duration::from_mins(10);
 
 /// Reads the spec of a scenario. The result may be there although problems were reported; it must not be used then.
 pub(in crate::domain::rules) fn scenario(
@@ -66,49 +57,6 @@ pub(in crate::domain::rules) fn scenario(
         timeline,
         expect,
     })
-}
-
-pub(super) fn response(
-    node: &Node,
-    loaded: Loaded<'_>,
-    sink: &mut Sink<'_>,
-) -> Option<ResponseName> {
-    named(node, "response", loaded.responses, sink).map(ResponseName::from)
-}
-
-/// A text that is one of these names.
-pub(super) fn named<'n>(
-    node: &'n Node,
-    what: &str,
-    known: &[impl AsRef<str>],
-    sink: &mut Sink<'_>,
-) -> Option<&'n str> {
-    text(node, sink).filter(|name| is_known(name, &node.span, what, known, sink))
-}
-
-pub(super) fn is_known(
-    name: &str,
-    span: &Range<usize>,
-    what: &str,
-    known: &[impl AsRef<str>],
-    sink: &mut Sink<'_>,
-) -> bool {
-    let known: Vec<&str> = known.iter().map(AsRef::as_ref).collect();
-    let is_known = known.contains(&name);
-    if !is_known {
-        let none =
-            || format!("no {what} is known here: name it in `cluster`, or give its file, too");
-        let help = suggest(name, &known).unwrap_or_else(none);
-        sink.add_help(&codes::NOT_IN_SCENARIO, span, format!("there is no {what} `{name}`"), help);
-    }
-    is_known
-}
-
-/// What a word of a table stands for.
-pub(super) fn one_of<T: Copy>(node: &Node, table: &[(&str, T)], sink: &mut Sink<'_>) -> Option<T> {
-    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
-    let got = word(node, &words, sink)?;
-    table.iter().find(|(word, _)| *word == got).map(|(_, meant)| *meant)
 }
 
 fn cluster(node: &Node, sink: &mut Sink<'_>) -> Option<Modelled> {

@@ -33,7 +33,7 @@ const EXPECTED: &str = "{at: 1m, runs: 0}";
 #[test]
 fn one_thing_happens_in_an_entry_and_to_what_is_there() {
     check("{at: 0s, state: {etcd.members: {m2: laggard(5), m3: gone}}}", EXPECTED, &[]);
-    check("{at: 0s, approve: {}}, {at: 0s, restart: true}", EXPECTED, &[]);
+    check("{at: 0s, approve: true}, {at: 0s, restart: true}", EXPECTED, &[]);
     check("{at: 0s, state: {etcd.members: {m4: gone}}}", EXPECTED, &[("Q501", "m4")]);
     check("{at: 0s, state: {nodes: {n1: ready}}}", EXPECTED, &[("Q501", "n1")]);
     check(

@@ -2,7 +2,7 @@
 
 use super::{
     Event, Happens, Modelled, Status, Verb,
-    parse::{TIME, is_known, named, one_of},
+    names::{TIME, is_known, named, one_of},
     state::{API_WORDS, Change, FULL_WORDS, MEMBER_WORDS, NODE_WORDS, PLANE_WORDS, State},
 };
 use crate::domain::{
@@ -13,14 +13,17 @@ use crate::domain::{
         diagnostic::position,
         entry::labels,
         yaml::{
-            Kind, Node,
+            Node,
             read::{Bounds, Fields, Sink, boolean, count, duration, head, text},
         },
     },
 };
 
 /// Alerts of one storm: as many as one body may have.
-const COPIES: Bounds<u32> = 1..=10_000;
+pub(super) const COPIES: Bounds<u32> = 1..=10_000;
+
+/// Calls that fail; more than any step is tried.
+pub(super) const TIMES: Bounds<u32> = 1..=1000;
 
 /// Revisions that are written at once, or lacked; the model begins above it.
 pub const REVISIONS_MAX: u32 = 1_000_000;
@@ -45,7 +48,9 @@ pub(super) fn event(
     all.extend(member.map(|member| Happens::Attest(member.to_owned())));
     let orders = Verb::WORDS.map(|(key, verb)| (key, Happens::Order(verb)));
     for (key, happens) in orders.into_iter().chain([("restart", Happens::Restart)]) {
-        all.extend(fields.get(key).filter(|node| is_given(node, sink)).map(|_| happens));
+        all.extend(
+            fields.get(key).filter(|node| boolean(node, sink) == Some(true)).map(|_| happens),
+        );
     }
     let help = format!("one of {}", fields.asked()[1..].join(", "));
     fields.finish(sink);
@@ -54,11 +59,6 @@ pub(super) fn event(
         sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
     }
     Some(Event { at: at?, line: position(sink.text(), node.span.start).0, happens: all.pop()? })
-}
-
-/// `true`, or `{}`.
-fn is_given(node: &Node, sink: &mut Sink<'_>) -> bool {
-    matches!(&node.kind, Kind::Map(pairs) if pairs.is_empty()) || boolean(node, sink) == Some(true)
 }
 
 fn state(node: &Node, cluster: &Modelled, sink: &mut Sink<'_>) -> Option<Happens> {
@@ -115,12 +115,7 @@ fn member(node: &Node, sink: &mut Sink<'_>) -> Option<State> {
 fn alert(node: &Node, cluster: &Modelled, sink: &mut Sink<'_>) -> Option<Happens> {
     let mut fields = Fields::of(node, sink)?;
     let given = fields.need("labels", sink).map(|node| labels(node, sink));
-    let words = [
-        ("firing", Status::Firing),
-        ("silenced", Status::Silenced),
-        ("resolved", Status::Resolved),
-    ];
-    let status = fields.get("status").and_then(|node| one_of(node, &words, sink));
+    let status = fields.get("status").and_then(|node| one_of(node, &Status::WORDS, sink));
     let copies = fields.get("copies").and_then(|node| count(node, &COPIES, sink));
     fields.finish(sink);
     let mut given = given?;
@@ -140,7 +135,7 @@ fn fail(node: &Node, catalogue: &Catalogue, sink: &mut Sink<'_>) -> Option<Happe
     let action = fields.need("action", sink).and_then(|node| named(node, "action", &actions, sink));
     let kinds = ErrorKind::ALL.map(|kind| (kind.label(), kind));
     let error = fields.get("error").and_then(|node| one_of(node, &kinds, sink));
-    let times = fields.get("times").and_then(|node| count(node, &(1..=1000), sink));
+    let times = fields.get("times").and_then(|node| count(node, &TIMES, sink));
     fields.finish(sink);
     let error = error.unwrap_or(ErrorKind::Other);
     Some(Happens::Fail { action: action?.to_owned(), error, times })

@@ -1,0 +1,86 @@
+//! The names, words and times that all parts of a scenario use.
+
+use std::{ops::Range, time::Duration};
+
+use crate::domain::{
+    base::id::ResponseName,
+    rules::{
+        action::Catalogue,
+        codes,
+        document::DocumentKind,
+        unread::Unread,
+        yaml::{
+            Node,
+            read::{Bounds, Sink, suggest, text, word},
+        },
+    },
+};
+
+/// A scenario ends within two days: beyond every guard that is shipped, and seconds of work.
+pub(super) const TIME: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(48);
+
+/// The names that a scenario may use.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::domain::rules) struct Loaded<'l> {
+    pub responses: &'l [&'l str],
+    pub playbooks: &'l [&'l str],
+    pub unread: &'l Unread,
+    pub catalogue: &'l Catalogue,
+}
+
+pub(super) fn response(
+    node: &Node,
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<ResponseName> {
+    document(node, (DocumentKind::Response, loaded.responses), loaded, sink).map(ResponseName::from)
+}
+
+/// The name of a document of this kind; of one that could not be read enough was said in its own file.
+pub(super) fn document<'n>(
+    node: &'n Node,
+    (kind, known): (DocumentKind, &[&str]),
+    loaded: Loaded<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<&'n str> {
+    let unread = node.as_str().filter(|name| loaded.unread.may_be(kind, name));
+    unread.or_else(|| named(node, kind.noun(), known, sink))
+}
+
+/// A text that is one of these names.
+pub(super) fn named<'n>(
+    node: &'n Node,
+    what: &str,
+    known: &[impl AsRef<str>],
+    sink: &mut Sink<'_>,
+) -> Option<&'n str> {
+    text(node, sink).filter(|name| is_known(name, &node.span, what, known, sink))
+}
+
+pub(super) fn is_known(
+    name: &str,
+    span: &Range<usize>,
+    what: &str,
+    known: &[impl AsRef<str>],
+    sink: &mut Sink<'_>,
+) -> bool {
+    let known: Vec<&str> = known.iter().map(AsRef::as_ref).collect();
+    let is_known = known.contains(&name);
+    if !is_known {
+        let none = || {
+            String::from(
+                "none is known: give its file, too, or name it in the scenario's `cluster`",
+            )
+        };
+        let help = suggest(name, &known).unwrap_or_else(none);
+        sink.add_help(&codes::NOT_IN_SCENARIO, span, format!("there is no {what} `{name}`"), help);
+    }
+    is_known
+}
+
+/// What a word of a table stands for.
+pub(super) fn one_of<T: Copy>(node: &Node, table: &[(&str, T)], sink: &mut Sink<'_>) -> Option<T> {
+    let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
+    let got = word(node, &words, sink)?;
+    table.iter().find(|(word, _)| *word == got).map(|(_, meant)| *meant)
+}
