@@ -113,6 +113,7 @@ spec:
             retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
 
     - name: stop            # it serves nobody, and its unit may start it again and again
+      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
       host.service.stop: {member: "${params.member}"}
       timeout: 90s
     - name: old_data

@@ -79,7 +79,8 @@ spec:
     - name: hold            # first: started on an empty directory it would be a cluster of its own
       host.service.mask: {member: "${params.member}"}
       undo: [{host.service.unmask: {member: "${params.member}"}}]
-    - name: stop
+    - name: stop            # not one that a person has brought back meanwhile; the data of one that runs is not moved
+      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
       host.service.stop: {member: "${params.member}"}
       timeout: 90s
       undo:                 # one that answered nobody is of no use, and may not even start

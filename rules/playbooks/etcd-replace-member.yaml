@@ -127,7 +127,8 @@ spec:
           - name: hold_also
             when: 'm != params.member'
             host.service.mask: {member: "${m}"}
-          - name: stop
+          - name: stop          # not one that a person has brought back meanwhile; the data of one that runs is not moved
+            when: '!(m in etcd.voters && has(etcd.members[m].follows) && etcd.members[m].follows)'
             host.service.stop: {member: "${m}"}
             timeout: 90s
           - name: old_data

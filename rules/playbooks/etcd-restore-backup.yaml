@@ -139,8 +139,10 @@ spec:
         do:
           - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
             expect: {that: '!(m in etcd.voters)', message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."}
-          - name: empty_stop
-            when: '!(m in etcd.voters)'      # quorate may have been away since that
+          - name: stray
+            host.service.look: {member: "${m}"}
+          - name: empty_stop          # a stop that has begun is done again unasked, so none begins where the fence did it
+            when: 'steps.stray.output.running && !(m in etcd.voters)'
             host.service.stop: {member: "${m}"}
             timeout: 90s
           - name: empty_data

@@ -102,7 +102,7 @@ codes! {
     NO_PROGRAM "Q419" Warning "The service of a member on this machine names a program that cannot be run.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
-    NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or which expects nothing.";
+    NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";
 }
 
 #[cfg(test)]

@@ -169,7 +169,7 @@ fn is_closed(run: &Run, unit: &Path, scope: &Path) -> bool {
 
 /// An iteration (or call) that its finalizers cleaned up begins anew. One where a finalizer found
 /// that there was nothing to clean up (a member that joined after all) goes on where it failed, its
-/// finalizers armed again; so does one that had none.
+/// finalizers armed again; so does one that had none, and it looks again first: a person may have done the rest.
 fn begins_anew(run: &Run, unit: &Path, leaf: &Path) -> Vec<Path> {
     let mut cleaned = None;
     let mut scope = leaf.clone();
@@ -179,7 +179,9 @@ fn begins_anew(run: &Run, unit: &Path, leaf: &Path) -> Vec<Path> {
             cleaned = Some(scope.clone());
         }
     }
-    let Some(cleaned) = cleaned else { return vec![leaf.clone()] };
+    let Some(cleaned) = cleaned else {
+        return [looks_before(run, leaf), vec![leaf.clone()]].concat();
+    };
     // the finalizers of the scopes that the failure ended
     let ended = |key: &EntryKey| {
         let scope = key.step.scope();

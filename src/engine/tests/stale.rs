@@ -1,50 +1,92 @@
-//! A journal that is behind its cluster: a disk's snapshot was put back, or a backup.
+//! A run that is behind its cluster: its journal was put back from a copy, or people have done the rest meanwhile.
+//!
+//! Once such a run stopped and emptied one healthy voter after the other.
 
-use super::bed::{Bed, Setup, three};
+use super::bed::{Bed, Setup, said, three};
 use crate::{
-    domain::{inventory::Mode, journal::record::Record},
-    store::{Append, Batch, Fence, NewEntry, Store as _, StreamName, memory},
+    domain::{inventory::Mode, journal::record::Record, rules::action::ErrorKind},
+    engine::commands::Order,
+    sim::{FakeTarget, State},
+    store::{Append, Batch, Entry, Fence, NewEntry, Store as _, StreamName, memory},
 };
 
-/// Once such a run emptied one healthy voter after the other.
-#[tokio::test(start_paused = true)]
-async fn a_rebuild_that_is_taken_up_from_an_old_journal_leaves_the_healthy_cluster_its_quorum() {
+/// Has members that are gone repaired; what was journalled.
+async fn repaired(patient: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>) {
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
+    for member in gone {
+        bed.patient.set(member, State::Gone);
+    }
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until_rest(900).await;
+    let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+    (bed, before, journal)
+}
+
+/// Starts on these entries beside a whole cluster, resumes what is parked, and finds all members as they were.
+async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
+    let entries = entries.iter().map(|entry| {
+        NewEntry::of(&Record::decode(&entry.kind, entry.ver, &entry.body).unwrap(), entry.at)
+            .unwrap()
+    });
     let stream = StreamName::Cluster("c1".into());
-    for step in [
+    let append = Append { stream, expected_n: 0, fence: Fence(1), entries: entries.collect() };
+    let old = memory();
+    old.commit(Batch { appends: vec![append], ..before }).await.unwrap();
+    let (patient, setup, now) = (whole.patient.clone(), whole.setup.clone(), whole.now());
+    let done = |patient: &FakeTarget| {
+        ["host.service.stop", "etcd.data_out"].map(|it| patient.effects_of(it))
+    };
+    let were = done(&patient);
+    whole.stop().await;
+
+    let bed = Bed::on(patient, old, setup, now).await;
+    let run = bed.until_rest(3600).await;
+    if run.parked.is_some() {
+        bed.command(Order::Resume(run.id, said())).await.unwrap();
+        bed.pass(5).await;
+        bed.until_rest(3600).await;
+    }
+    bed.show().await;
+    assert!(bed.patient.write(1));
+    assert_eq!(done(&bed.patient), were);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_that_is_taken_up_from_an_old_journal_leaves_healthy_voters_alone() {
+    let of_a_rebuild = [
         "fence[m2].fence_stop",
         "swap_out",
         "single",
         "rejoin[m2].still_out",
-        "rejoin[m2].empty_stop",
         "rejoin[m2].join.promote",
-    ] {
-        let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-        let observed = bed.store.observed().await.unwrap();
-        bed.lose_majority().await;
-        assert_eq!(bed.until_rest(900).await.state(), "succeeded");
-        let all = bed.store.read(&stream, 0).await.unwrap();
-        let begun =
-            all.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
-        let entries = all[..=begun.unwrap_or_else(|| panic!("no {step}"))].iter().map(|entry| {
-            NewEntry::of(&Record::decode(&entry.kind, entry.ver, &entry.body).unwrap(), entry.at)
-                .unwrap()
-        });
-        let append = Append {
-            stream: stream.clone(),
-            expected_n: 0,
-            fence: Fence(1),
-            entries: entries.collect(),
-        };
-        let old = memory();
-        old.commit(Batch { appends: vec![append], observed, ..Batch::default() }).await.unwrap();
-        let (patient, setup, now) = (bed.patient.clone(), bed.setup.clone(), bed.now());
-        let moved = patient.effects_of("etcd.data_out");
-        bed.stop().await;
-
-        let bed = Bed::on(patient, old, setup, now).await;
-        bed.until_rest(3600).await;
-        bed.show().await;
-        assert!(bed.patient.write(1), "from {step} on: {:?}", bed.patient.effects());
-        assert_eq!(bed.patient.effects_of("etcd.data_out"), moved, "from {step} on");
+    ];
+    let cases = of_a_rebuild.map(|step| (&["m2", "m3"][..], step));
+    for (gone, step) in cases.into_iter().chain([(&["m3"][..], "remove")]) {
+        println!("from {step} on");
+        let (bed, before, journal) = repaired(three(), gone).await;
+        assert_eq!(bed.runs().await[0].state(), "succeeded");
+        let last =
+            journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
+        assert_harmless(bed, before, &journal[..=last.unwrap()]).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it_goes_on() {
+    let stray = "rejoin[m2].stray";
+    let (bed, ..) = repaired(three(), &["m2", "m3"]).await;
+    // the last four looks are two at each member that joins
+    let nth =
+        bed.patient.calls().iter().filter(|(action, _)| action == "host.service.look").count() - 3;
+    let patient = three().fail("host.service.look", u32::try_from(nth).unwrap(), ErrorKind::Tool);
+    let (bed, before, journal) = repaired(patient, &["m2", "m3"]).await;
+    let run = bed.runs().await.swap_remove(0);
+    assert!(run.step(stray).is_some_and(|step| step.stage.is_broken()), "{:?}", run.parked);
+    // what people would do by hand
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.until(900, "it is whole", async |bed| bed.runs().await[0].state() == "succeeded").await;
+    let again = crate::domain::run::resume::retry(&run);
+    assert!(again.iter().any(|path| path.name() == "still_out"), "{again:?}");
+    assert_harmless(bed, before, &journal).await;
 }

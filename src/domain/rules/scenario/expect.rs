@@ -86,6 +86,24 @@ fn one(
         sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
     }
     let (from, until) = window?;
+    if from.is_zero()
+        && from < until
+        && readings.is_empty()
+        && !facts.is_empty()
+        && facts.iter().all(is_so_at_first)
+    {
+        let (message, help) =
+            ("this is so before anything happens, and `by` is met then", "write `at`");
+        sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
+    } else if from < until && !facts.is_empty() && !readings.is_empty() {
+        let message = "`state` and `metric` are read at other moments than the rest is";
+        sink.add_help(
+            &codes::NOTHING_TO_PLAY,
+            &head(sink.text(), &node.span),
+            message,
+            "write two expectations, or `at`",
+        );
+    }
     Some(Expectation {
         line: position(sink.text(), node.span.start).0,
         from,
@@ -95,6 +113,11 @@ fn one(
         facts,
         readings,
     })
+}
+
+fn is_so_at_first(fact: &Fact) -> bool {
+    matches!(fact, Fact::Runs(0) | Fact::Incidents(0))
+        || matches!(fact, Fact::Decision(word) | Fact::Incident(word) if word == "none")
 }
 
 fn window(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Duration, Duration)> {

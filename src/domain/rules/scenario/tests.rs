@@ -59,6 +59,11 @@ fn an_expectation_that_could_never_fail_or_never_hold_is_refused() {
     check("", "{at: 1m}", &[("Q502", "{at: 1m}")]);
     check("", "{at: 1m, state: {}}", &[("Q502", "{at: 1m, state: {}}")]);
     check("", "{at: 1m, steps: []}", &[("Q502", "[]")]);
+    for always in
+        ["{by: 1m, runs: 0, decision: none}", "{by: 1m, runs: 1, state: {etcd.verdict: lost}}"]
+    {
+        check("", always, &[("Q502", always)]);
+    }
     check("", "{runs: 0}", &[("Q102", "{runs: 0}")]);
     check("", "{from: 2m, by: 1m, runs: 0}", &[("Q107", "2m")]);
     check("", "{at: 1m, reason: graze}", &[("Q104", "graze")]);
