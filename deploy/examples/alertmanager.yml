@@ -14,11 +14,11 @@ route:
       matchers: ['alertname="QuorateHeartbeat"']
       group_interval: 1m
       repeat_interval: 4m
-    # Keep it last. Once a route has matched, `continue` leads to those beside it, and never to the `receiver` above.
-    - receiver: oncall
     - receiver: oncall                 # quorate as a whole: one page, however many clusters it watches
       matchers: ['alertname=~"QuorateDeaf|QuorateStoreFails"']
       group_by: [alertname]
+    # Keep it last. Once a route has matched, `continue` leads to those beside it, and never to the `receiver` above.
+    - receiver: oncall
 receivers:
   - name: oncall
   - name: quorate

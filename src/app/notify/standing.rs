@@ -110,15 +110,13 @@ fn down(cell: &Cell) -> Option<Notification> {
     let is_of_etcd = |incident: &&Incident| {
         cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
     };
-    let incidents: Vec<_> = cell.state.open_incidents().filter(is_of_etcd).collect();
-    let mut reasons =
-        incidents.iter().filter_map(|one| Reason::parse(one.standing.as_ref()?.reason.as_ref()?));
-    let keeps_out =
-        |reason| matches!(reason, Reason::Paused | Reason::Maintenance | Reason::Silenced);
-    if cell.inventory().mode == Mode::Observe || reasons.any(keeps_out) {
-        return None;
-    }
-    let first = incidents.iter().map(|incident| incident.id).min()?;
+    let is_ours = |incident: &&Incident| {
+        let reason = incident.standing.as_ref().and_then(|it| Reason::parse(it.reason.as_ref()?));
+        !matches!(reason, Some(Reason::Paused | Reason::Maintenance | Reason::Silenced))
+    };
+    let incidents = cell.state.open_incidents().filter(is_of_etcd).filter(is_ours);
+    let first = incidents.map(|incident| incident.id).min();
+    let first = first.filter(|_| cell.inventory().mode != Mode::Observe)?;
     let text = format!(
         "etcd is not repaired yet; its verdict is {}: {}",
         judgement.quorum, judgement.reason
