@@ -187,6 +187,7 @@ fn everything_happens(metrics: &Metrics) {
     metrics.alerts_deduplicated(1);
     metrics.alerts_unmatched(1);
     metrics.subject_refused(&prod(), &lost());
+    metrics.notice_failed(&prod(), "webhook");
     metrics.alerts_invalid(1);
     metrics.alerts_truncated(1);
     metrics.incident_closed(&lost(), "recovered", second);

@@ -277,7 +277,7 @@ const FINALIZERS: [(Case, Option<Nth>, Nth); 5] = [
     (CASES[1], None, ("etcd.scratch_stop", 1)),
     (CASES[0], Some(("host.service.start", 2)), ("etcd.member_remove", 1)),
     (CASES[0], Some(("host.service.start", 2)), ("host.service.mask", 4)),
-    (CASES[0], Some(("etcd.member_promote", 1)), ("host.service.stop", 5)),
+    (CASES[0], Some(("etcd.member_promote", 1)), ("host.service.stop", 4)),
 ];
 
 /// Rows: A6, E8, E22.
