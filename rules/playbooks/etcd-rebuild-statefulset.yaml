@@ -219,12 +219,12 @@ spec:
           - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
             expect: {that: '!(set.outward[turn] in etcd.voters)', message: "${set.outward[turn]} votes already and is left alone: this run is behind the cluster. Abandon it."}
           - name: away                # does nothing where the fence did it
-            when: '!(set.outward[turn] in etcd.voters)'      # quorate may have been away since that
+            when: '!(has(etcd.voters) && set.outward[turn] in etcd.voters)'      # quorate may have been away since that
             statefulset.stop: {member: "${set.outward[turn]}"}
           - name: open_again
             statefulset.open: {member: "${set.outward[turn]}"}
           - name: empty               # what a pod without data has left
-            when: 'steps.open_again.output.there && !(set.outward[turn] in etcd.voters)'
+            when: 'steps.open_again.output.there && !(has(etcd.voters) && set.outward[turn] in etcd.voters)'
             etcd.data_out: {member: "${set.outward[turn]}", to: failed}
           - name: join
             call:

@@ -137,16 +137,20 @@ spec:
         in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable && (!has(steps.fence.output) || m in steps.fence.output))'
         as: m
         do:
-          - name: still_out           # a journal that was put back from a copy knows nothing of who joined since
-            expect: {that: '!(m in etcd.voters)', message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."}
           - name: stray
             host.service.look: {member: "${m}"}
+          - name: still_out           # people may have brought it back, or this journal is an old copy
+            expect:
+              that: '(!steps.stray.output.running && steps.stray.output.data != "present") || !(m in etcd.voters)'
+              message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."
           - name: empty_stop          # a stop that has begun is done again unasked, so none begins where the fence did it
             when: 'steps.stray.output.running && !(m in etcd.voters)'
             host.service.stop: {member: "${m}"}
             timeout: 90s
+          - name: found
+            host.service.look: {member: "${m}"}
           - name: empty_data
-            when: '!(m in etcd.voters)'
+            when: 'steps.found.output.data != "present" || !(m in etcd.voters)'
             etcd.data_out: {member: "${m}", to: failed}
           - name: join
             call:

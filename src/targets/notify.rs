@@ -70,7 +70,9 @@ pub enum Channel {
 /// Of the old one and the new one, the new one.
 async fn secret(file: &Path) -> Result<String, String> {
     let text = papers::read(file).await?;
-    Ok(String::from_utf8_lossy(&text).trim().lines().last().unwrap_or_default().trim().to_owned())
+    let text = String::from_utf8_lossy(&text);
+    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
+    Ok(last.unwrap_or_default().to_owned())
 }
 
 impl Channel {
@@ -97,7 +99,9 @@ impl Channel {
                 };
                 (format!("{url}/api/v2/alerts"), bearer_file.as_deref(), told.alert(stands, now))
             }
-            Self::Webhook(_) if told.kind == NOTE && !stands => return Ok(()),
+            Self::Webhook(_) | Self::PagerDuty { .. } if told.kind == NOTE && !stands => {
+                return Ok(());
+            }
             Self::Webhook(file) => (secret(file).await?, None, told.message(stands)),
             Self::PagerDuty { url, key_file } => {
                 (url.clone(), None, told.event(&secret(key_file).await?, stands))
@@ -181,5 +185,23 @@ mod tests {
         let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
         assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
         assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
+    }
+
+    /// It is told for ten minutes, and nobody has seen to it by then.
+    #[tokio::test]
+    async fn a_playbook_s_word_does_not_resolve_its_own_page() {
+        let (key, text, command) = ("k".into(), String::new(), String::new());
+        let note = Notification {
+            key,
+            kind: NOTE,
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: None,
+            text,
+            command,
+        };
+        let pager = Channel::PagerDuty { url: String::new(), key_file: "/nowhere".into() };
+        assert!(pager.send(&note, true, Time(0)).await.is_err(), "whatever is sent fails here");
+        assert_eq!(pager.send(&note, false, Time(0)).await, Ok(()));
     }
 }

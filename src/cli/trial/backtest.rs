@@ -41,6 +41,9 @@ pub(in crate::cli) fn backtest(args: &args::Backtest, out: &mut Out) -> Result<(
             out.line(format!("{} {what}", counted(count, "decision")));
         }
     }
-    out.line("not judged: alerts that opened no incident, `inhibits`, `quarantine`, `max_unhealthy_nodes`, `mode`, `with`, playbooks");
+    out.line(
+        "judged are `when`, `confirm`, `grace.for` and `.samples`, the guards of pace, the ladder's rungs, and whether \
+         any signal takes the first alert; nothing else, and no alert that opened no incident",
+    );
     if backtest.otherwise.is_empty() { Ok(()) } else { Err(Failed::No(String::new())) }
 }

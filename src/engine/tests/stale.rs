@@ -87,6 +87,6 @@ async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "it is whole", async |bed| bed.runs().await[0].state() == "succeeded").await;
     let again = crate::domain::run::resume::retry(&run);
-    assert!(again.iter().any(|path| path.name() == "still_out"), "{again:?}");
+    assert!(again.iter().any(|path| path.name() == "one_cluster"), "{again:?}");
     assert_harmless(bed, before, &journal).await;
 }
