@@ -76,9 +76,11 @@ impl Alerts {
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<Fold, Full> {
         let (now, held_back) = (delivery.at, &mut delivery.held_back);
-        match self.change(&incoming.labels, |alert| alert.deliver(&incoming, held_back, now)) {
+        let print = fingerprint(&incoming.labels);
+        let deliver = |alert: &mut Alert| alert.deliver(&incoming, held_back, now);
+        match self.change(print, &incoming.labels, deliver) {
             Some(fold) => Ok(fold),
-            None => self.begin(delivery, incoming, owner),
+            None => self.begin(print, delivery, incoming, owner),
         }
     }
 
@@ -91,10 +93,10 @@ impl Alerts {
         owner: impl FnOnce(&Labels) -> OwnerId,
         asked: Time,
     ) -> Result<Fold, Full> {
-        let now = delivery.at;
-        match self.change(&incoming.labels, |alert| alert.list(&incoming, asked, now)) {
+        let (now, print) = (delivery.at, fingerprint(&incoming.labels));
+        match self.change(print, &incoming.labels, |alert| alert.list(&incoming, asked, now)) {
             Some(fold) => Ok(fold),
-            None => self.begin(delivery, incoming, owner),
+            None => self.begin(print, delivery, incoming, owner),
         }
     }
 
@@ -102,11 +104,12 @@ impl Alerts {
     pub fn vanish(&mut self, id: i64, asked: Time, now: Time) -> Option<Fold> {
         let alert = self.get(id).filter(|alert| alert.firing && alert.seen_at < asked)?;
         let labels = alert.labels.clone();
-        self.change(&labels, |alert| alert.vanish(now))
+        self.change(fingerprint(&labels), &labels, |alert| alert.vanish(now))
     }
 
     fn begin(
         &mut self,
+        print: u64,
         delivery: &mut Delivery,
         incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
@@ -114,7 +117,7 @@ impl Alerts {
         let owner = owner(&incoming.labels);
         self.make_room(&incoming.labels, owner, delivery)?;
         self.last_id += 1;
-        let key = Key { print: fingerprint(&incoming.labels), id: self.last_id };
+        let key = Key { print, id: self.last_id };
         let alert = Arc::new(Alert::begin(key.id, incoming, owner, delivery.at));
         self.put(key, Some(&alert));
         Ok(Fold { seen: Arrival::New(key.id), alert, before: None })
@@ -122,19 +125,18 @@ impl Alerts {
 
     fn change(
         &mut self,
+        print: u64,
         labels: &Labels,
         fold: impl FnOnce(&mut Alert) -> Arrival,
     ) -> Option<Fold> {
-        let print = fingerprint(labels);
         // open at its end: that is one search of the tree, not two
         let from = self.by_key.range_mut(*Key::all_of(print).start()..);
         let (key, place) = from
             .take_while(|(key, _)| key.print == print)
             .find(|(_, alert)| alert.labels == *labels)?;
-        let before = Arc::clone(place);
-        let mut after = Alert::clone(&before);
+        let mut after = Alert::clone(place);
         let seen = fold(&mut after);
-        *place = Arc::new(after);
+        let before = std::mem::replace(place, Arc::new(after));
         let (key, alert) = (*key, Arc::clone(place));
         self.follow(key, Some(&before), Some(&alert));
         Some(Fold { seen, alert, before: Some(before) })

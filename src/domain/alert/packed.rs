@@ -58,8 +58,7 @@ const MORE: u8 = 0x40;
 
 /// Writes one label behind what there is.
 pub(super) fn push(to: &mut String, name: &str, value: &str) {
-    let place = KNOWN.binary_search_by_key(&(name.len(), name), |known| (known.len(), known));
-    let tag = place.ok().and_then(|place| u8::try_from(place + 1).ok());
+    let tag = place(name).and_then(|place| u8::try_from(place + 1).ok());
     to.push(tag.map_or(UNKNOWN, char::from));
     if tag.is_none() {
         push_text(to, name);
@@ -67,6 +66,15 @@ pub(super) fn push(to: &mut String, name: &str, value: &str) {
     push_text(to, value);
 }
 
+fn place(name: &str) -> Option<usize> {
+    let from = KNOWN.partition_point(|known| known.len() < name.len());
+    let mut alike = KNOWN[from..].iter().take_while(|known| known.len() == name.len());
+    // the first byte spares most of the calls that compare texts
+    let first = name.bytes().next();
+    Some(from + alike.position(|known| known.bytes().next() == first && *known == name)?)
+}
+
+#[inline]
 fn push_text(to: &mut String, text: &str) {
     let mut left = text.len();
     loop {
@@ -90,6 +98,7 @@ impl<'a> Reader<'a> {
         Self { rest: packed }
     }
 
+    #[inline]
     fn text(&mut self) -> Option<&'a str> {
         let (mut length, mut shift) = (0, 0);
         for (at, byte) in self.rest.bytes().enumerate() {
@@ -108,6 +117,7 @@ impl<'a> Reader<'a> {
 impl<'a> Iterator for Reader<'a> {
     type Item = (&'a str, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let (tag, rest) = (*self.rest.as_bytes().first()?, self.rest.get(1..)?);
         self.rest = rest;
@@ -129,6 +139,7 @@ mod tests {
     fn the_known_names_are_sorted_and_few_enough_for_a_character() {
         assert!(KNOWN.is_sorted_by_key(|known| (known.len(), known)));
         assert!(KNOWN.len() < 127 && !KNOWN.contains(&""));
+        assert!(KNOWN.iter().enumerate().all(|(at, known)| place(known) == Some(at)));
         assert!(KNOWN.windows(2).all(|two| two[0] != two[1]));
     }
 

@@ -1,22 +1,22 @@
 //! What is kept on disk of an alert: JSON, read for ever.
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::{known::Alert, labels::Labels, places::OwnerId};
 use crate::domain::base::time::Time;
 
 /// A field that a version did not write yet has its default: what was true of all rows then.
-#[derive(Serialize, Deserialize)]
-struct Row<L> {
-    labels: L,
+#[derive(Deserialize)]
+struct Row {
+    labels: Labels,
     firing: bool,
     starts_at: Time,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default)]
     ends_at: Option<Time>,
     changed_at: Time,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default)]
     silenced: bool,
-    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    #[serde(default = "yes")]
     delivered: bool,
 }
 
@@ -29,25 +29,39 @@ const ROW_USUAL: usize = 512;
 
 impl Alert {
     /// The row as JSON. The row's number is its key, and not in it.
+    ///
+    /// Written by hand: with serde this is an eighth of all that an alert costs.
     pub fn to_row(&self) -> Vec<u8> {
-        let row = Row {
-            labels: &self.labels,
-            firing: self.firing,
-            starts_at: self.starts_at,
-            ends_at: self.ends_at,
-            changed_at: self.changed_at,
-            silenced: self.silenced,
-            delivered: self.delivered,
-        };
         let mut json = Vec::with_capacity(ROW_USUAL);
-        serde_json::to_writer(&mut json, &row).expect("plain values with text keys are JSON");
+        json.extend_from_slice(b"{\"labels\":{");
+        for (name, value) in self.labels.iter() {
+            push_text(&mut json, name);
+            json.push(b':');
+            push_text(&mut json, value);
+            json.push(b',');
+        }
+        json.pop_if(|last| *last == b',');
+        json.extend_from_slice(b"},\"firing\":");
+        json.extend_from_slice(if self.firing { b"true" } else { b"false" });
+        push_time(&mut json, ",\"starts_at\":", self.starts_at);
+        if let Some(end) = self.ends_at {
+            push_time(&mut json, ",\"ends_at\":", end);
+        }
+        push_time(&mut json, ",\"changed_at\":", self.changed_at);
+        if self.silenced {
+            json.extend_from_slice(b",\"silenced\":true");
+        }
+        if !self.delivered {
+            json.extend_from_slice(b",\"delivered\":false");
+        }
+        json.push(b'}');
         json
     }
 
     /// Reads a row. `seen_at` becomes `now`: repeats are not written, so after a restart nothing
     /// says that a firing alert has not been repeated. It is nobody's until it is filed.
     pub fn from_row(id: i64, row: &[u8], now: Time) -> Result<Self, RowError> {
-        let row: Row<Labels> =
+        let row: Row =
             serde_json::from_slice(row).map_err(|source| RowError::Unreadable { id, source })?;
         Ok(Self {
             id,
@@ -66,6 +80,32 @@ impl Alert {
     }
 }
 
+fn push_text(json: &mut Vec<u8>, text: &str) {
+    // no early end, so that many bytes are looked at together
+    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    if text.bytes().fold(false, |any, byte| any | is_escaped(byte)) {
+        serde_json::to_writer(json, text).expect("a text is JSON");
+    } else {
+        push_plain(json, text.as_bytes());
+    }
+}
+
+#[inline]
+fn push_time(json: &mut Vec<u8>, key: &str, time: Time) {
+    json.extend_from_slice(key.as_bytes());
+    match time.usual_text() {
+        Some(text) => push_plain(json, &text),
+        None => push_plain(json, time.to_string().as_bytes()),
+    }
+}
+
+#[inline]
+fn push_plain(json: &mut Vec<u8>, text: &[u8]) {
+    json.push(b'"');
+    json.extend_from_slice(text);
+    json.push(b'"');
+}
+
 /// A row that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
@@ -77,4 +117,28 @@ pub enum RowError {
         /// What is wrong with it.
         source: serde_json::Error,
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn whatever_is_in_an_alert_is_read_back_from_its_row(
+            labels in prop::collection::vec(("(job|(?s).{1,9})", r#"([a-z"\\\x00-\x20]{1,40}|(?s).{1,40})"#), 0..4),
+            times in prop::array::uniform3(Time::MIN.0..=Time::MAX.0),
+            [firing, silenced, delivered, has_ended] in any::<[bool; 4]>(),
+        ) {
+            let ([starts_at, changed_at, end], now) = (times.map(Time), Time::MAX);
+            let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
+            let alert = Alert {
+                id: 1, labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
+                silenced_at: now, delivered, owner: OwnerId::NONE, doubted: false,
+            };
+            prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);
+        }
+    }
 }

@@ -63,6 +63,8 @@ impl<'t> Merge<'t> {
 
     /// Folds the alerts of a webhook.
     pub(super) fn observe(&mut self, incoming: Vec<Incoming>) {
+        self.rows.reserve(incoming.len());
+        self.undo.reserve(incoming.len());
         let mut incoming = incoming.into_iter();
         while incoming.len() > 0 {
             let (mut steps, roll) = (Vec::with_capacity(PIECE), Arc::clone(&self.roll));

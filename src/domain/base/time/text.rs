@@ -6,7 +6,7 @@
 use super::Time;
 
 /// `2026-11-21T03:33:52.240Z`
-const LENGTH: usize = 24;
+pub(super) const LENGTH: usize = 24;
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -22,21 +22,19 @@ pub(super) fn write(time: Time) -> Option<[u8; LENGTH]> {
     let (days, ms) = (time.0.div_euclid(DAY_MS), time.0.rem_euclid(DAY_MS));
     let (year, month, day) = date(days);
     let mut text = *b"0000-00-00T00:00:00.000Z";
-    for (at, digits, number) in [
-        (0, 4, year),
-        (5, 2, month),
-        (8, 2, day),
-        (11, 2, ms / 3_600_000),
-        (14, 2, ms / 60_000 % 60),
-        (17, 2, ms / 1000 % 60),
-        (20, 3, ms % 1000),
-    ] {
-        put(&mut text[at..at + digits], number);
-    }
+    put(&mut text[0..4], year);
+    put(&mut text[5..7], month);
+    put(&mut text[8..10], day);
+    put(&mut text[11..13], ms / 3_600_000);
+    put(&mut text[14..16], ms / 60_000 % 60);
+    put(&mut text[17..19], ms / 1000 % 60);
+    put(&mut text[20..23], ms % 1000);
     Some(text)
 }
 
-fn put(to: &mut [u8], mut number: i64) {
+#[inline]
+fn put(to: &mut [u8], number: i64) {
+    let mut number = u16::try_from(number).unwrap_or(0);
     for digit in to.iter_mut().rev() {
         *digit = b'0' + u8::try_from(number % 10).unwrap_or(0);
         number /= 10;
@@ -49,7 +47,8 @@ pub(super) fn read(text: &[u8]) -> Option<Time> {
     let fits = |(byte, form): (&u8, &u8)| {
         if *form == b'0' { byte.is_ascii_digit() } else { byte == form }
     };
-    if text.len() != LENGTH || !text.iter().zip(FORM).all(fits) {
+    let text: &[u8; LENGTH] = text.try_into().ok()?;
+    if !text.iter().zip(FORM).fold(true, |all, one| all & fits(one)) {
         return None;
     }
     let number = |at: usize, digits: usize| {
@@ -59,7 +58,8 @@ pub(super) fn read(text: &[u8]) -> Option<Time> {
     let (hour, minute, second) = (number(11, 2), number(14, 2), number(17, 2));
     let days = days(year, month, day);
     // a day that is not there, as the 30th of February, comes back as another
-    let is_date = (1..=12).contains(&month) && date(days) == (year, month, day);
+    let is_date =
+        (1..=12).contains(&month) && ((1..=28).contains(&day) || date(days) == (year, month, day));
     let is_time = hour < 24 && minute < 60 && second < 60;
     let seconds = (hour * 60 + minute) * 60 + second;
     let ms = days * DAY_MS + seconds * 1000 + number(20, 3);
