@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use tokio::io::BufReader;
+
 use super::{
     Failed,
     args::{Agent, Child, LogFormat, Pod, Serve},
@@ -75,7 +77,7 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
             Some(_) | None => Ok(limits),
         }
     });
-    let served = runtime.block_on(crate::agent::serve(allowed, from, to));
+    let served = runtime.block_on(crate::agent::serve(allowed, BufReader::new(from), to));
     // a read of standard input may still be under way, and a disk may hang
     runtime.shutdown_background();
     served.map_err(|error| Failed::No(format!("the connection broke: {error}")))

@@ -28,12 +28,12 @@ mod store;
 mod story;
 mod trial;
 
-use std::process::ExitCode;
+use std::{env, process::ExitCode};
 
 use clap::{CommandFactory as _, Parser};
 
 use self::{
-    args::{Cli, StoreVerb, Verb},
+    args::{Agent, Cli, StoreVerb, Verb},
     out::Out,
 };
 
@@ -71,6 +71,10 @@ impl Failed {
 
 /// Reads the arguments, does what they say, and answers the exit code.
 pub fn main() -> ExitCode {
+    // Each host starts it so, and has no use for the time and the memory that the whole command line takes.
+    if env::args_os().skip(1).eq(["agent"]) {
+        return ended(local::agent(&Agent { config: None }));
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -83,8 +87,11 @@ pub fn main() -> ExitCode {
     if let Verb::Child(child) = &cli.verb {
         return local::child(child);
     }
-    let mut out = Out::stdout();
-    match run(cli, &mut out) {
+    ended(run(cli, &mut Out::stdout()))
+}
+
+fn ended(result: Result<(), Failed>) -> ExitCode {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failed) => {
             if !failed.text().is_empty() {

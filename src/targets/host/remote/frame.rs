@@ -16,6 +16,8 @@ use crate::domain::{base::time::Time, rules::action::Failure};
 pub const MAGIC: &[u8] = b"\nquorate agent 2\n";
 /// How much may come before it.
 const BEFORE_MAX: usize = 64 * 1024;
+/// Bytes of the length before a message.
+const LENGTH: usize = size_of::<u32>();
 /// The longest message: the largest answer is a look at a member's data, of some kilobytes.
 const FRAME_MAX: u32 = 8 << 20;
 /// How often each side gives a sign of life.
@@ -82,11 +84,13 @@ pub struct Hello {
 
 /// Writes one message.
 pub async fn write(to: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
-    let body = serde_json::to_vec(message)?;
-    let length = u32::try_from(body.len()).ok().filter(|length| *length <= FRAME_MAX);
-    let length = length.ok_or_else(|| too_long(body.len()))?;
-    to.write_all(&length.to_be_bytes()).await?;
-    to.write_all(&body).await?;
+    // in one piece: ssh makes a packet of each
+    let mut frame = vec![0; LENGTH];
+    serde_json::to_writer(&mut frame, message)?;
+    let body = frame.len() - LENGTH;
+    let length = u32::try_from(body).ok().filter(|length| *length <= FRAME_MAX);
+    frame[..LENGTH].copy_from_slice(&length.ok_or_else(|| too_long(body))?.to_be_bytes());
+    to.write_all(&frame).await?;
     to.flush().await
 }
 
@@ -94,7 +98,7 @@ pub async fn write(to: &mut (impl AsyncWrite + Unpin), message: &impl Serialize)
 pub async fn read<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<Option<T>> {
-    let mut length = [0; 4];
+    let mut length = [0; LENGTH];
     match from.read_exact(&mut length).await {
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
