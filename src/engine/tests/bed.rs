@@ -9,7 +9,7 @@ use std::{
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::gate::{Gate, GatedPatient, GatedStore};
+use super::gate::{Gate, GatedStore, GatedTarget};
 use crate::{
     domain::{
         alert::{Incoming, labels::Labels},
@@ -188,7 +188,7 @@ impl Bed {
         };
         let metrics = Arc::new(Metrics::new("test", "test"));
         let gate = Arc::new(Gate::default());
-        let gated = Arc::new(GatedPatient(patient.clone(), gate.clone()));
+        let gated = Arc::new(GatedTarget(patient.clone(), gate.clone()));
         let journal = Arc::new(GatedStore(store.clone(), gate.clone()));
         let kubernetes = patient.has_nodes().then_some(Kubernetes::InCluster);
         let mut cluster = Cluster { kubernetes, ..cluster(&setup) };

@@ -260,15 +260,15 @@ impl Store for GatedStore {
 
 /// A patient whose effects stop at the gate.
 #[derive(Clone)]
-pub(super) struct GatedPatient(pub(super) FakeTarget, pub(super) Arc<Gate>);
+pub(super) struct GatedTarget(pub(super) FakeTarget, pub(super) Arc<Gate>);
 
-impl fmt::Debug for GatedPatient {
+impl fmt::Debug for GatedTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GatedPatient").finish_non_exhaustive()
+        f.debug_struct("GatedTarget").finish_non_exhaustive()
     }
 }
 
-impl Target for GatedPatient {
+impl Target for GatedTarget {
     fn assess<'a>(
         &'a self,
         depth: Depth,

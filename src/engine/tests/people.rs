@@ -59,7 +59,7 @@ async fn a_no_is_taken_back_held_off_and_counted_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_question_nobody_answers_lapses_after_fifteen_minutes() {
+async fn a_question_nobody_answers_expires_after_fifteen_minutes() {
     let (bed, _) = asked(three()).await;
     let bed = bed.crash().await;
     bed.pass(870).await;

@@ -289,7 +289,7 @@ impl Host<'_> {
     }
 }
 
-/// How much longer than a member's other ports its client port may be silent in a brisk look.
+/// How much longer than a member's other ports its client port may be silent in a look that fails fast.
 const BEHIND: Duration = Duration::from_millis(500);
 
 type Others = (
@@ -299,7 +299,7 @@ type Others = (
     Reading<crate::domain::etcd::evidence::Data>,
 );
 
-/// The client port beside everything else; given up early only in a brisk look, and only where the
+/// The client port beside everything else; given up early only in a look that fails fast, and only where the
 /// member's other ports show that the network is not the reason.
 async fn beside(
     client: impl Future<Output = Reading<Status>>,
