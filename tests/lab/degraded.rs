@@ -115,6 +115,13 @@ fn a_member_that_only_we_do_not_reach_is_not_restarted() {
     });
 }
 
+/// What a member does that systemd has started again, and that gets ready while its stop is prepared.
+const READY_DURING_A_RELOAD: &str = r#"cat >/usr/local/bin/systemctl <<'END' && chmod +x /usr/local/bin/systemctl
+#!/bin/sh
+[ "$1" != daemon-reload ] || [ -e /run/was-ready ] || mv /run/systemd/system/etcd.service.d/*patience.conf /run/was-ready
+exec /bin/systemctl "$@"
+END"#;
+
 /// Rows: E10.
 #[test]
 fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
@@ -125,10 +132,12 @@ fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
         let revision = etcd.put_many("m1", "k", 100);
         let quorate = patient(&etcd).on_machines(&etcd, &machines).start();
         await_seen(&quorate, revision);
+        machines.shell().run(3, READY_DURING_A_RELOAD);
         etcd.pause("m3");
         await_back(&etcd, &quorate, "etcd-restart-member");
         assert_eq!(etcd.count_keys("m3", "k"), Some(100));
         assert_eq!(runs(&quorate).len(), 1);
+        machines.shell().run(3, "test -e /run/was-ready");
         let left = machines.shell().run(3, "find /etc/systemd /run/systemd -name '*quorate*'");
         assert_eq!(left, "", "nothing of the repair is left on the machine");
     });

@@ -8,7 +8,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_run, await_seen,
-        await_verdict, identities, try_route,
+        await_verdict, cluster, identities, try_route,
     },
 };
 
@@ -261,5 +261,34 @@ fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
         eventually(GENEROUS, "m2 serves", || etcd.status("m2").is_some());
         assert_eq!(identities(&etcd), before, "it is the same cluster");
         assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    });
+}
+
+/// Rows: E8.
+#[test]
+fn a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another() {
+    let test = "remote::a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
+        await_verdict(&quorate, "healthy");
+        let look_after = |script: &str| {
+            machines.shell().run(1, script);
+            let plan = json!({"playbook": "etcd-start-members", "cluster": CLUSTER});
+            assert_eq!(quorate.post("plans", &plan).code, 200);
+            cluster(&quorate).to_string()
+        };
+        let shown = || format!(r#""pid {}""#, etcd.pid("m1").unwrap());
+        let flag = "mkdir -p /run/systemd/system/etcd.service.d && cd $_ && \
+            printf '[Service]\\nEnvironment=ETCD_FORCE_NEW_CLUSTER=true\\n' >flag.conf";
+        let page = look_after(flag);
+        assert!(page.contains(&shown()) && !page.contains("from the next start on"), "{page}");
+        let page = look_after("systemctl daemon-reload");
+        assert!(page.contains("from the next start on"), "{page}");
+        let page = look_after("mount --bind /bin/false /bin/systemctl");
+        assert!(page.contains(&shown()), "{page}");
+        let page = look_after("umount -l /bin/systemctl && systemctl stop etcd");
+        assert!(page.contains("no process"), "{page}");
     });
 }

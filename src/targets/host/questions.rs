@@ -84,7 +84,7 @@ impl Question for ReadProcess {
 
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Self::Answer, Failure> {
         let member = named(cluster, &self.member)?;
-        let Some(process) = service::status(member, limit).await? else { return Ok(None) };
+        let Some(process) = service::status_again(member, limit).await? else { return Ok(None) };
         // its configuration file may lie on a disk that hangs
         let at = member.data_dir.join("member");
         let mut process = files::looked(&at, limit, move |_| Ok(force::flagged(process))).await?;

@@ -78,8 +78,25 @@ pub(crate) async fn status(member: &Member, limit: Duration) -> Result<Option<Pr
 
 /// The same, with what is about to happen.
 pub(super) async fn found(member: &Member, limit: Duration) -> Result<Found, Failure> {
+    settled(member, limit, says(member, limit)).await
+}
+
+/// [`status`] for a look.
+pub(crate) async fn status_again(
+    member: &Member,
+    limit: Duration,
+) -> Result<Option<Process>, Failure> {
+    let Service::Systemd(unit) = &member.service else { return status(member, limit).await };
+    settled(member, limit, systemd::says_again(unit, limit)).await.map(Found::process)
+}
+
+async fn settled(
+    member: &Member,
+    limit: Duration,
+    first: impl Future<Output = Result<Says, Failure>>,
+) -> Result<Found, Failure> {
     let began = Instant::now();
-    let first = match says(member, limit).await? {
+    let first = match first.await? {
         Says::Nothing => return Ok(Found::Down),
         Says::Changes => return Ok(Found::Changes),
         Says::Runs(process) => return Ok(Found::Runs(process)),

@@ -10,13 +10,17 @@
 mod arguments;
 mod drop_in;
 mod next_start;
+mod running;
 mod shown;
 mod text;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use self::drop_in::{DropIn, blocks, patience};
 pub(in crate::targets::host) use self::shown::{Shown, show, systemctl};
+use self::{
+    drop_in::{DropIn, blocks, patience},
+    running::Last,
+};
 use super::{COMMAND, STATUS, Says, Verb};
 use crate::{
     domain::{
@@ -29,7 +33,27 @@ use crate::{
 
 /// Asks once whether a process runs.
 pub(super) async fn says(unit: &Unit, limit: Duration) -> Result<Says, Failure> {
-    let shown = show(unit, limit).await?;
+    says_by(show(unit, limit).await?, limit).await
+}
+
+/// The same for a look, which comes every few seconds: see [`running`].
+pub(super) async fn says_again(unit: &Unit, limit: Duration) -> Result<Says, Failure> {
+    match running::last(unit, limit).await? {
+        Last::Holds(shown) => match says_by(shown, limit).await? {
+            runs @ Says::Runs(_) => Ok(runs),
+            Says::Nothing | Says::Changes | Says::Unseen(_) => says(unit, limit).await,
+        },
+        Last::Outdated(reloaded) => {
+            let shown = show(unit, limit).await?;
+            if let Some(reloaded) = reloaded {
+                running::keep(unit, shown.clone(), reloaded, limit).await;
+            }
+            says_by(shown, limit).await
+        }
+    }
+}
+
+async fn says_by(shown: Shown, limit: Duration) -> Result<Says, Failure> {
     let mut says = shown.says(limit).await?;
     if let Says::Runs(process) = &mut says {
         // it runs, whether or not the unit's files can be read
@@ -87,9 +111,15 @@ pub(super) async fn make_for(unit: &Unit, dir: &Path) -> Result<(), Failure> {
     run(&argv, Bond::Command, STATUS).await?.succeeded(&argv).map(drop)
 }
 
+/// A member that gets ready at this very moment takes the file away before it is read back. It does so once
+/// for each start.
 async fn be_patient(unit: &Unit) -> Result<(), Failure> {
     let id = show(unit, STATUS).await?.id().to_owned();
-    drop_in::put(unit, DropIn::Patience, patience(&id)).await.map(drop)
+    let put = || drop_in::put(unit, DropIn::Patience, patience(&id));
+    match put().await {
+        Err(failure) if failure.kind == ErrorKind::Tool => put().await.map(drop),
+        put => put.map(drop),
+    }
 }
 
 /// Orders a start with these arguments.

@@ -158,7 +158,7 @@ impl Shown {
         self.get("TriggeredBy").split_whitespace().filter(|name| name.ends_with(".socket"))
     }
 
-    fn pid(&self, name: &str) -> Option<u32> {
+    pub(super) fn pid(&self, name: &str) -> Option<u32> {
         self.get(name).parse().ok().filter(|pid| *pid != 0)
     }
 
@@ -182,6 +182,11 @@ impl Shown {
         let group = self.get("ControlGroup").to_owned();
         let at = Path::new("/sys/fs/cgroup").join(group.trim_start_matches('/'));
         files::looked(&at, limit, move |_| pids(&group)).await
+    }
+
+    /// The same. Reads files.
+    pub(super) fn pids(&self) -> Result<Vec<u32>, Failure> {
+        pids(self.get("ControlGroup"))
     }
 
     /// Whether systemd is about to start or end it.
