@@ -53,6 +53,7 @@ spec:
               that: 'etcd.verdict in ["healthy", "single"] && !(set.outward[turn] in etcd.voters)'
               message: "The voters have changed, or one of them is missing: ${etcd.reason}."
           - name: away
+            when: '!(has(etcd.voters) && set.outward[turn] in etcd.voters)'      # quorate may have been away since that
             statefulset.stop: {member: "${set.outward[turn]}"}
           - name: learner_out         # emptied, it could not go on under its id
             when: 'has(etcd.members[set.outward[turn]].started) && etcd.members[set.outward[turn]].learner'
@@ -61,7 +62,7 @@ spec:
           - name: open
             statefulset.open: {member: "${set.outward[turn]}"}
           - name: empty
-            when: 'steps.open.output.there'
+            when: 'steps.open.output.there && !(has(etcd.voters) && set.outward[turn] in etcd.voters)'
             etcd.data_out: {member: "${set.outward[turn]}", to: failed}
           - name: join
             call:

@@ -2,6 +2,8 @@
 //!
 //! Once such a run stopped and emptied one healthy voter after the other.
 
+use std::time::Duration;
+
 use super::bed::{Bed, Setup, said, three};
 use crate::{
     domain::{inventory::Mode, journal::record::Record, rules::action::ErrorKind},
@@ -89,4 +91,23 @@ async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it
     let again = crate::domain::run::resume::retry(&run);
     assert!(again.iter().any(|path| path.name() == "one_cluster"), "{again:?}");
     assert_harmless(bed, before, &journal).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_brought_back() {
+    for (gone, steps) in [
+        (&["m2", "m3"][..], &["fence[m2].fence_stop", "hold", "stop", "swap_out"][..]),
+        (&["m3"], &["away[m3].stop", "away[m3].old_data"]),
+    ] {
+        for step in steps {
+            println!("in {step}");
+            let (bed, before, journal) = repaired(three(), gone).await;
+            let begun = journal.iter().position(|entry| {
+                entry.kind == "step_started" && entry.body.contains(&format!("\"step\":\"{step}\""))
+            });
+            // a host answers sooner than a look at all of them comes in
+            bed.patient.set_slow(Duration::from_secs(3));
+            assert_harmless(bed, before, &journal[..=begun.unwrap()]).await;
+        }
+    }
 }

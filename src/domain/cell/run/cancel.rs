@@ -9,6 +9,7 @@ use crate::domain::{
         precedence::{Precedence, goes_first},
         quarantine::inhibited,
     },
+    etcd::observation::Observation,
     inventory::Mode,
     rules::{
         action::{Changes, ErrorKind, Failure},
@@ -33,7 +34,24 @@ fn has_changed(run: &Run) -> bool {
     run.own_steps().any(changed)
 }
 
+/// Whether a run holds members that it would give back to a majority.
+pub(super) fn gives_back(run: &Run) -> bool {
+    let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
+    may_turn && run.plan.destroys == Destroys::Data && !run.quiesced.is_empty()
+}
+
+const MAJORITY: &str = "a majority of the voters is up again: all members are given back";
+
 impl Draft {
+    /// Cancels a run that [`gives_back`] where this look shows a majority; whether it did.
+    pub(super) fn give_back(&mut self, run: RunId, look: &Observation) -> bool {
+        let is_up = look.judgement.is_majority_alive();
+        if is_up {
+            self.cancel(run, MAJORITY);
+        }
+        is_up
+    }
+
     /// Before the point of no return a run is cancelled once its subject is back in two looks in a
     /// row, or another response goes first for as long; at once where the voters that ran when it stopped
     /// them and those that live now are a majority: then it is the run that keeps them without a quorum.
@@ -47,10 +65,11 @@ impl Draft {
         let has_begun = run.plan.destroys == Destroys::Nothing && has_changed(run);
         let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
         let is_open = may_turn && !has_begun;
-        let gives_back = is_open && run.plan.destroys == Destroys::Data && !run.quiesced.is_empty();
         let (id, incident) = (run.id, run.incident);
-        if gives_back && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive()) {
-            self.cancel(id, "a majority of the voters is up again: all members are given back");
+        if gives_back(run)
+            && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive())
+        {
+            self.cancel(id, MAJORITY);
             return;
         }
         if may_turn && run.plan.is_routine() {

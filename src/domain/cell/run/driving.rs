@@ -17,6 +17,8 @@ use crate::domain::{
 #[derive(Clone, Debug, Default)]
 pub struct Driving {
     pub(super) run: Option<RunId>,
+    /// Whether it had begun before a restart or a resume, and has taken no member down since.
+    pub(super) is_taken_up: bool,
     /// Turns since it last had nothing to do.
     pub(super) turns: usize,
     pub(super) under_way: BTreeMap<Place, UnderWay>,

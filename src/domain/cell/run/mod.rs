@@ -6,6 +6,7 @@
 //! is noticed at the next turn, and a resumed one takes the same turns as one that was never
 //! interrupted. That a run parks is decided by its frontier, never here.
 
+mod again;
 mod approve;
 mod away;
 mod cancel;
@@ -80,7 +81,9 @@ impl Draft {
                 return;
             };
             if self.cell.driving.run != Some(run.id) {
-                self.cell.driving = Driving { run: Some(run.id), ..Driving::default() };
+                let is_taken_up = !run.steps.is_empty();
+                self.cell.driving =
+                    Driving { run: Some(run.id), is_taken_up, ..Driving::default() };
             }
             if !self.turn(&run) {
                 self.cell.driving.turns = 0;

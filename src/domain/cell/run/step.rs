@@ -60,10 +60,12 @@ impl Draft {
             }
         }
         match &at.step.kind {
-            StepKind::Action(call) => match self.may_change(run, at, call) {
-                Ok(()) => self.prepare(run, at, call),
-                Err(moved) => moved,
-            },
+            StepKind::Action(call) => {
+                match self.may_change(run, at, call).and_then(|()| self.may_fence(run, at, call)) {
+                    Ok(()) => self.prepare(run, at, call),
+                    Err(moved) => moved,
+                }
+            }
             StepKind::Wait { until, r#for, timeout, poll } => {
                 self.wait(run, at, until, [*r#for, *timeout, *poll])
             }

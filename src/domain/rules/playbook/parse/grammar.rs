@@ -56,7 +56,7 @@ fn beside() -> Vec<Key> {
     let entries = || Form::list(Form::Part("entry"));
     vec![
         need("name", Form::name(Names::Snake), "Unique in the playbook; `steps.NAME` in expressions. Beside it stands one action, or one of `foreach`, `wait`, `expect`, `record`, `approve` and `call`."),
-        key("when", Form::Condition, "False: the step is skipped. Unknown: it fails."),
+        key("when", Form::Condition, "False: the step is skipped. Unknown: it fails. What stops, masks or empties a member is asked again before each further try, and fails unless it is true still."),
         key("timeout", LIMIT, "Limit of one try of an action, which has its own otherwise; of `expect`, how long an unknown is read again."),
         key("retry", Form::Part("retry"), "Further tries of an action that failed."),
         key("register", Form::name(Names::Snake), "A second name for the output of an action, a loop or a call."),
