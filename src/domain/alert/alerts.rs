@@ -100,9 +100,10 @@ impl Alerts {
         }
     }
 
-    /// What a list asked for at `asked` lacks no longer fires; `None` where it was heard of since.
+    /// What a list asked for at `asked` lacks no longer fires; `None` where it was heard of since, or
+    /// never listed.
     pub fn vanish(&mut self, id: i64, asked: Time, now: Time) -> Option<Fold> {
-        let alert = self.get(id).filter(|alert| alert.firing && alert.seen_at < asked)?;
+        let alert = self.get(id).filter(|alert| alert.listed && alert.seen_at < asked)?;
         let labels = alert.labels.clone();
         self.change(fingerprint(&labels), &labels, |alert| alert.vanish(now))
     }

@@ -43,8 +43,8 @@ impl Incoming {
 pub enum Arrival {
     /// Its labels were never seen: to be written.
     New(i64),
-    /// It began or ceased to fire, ended later, was delivered for the first time, or its silence
-    /// changed: to be written.
+    /// It began or ceased to fire, ended later, was delivered or listed for the first time, or its
+    /// silence changed: to be written.
     Changed(i64),
     /// It says what is known: nothing to write.
     Repeat(i64),

@@ -23,6 +23,8 @@
 //! 0.28 the list does not say so). What no webhook has delivered since its last resolve is therefore
 //! context, as a suppressed alert is. Nothing is missed by this: Alertmanager tries a delivery that
 //! failed again with each `group_interval`.
+//!
+//! That a list lacks an alert ends it only where a list has shown it before: any other may be of another sender.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -61,6 +63,8 @@ pub struct Alert {
     /// Whether a webhook has delivered it as firing since its last resolve. One that was only listed
     /// is context: it may be routed to somebody else, or muted.
     pub delivered: bool,
+    /// Whether its cluster's Alertmanager has listed it since it began to fire.
+    pub(super) listed: bool,
     /// The cluster it is filed under.
     pub(super) owner: OwnerId,
     /// Whether a delivery of it was held back as old news since its last resolve. In memory only: if
@@ -83,6 +87,7 @@ impl Alert {
             silenced: incoming.silenced == Some(true),
             silenced_at: now,
             delivered,
+            listed: incoming.silenced.is_some(),
             owner,
             doubted: false,
         }
@@ -140,7 +145,8 @@ impl Alert {
         }
         // what was held back was delivered all the same
         self.delivered |= self.doubted;
-        self.fold(incoming, false, now)
+        let first = !std::mem::replace(&mut self.listed, true);
+        self.fold(incoming, first, now)
     }
 
     /// No longer listed. That is not an end by the sender's word (an Alertmanager forgets all at a
@@ -189,6 +195,7 @@ impl Alert {
     fn turn(&mut self, firing: bool, now: Time) {
         self.firing = firing;
         self.silenced &= firing; // of the next episode the next list says it
+        self.listed &= firing;
         self.changed_at = now;
         self.doubted = false;
     }

@@ -7,6 +7,7 @@ use crate::domain::base::time::Time;
 
 /// A field that a version did not write yet has its default: what was true of all rows then.
 #[derive(Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Row {
     labels: Labels,
     firing: bool,
@@ -18,6 +19,8 @@ struct Row {
     silenced: bool,
     #[serde(default = "yes")]
     delivered: bool,
+    #[serde(default)]
+    listed: bool,
 }
 
 fn yes() -> bool {
@@ -54,6 +57,9 @@ impl Alert {
         if !self.delivered {
             json.extend_from_slice(b",\"delivered\":false");
         }
+        if self.listed {
+            json.extend_from_slice(b",\"listed\":true");
+        }
         json.push(b'}');
         json
     }
@@ -74,6 +80,7 @@ impl Alert {
             silenced: row.silenced,
             silenced_at: now,
             delivered: row.delivered,
+            listed: row.listed,
             owner: OwnerId::NONE,
             doubted: false,
         })
@@ -130,13 +137,13 @@ mod tests {
         fn whatever_is_in_an_alert_is_read_back_from_its_row(
             labels in prop::collection::vec(("(job|(?s).{1,9})", r#"([a-z"\\\x00-\x20]{1,40}|(?s).{1,40})"#), 0..4),
             times in prop::array::uniform3(Time::MIN.0..=Time::MAX.0),
-            [firing, silenced, delivered, has_ended] in any::<[bool; 4]>(),
+            [firing, silenced, delivered, listed, has_ended] in any::<[bool; 5]>(),
         ) {
             let ([starts_at, changed_at, end], now) = (times.map(Time), Time::MAX);
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
                 id: 1, labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
-                silenced_at: now, delivered, owner: OwnerId::NONE, doubted: false,
+                silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false,
             };
             prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);
         }

@@ -214,6 +214,7 @@ fn a_list_settles_what_fires_and_what_is_silenced() {
             (Delivery::at(Time(1000)), Incoming { labels: labels(name), ..fires(100) });
         alerts.observe(&mut delivery, incoming, owner).unwrap();
     }
+    settle(&mut alerts, ["a", "gone", "late"].map(|name| listed(name, 100, false)), 1001);
     deliver(&mut alerts, Incoming { labels: labels("late"), ..fires(100) }, Time(2001));
     let list = || [listed("a", 100, true), listed("lacking", 50, false)];
     let changes = settle(&mut alerts, list(), 2002);
@@ -232,6 +233,7 @@ fn a_list_settles_what_fires_and_what_is_silenced() {
 fn what_a_list_lacked_may_fire_again_with_the_same_start() {
     let mut alerts = Alerts::default();
     deliver(&mut alerts, fires(100), Time(1000));
+    settle(&mut alerts, [listed("a", 100, false)], 1001);
     assert_eq!(settle(&mut alerts, [], 2001), [CHANGED]);
     assert_eq!(deliver(&mut alerts, fires(100), Time(3000)), CHANGED);
 }

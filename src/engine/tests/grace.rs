@@ -199,6 +199,8 @@ async fn reconciliation_settles_what_fires_again_and_what_resolved() {
     bed.patient.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed.until(120, "an incident", async |bed| !bed.incidents().await.is_empty()).await;
+    bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, false)]));
+    bed.pass(70).await;
     bed.patient.set_alerts(Some(Vec::new()));
     bed.pass(130).await;
     let firing = bed.handle.read(|state| state.alerts.counts().firing);

@@ -1,4 +1,4 @@
-//! When an alert stops being context because it was silenced.
+//! When an alert stops being context because it was silenced, and when a list ends it.
 
 use super::*;
 
@@ -47,4 +47,20 @@ fn a_silence_ends_with_its_episode() {
     let mut alerts = silenced();
     deliver(&mut alerts, resolves(100, 200), Time(2000));
     assert!(!is_silenced(&alerts), "it was resolved");
+}
+
+/// Grafana, Prometheus itself, or a second Alertmanager.
+#[test]
+fn what_another_sender_delivered_does_not_end_by_a_list_that_never_had_it() {
+    let mut alerts = Alerts::default();
+    deliver(&mut alerts, fires(100), Time(1000));
+    assert_eq!(settle(&mut alerts, [], 2001), []);
+    assert_eq!(settle(&mut alerts, [listed("a", 100, false)], 3001), [CHANGED]);
+    // it ends while quorate is away
+    let back = Alert::from_row(1, &alerts.get(1).unwrap().to_row(), Time(4000)).unwrap();
+    let mut alerts = Alerts::load([back.filed(OURS)], Bounds::default());
+    assert_eq!(settle(&mut alerts, [], 5001), [CHANGED]);
+    deliver(&mut alerts, fires(5500), Time(6000));
+    assert_eq!(settle(&mut alerts, [], 7001), [], "of the next episode no list knows");
+    assert!(alerts.get(1).unwrap().firing);
 }

@@ -6,12 +6,20 @@ fn listed(cluster: &str, name: &str, silenced: bool) -> AlertState {
     AlertState { labels: labels(cluster, name), starts_at: EPOCH, silenced }
 }
 
+/// The Alertmanager of `c1` has these.
+async fn list_once<'n>(bed: &Bed, names: impl IntoIterator<Item = &'n str>) {
+    let all = names.into_iter().map(|name| listed("c1", name, false));
+    bed.intake.reconcile("c1".into(), bed.clock.now(), all.collect());
+    settle().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_list_settles_what_fires_in_its_cluster_and_in_no_other() {
     let mut bed = Bed::start().await;
     let all = ["gone", "stays", "over"].map(|name| fires("c1", name));
     bed.intake.observe(all.into()).await.unwrap();
     bed.intake.observe(vec![fires("c2", "other"), resolves("c1", "over")]).await.unwrap();
+    list_once(&bed, ["gone", "stays"]).await;
     while bed.handed.try_recv().is_ok() {}
     tokio::time::advance(Duration::from_mins(1)).await;
     let asked = bed.clock.now();
@@ -42,6 +50,8 @@ async fn a_list_of_hundreds_is_settled_piece_by_piece() {
     let mut bed = Bed::start().await;
     let names: Vec<String> = (0..500).map(|number| format!("a{number}")).collect();
     bed.intake.observe(names.iter().map(|name| fires("c1", name)).collect()).await.unwrap();
+    list_once(&bed, names.iter().map(String::as_str)).await;
+    while bed.handed.try_recv().is_ok() {}
     tokio::time::advance(Duration::from_mins(1)).await;
     let asked = bed.clock.now();
     let still = names.iter().take(200).map(|name| listed("c1", name, false));
@@ -58,6 +68,7 @@ async fn a_list_of_hundreds_is_settled_piece_by_piece() {
 async fn a_list_that_cannot_be_made_durable_changes_nothing() {
     let mut bed = Bed::start().await;
     bed.intake.observe(vec![fires("c1", "a")]).await.unwrap();
+    list_once(&bed, ["a"]).await;
     while bed.handed.try_recv().is_ok() {}
     tokio::time::advance(Duration::from_mins(1)).await;
     bed.store.fail_next(1);
