@@ -57,7 +57,7 @@ impl Silence {
                 "alertmanager.silence",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Silences these alerts of the cluster in its Alertmanager, if it has one that answers within 3 s; the run goes on in any case.",
+                "Silences these alerts of the cluster in its Alertmanager, if it has a `match` and that answers within 3 s; the run goes on in any case.",
             )
         })
     }
@@ -76,6 +76,11 @@ impl Action for Silence {
             let Some(manager) = &on.cluster.alertmanager else {
                 return told("why_not", "the cluster names no Alertmanager".into(), false);
             };
+            if !is_told_apart(on) {
+                let why =
+                    "the cluster has no `match`: the alerts of all others would be silenced, too";
+                return told("why_not", why.into(), false);
+            }
             let Some(wanted) = wanted(on) else {
                 return told("why_not", "none of these alerts may be silenced".into(), false);
             };
@@ -92,7 +97,8 @@ impl Action for Silence {
             let (lasts, of) = (format_duration(lasts(on.call)), &on.cluster.matches);
             format!("amtool silence add --duration={lasts} 'alertname=~\"{names}\"' '{of}'")
         };
-        on.cluster.alertmanager.as_ref().and(pattern(on.call)).map(line).into_iter().collect()
+        let manager = on.cluster.alertmanager.as_ref().filter(|_| is_told_apart(on));
+        manager.and(pattern(on.call)).map(line).into_iter().collect()
     }
 }
 
@@ -125,6 +131,11 @@ impl Action for Expire {
             Ok(done(in_time(on, expire(manager, on.call)).await == Ok(true)))
         })
     }
+}
+
+/// A cluster that is alone here need not be so at its Alertmanager.
+fn is_told_apart(on: On<'_>) -> bool {
+    on.cluster.matches.names().next().is_some()
 }
 
 /// Each name stands for itself alone.
@@ -214,4 +225,27 @@ async fn expire(at: &Endpoint, call: &Call) -> Result<bool, String> {
         ask(at, Method::DELETE, &format!("silence/{id}"), None).await?;
     }
     Ok(!own.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        domain::{alert::labels::Matchers, inventory::sample},
+        targets::testing::{act, mk_call},
+    };
+
+    #[tokio::test]
+    async fn a_cluster_without_a_match_silences_nothing() {
+        let mut cluster = sample::cluster(["m1"]);
+        cluster.matches = Matchers::parse("{}").unwrap();
+        cluster.alertmanager =
+            Some(Endpoint { url: "http://127.0.0.1:1".into(), bearer_file: None });
+        let call =
+            mk_call("alertmanager.silence", &[("alerts", Value::list(vec![Value::str("Slow")]))]);
+        let done = act(&cluster, &call).await.unwrap();
+        let why = done.output.get("why_not").and_then(Value::as_str).unwrap();
+        assert!(why.contains("no `match`") && !done.changed, "{why}");
+        assert_eq!(Silence::new().commands(On { cluster: &cluster, call: &call }), [""; 0]);
+    }
 }
