@@ -3,6 +3,8 @@
 //! Whether that may go is decided elsewhere. Here it is made sure that nothing else does: the folders are worked out
 //! again from run and member, all of them are gone through before the first file goes, and whatever a run would not
 //! have left there (a link, a mount, a file in use, a member's own data) refuses all.
+//!
+//! So do copies that are not there: their volume may not be mounted. That of the data is, for the member's own is seen.
 
 use std::{
     fs::{self, File, Metadata, TryLockError},
@@ -93,11 +95,28 @@ fn remove(
             bytes += weigh(folder, &homes, stop)?;
         }
     }
+    if folders.iter().any(|folder| folder == places.backups()) {
+        must_see_copies(places)?;
+    }
     for folder in folders {
         files::remove_own(folder)?;
     }
     places.backups().parent().map(fs::remove_dir); // of another member there may be more
     Ok(bytes)
+}
+
+/// A removal that was cut off is done again, and knows its own work by a note that it left on that volume.
+fn must_see_copies(places: &Places) -> Result<(), Failure> {
+    let (folder, note) = (places.backups(), places.lock().with_added_extension("removes"));
+    let name = folder.display().to_string();
+    if exists(folder)? {
+        return files::write_atomic(&note, &name);
+    }
+    if fs::read_to_string(note).is_ok_and(|noted| noted == name) {
+        return Ok(());
+    }
+    let why = "is not there: mount what holds it. If it is gone, say so by making an empty folder of that name";
+    Err(refused(folder, why))
 }
 
 /// The bytes below a path, where all there is of no use to anybody.

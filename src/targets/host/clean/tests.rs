@@ -144,3 +144,15 @@ fn what_is_mounted_is_not_entered() {
     let failure = weigh(Path::new("/proc"), &[], &AtomicBool::new(false)).unwrap_err();
     assert!(failure.message.contains("/proc is a mount point"), "{failure}");
 }
+
+#[tokio::test]
+async fn copies_whose_volume_is_not_mounted_are_not_taken_for_removed() {
+    let bench = Bench::new();
+    let volume = &bench.cluster.etcd.backups.dir;
+    fs::rename(volume, bench.dir.path().join("unmounted")).unwrap();
+    fs::create_dir(volume).unwrap();
+    bench.assert_refused("mount what holds it").await;
+    bench.assert_refused("mount what holds it").await;
+    fs::create_dir_all(bench.places().backups()).unwrap();
+    assert_eq!(bench.clean().await, Ok(20));
+}
