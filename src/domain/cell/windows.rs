@@ -1,14 +1,15 @@
 //! What a maintenance window does to a cell.
 //!
-//! No repair begins, and one that has got no yes and changed nothing makes way. A question is taken back, too: what
-//! it shows is from before people began their work, and it comes again afterwards. A run that is at work goes on,
-//! but not past its point of no return. What is scheduled changes nothing of the cluster, and goes on as ever.
+//! No repair begins, and one that is before its point of no return makes way, whoever said yes. A question is taken
+//! back, too: what it shows is from before people began their work, and it comes again afterwards. Only a run on etcd
+//! that destroys nothing and has changed something goes on: its end is the shortest way back. What is scheduled
+//! changes nothing of the cluster, and goes on as ever.
 
 use super::Cell;
 use crate::domain::{
     base::time::Time,
     maintenance,
-    rules::action::Changes,
+    rules::{action::Changes, playbook::model::Destroys},
     run::{plan::Plan, state::Run},
 };
 
@@ -35,8 +36,12 @@ impl Cell {
     pub(super) fn makes_way(&self, run: &Run, now: Time) -> Option<String> {
         let until = self.maintenance(run.plan.despite_maintenance(), now)?;
         let may_turn = run.past_return.is_none() && run.unwind.is_none() && !run.plan.is_routine();
-        let is_at_work = run.approval.is_some() || run.has_changed(Changes::is_of_cluster);
-        (may_turn && (run.is_asking() || !is_at_work))
+        let goes_on = if self.aim_of(run).about.is_of_kubernetes() {
+            self.has_called_hook(run) // as in a pause
+        } else {
+            run.plan.destroys == Destroys::Nothing && run.has_changed(Changes::is_of_cluster)
+        };
+        (may_turn && (run.is_asking() || !goes_on))
             .then(|| format!("a maintenance window has begun, and lasts until {until}"))
     }
 }

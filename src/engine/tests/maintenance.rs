@@ -20,7 +20,7 @@ use crate::{
 const REBUILD: &str = "etcd-rebuild-hosts";
 
 /// Reloads with windows between so many seconds from now; when the first one ends.
-async fn windows(bed: &Bed, spans: &[(u64, u64)]) -> Time {
+pub(super) async fn windows(bed: &Bed, spans: &[(u64, u64)]) -> Time {
     let at = |seconds| bed.now().after(Duration::from_secs(seconds));
     let maintenance = spans.iter().map(|(from, to)| Window::Once(at(*from)..at(*to))).collect();
     let (end, (cluster, target)) = (at(spans[0].1), bed.clusters[0].clone());
@@ -80,6 +80,20 @@ async fn a_run_that_is_at_work_does_not_pass_its_point_of_no_return_in_a_window(
     assert_eq!((bed.patient.effects_of("etcd.restore"), run.past_return), (1, None));
     assert!(run.finished.unwrap().1.unwrap().message.contains("maintenance window"));
     assert!(bed.patient.runs("m1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_was_approved_just_before_a_window_takes_no_member_down_in_it() {
+    let slow = Fault::new(Ask::Act, "host.service.mask", Wrong::Late(Duration::from_secs(5)));
+    let bed = Bed::seen(three().fault(slow), Setup::new(Mode::Propose)).await;
+    bed.lose_majority().await;
+    let asking = bed.until_asked().await;
+    windows(&bed, &[(1, 3600)]).await;
+    bed.approve(&asking, None).await.unwrap();
+    let (outcome, why, _) = bed.until_rest(900).await.finished.unwrap();
+    assert_eq!((outcome, bed.patient.effects_of("host.service.stop")), (Outcome::Cancelled, 0));
+    assert!(why.unwrap().message.contains("maintenance window"));
+    assert!(bed.known(|state| state.ledgers.values().all(|one| one.failures == 0)).await);
 }
 
 #[tokio::test(start_paused = true)]

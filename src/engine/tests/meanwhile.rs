@@ -146,6 +146,14 @@ async fn a_pause_of_the_cluster_stops_a_drain() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_maintenance_window_stops_a_drain() {
+    let bed = draining().await;
+    super::maintenance::windows(&bed, &[(5, 3600)]).await;
+    assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
+    assert_eq!(bed.patient.restraints(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_goes_on_when_a_host_is_added_and_not_when_the_cluster_is_only_observed() {
     let bed = draining().await;
     let (mut cluster, target) = bed.clusters[0].clone();

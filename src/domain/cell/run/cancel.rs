@@ -5,6 +5,7 @@ use crate::domain::{
     api_server::verdict::Verdict,
     base::id::RunId,
     cell::{
+        Cell,
         guards::pause_text,
         precedence::{Precedence, goes_first},
         quarantine::inhibited,
@@ -41,6 +42,13 @@ pub(super) fn gives_back(run: &Run) -> bool {
 }
 
 const MAJORITY: &str = "a majority of the voters is up again: all members are given back";
+
+impl Cell {
+    /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
+    pub(in crate::domain::cell) fn has_called_hook(&self, run: &Run) -> bool {
+        self.aim_of(run).always_asks(&run.plan) && run.has_changed(|what| what == Changes::Service)
+    }
+}
 
 impl Draft {
     /// Cancels a run that [`gives_back`] where this look shows a majority; whether it did.
@@ -119,7 +127,7 @@ impl Draft {
         if run.is_asking() && run.incident.is_some() && !has_changed(run) {
             return goes_first(&self.cell, Precedence::of(&self.cell, aim.about, asks), self.now);
         }
-        if self.has_called_hook(run) {
+        if self.cell.has_called_hook(run) {
             return None;
         }
         let is_draining = asks && aim.about == About::Node && run.approval.is_some();
@@ -152,7 +160,7 @@ impl Draft {
         if !run.is_active() || run.past_return.is_some() || run.unwind.is_some() {
             return;
         }
-        if self.has_called_hook(run) {
+        if self.cell.has_called_hook(run) {
             return;
         }
         let mut names = run.plan.nodes.keys();
@@ -160,12 +168,6 @@ impl Draft {
         if let (id, Some(why)) = (run.id, replaced) {
             self.cancel(id, &format!("{why}: it is not the one that was to be repaired"));
         }
-    }
-
-    /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
-    fn has_called_hook(&self, run: &Run) -> bool {
-        self.cell.aim_of(run).always_asks(&run.plan)
-            && run.has_changed(|what| what == Changes::Service)
     }
 
     pub(super) fn cancel(&mut self, id: RunId, reason: &str) {
