@@ -2,7 +2,7 @@
 
 use std::{fs, net::IpAddr, path::Path, time::Duration};
 
-use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url};
+use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url, header::CONTENT_TYPE};
 use serde_json::Value as Json;
 
 use super::{Failed, contexts::Context};
@@ -92,23 +92,26 @@ impl Asker {
         if let Ok(mut parts) = url.path_segments_mut() {
             parts.pop_if_empty().extend(["api", "v1"]).extend(path);
         }
-        let mut request = self.client.request(method, url).query(query);
+        let mut request = self.client.request(method, url.clone()).query(query);
         // a doctor tries everything first, too
-        if path == ["plans"] || path == ["runs"] || path.first() == Some(&"doctor") {
+        let only_looks = path == ["plans"] || path.first() == Some(&"doctor");
+        if only_looks || path == ["runs"] {
             request = request.timeout(PLAN_TIMEOUT);
         }
         if let Some(body) = body {
             request = request.json(body);
         }
         let (base, token) = (&self.base, self.token.as_deref());
-        let nonce = self.nonce.as_deref().filter(|_| token.is_none());
-        let again = request.try_clone();
-        let (mut status, mut text) = self.ask(request, token, nonce)?;
-        if let (StatusCode::UNAUTHORIZED, Some(nonce), Some(again)) = (status, nonce, again)
-            && let Some(token) = local_token(base, &text, nonce)?
-        {
-            (status, text) = self.ask(again, Some(&token), None)?;
+        let is_order = body.is_some() && !only_looks;
+        let mut found = Ok(None);
+        if let Some(nonce) = self.nonce.as_deref().filter(|_| is_order && token.is_none()) {
+            let question = self.client.post(url).header(CONTENT_TYPE, "application/json");
+            let (_, answer) = self.ask(question.header(local::NONCE, nonce), None)?;
+            found = local_token(base, &answer, nonce);
         }
+        // also without a token: the server's audit log is to have who tried
+        let answer = self.ask(request, token.or(found.as_ref().ok().and_then(Option::as_deref)));
+        let (status, text) = found.and(answer)?;
         if status.is_success() {
             let read = serde_json::from_str(&text);
             return read
@@ -121,13 +124,9 @@ impl Asker {
         &self,
         mut request: RequestBuilder,
         token: Option<&str>,
-        nonce: Option<&str>,
     ) -> Result<(StatusCode, String), Failed> {
         if let Some(token) = token {
             request = request.bearer_auth(token);
-        }
-        if let Some(nonce) = nonce {
-            request = request.header(local::NONCE, nonce);
         }
         let answer = self.runtime.block_on(async {
             let response = request.send().await?;

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 
 use axum::{
+    body::HttpBody as _,
     extract::{Request, State},
+    http::header::AUTHORIZATION,
     middleware::Next,
     response::{IntoResponse, Response},
 };
@@ -17,6 +19,7 @@ use super::{
     ApiState, Settings,
     auth::{self, Access, Caller},
     error::{Refusal, shown},
+    local,
     places::{Class, Place},
     sender::Sender,
     serve::{Certified, Client},
@@ -48,8 +51,8 @@ pub(super) async fn pass(
             }
         }
         Err(refusal) if class == Class::Webhook => webhook::refused(&api, refusal, &request),
-        // the command line asking where the token is, which it sends next
-        Err(refusal @ Refusal::Locked { proof: Some(_), .. }) => refusal.into_response(),
+        // the command line asking where the token is; its order comes next
+        Err(refusal) if is_order && asks_for_token(&request) => refusal.into_response(),
         Err(refusal) if is_order => {
             witness::refused(&api, request, &refusal).await;
             refusal.into_response()
@@ -61,6 +64,12 @@ pub(super) async fn pass(
             refusal.into_response()
         }
     }
+}
+
+/// Without a body, so without a reason: it could be no order, whoever sent it.
+fn asks_for_token(request: &Request) -> bool {
+    let has = |name: &str| request.headers().contains_key(name);
+    has(local::NONCE) && !has(AUTHORIZATION.as_str()) && request.body().is_end_stream()
 }
 
 /// Whether the sender of this may come in, and who that is.

@@ -277,3 +277,31 @@ async fn a_secret_of_two_roles_has_the_weaker_and_its_stream_ends_with_it() {
     assert!(ended.is_ok(), "it goes on");
     app.stop().await;
 }
+
+#[tokio::test]
+async fn the_order_of_a_local_user_who_has_no_token_stands_in_the_audit_log() {
+    for is_by_hand in [false, true] {
+        let app = TestApp::start().await;
+        assert_eq!(app.cli(&["unpause", "c1", "--reason", "allowed"]).await.code, 0);
+        if is_by_hand {
+            let order = app.request(Method::POST, "/api/v1/clusters/c1/pause");
+            let order = order.header("quorate-nonce", "1").json(&json!({"reason": "by nobody"}));
+            assert_eq!(send(order).await.code, 401);
+        } else {
+            // root may read any file
+            fs::write(app.path("local.token"), "of no use").unwrap();
+            let ended = app.cli(&["pause", "c1", "--reason", "by nobody"]).await;
+            assert!(ended.code == 4 && ended.stderr.contains("cannot be used"), "{ended:?}");
+        }
+        let until = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+        let page = loop {
+            let page = said(&["audit", app.path("").to_str().unwrap()], &[]).await.stdout;
+            if page.contains("by nobody") || tokio::time::Instant::now() > until {
+                break page;
+            }
+        };
+        let refused: Vec<_> = page.lines().filter(|line| line.contains(" 401 ")).collect();
+        assert!(matches!(refused[..], [one] if one.contains("by nobody")), "{page}");
+        app.stop().await;
+    }
+}
