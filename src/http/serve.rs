@@ -23,7 +23,12 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, body::Body, http::Uri};
+use axum::{
+    Router,
+    body::Body,
+    http::{Uri, header::CONNECTION},
+    response::{IntoResponse as _, Response},
+};
 use hyper::{
     Request,
     body::{Body as _, Bytes, Frame, Incoming, SizeHint},
@@ -42,6 +47,7 @@ use tower::ServiceExt;
 
 use super::{
     bounds::{ANSWER_WITHIN, CONNECTIONS_MAX},
+    error::Refusal,
     seats::{Seat, Seats, Sitting},
     tls::Tls,
 };
@@ -139,11 +145,11 @@ async fn talk(
     let client = stream.peer_addr().ok().map(|from| Client(from.ip().to_canonical()));
     let seat = Arc::clone(&sitting.0);
     let stream = SeatedStream { stream, seat: Arc::clone(&seat) };
-    let (stream, is_certified) = match entrance.tls() {
-        None => (Either::Left(stream), false),
+    let (stream, certified_by) = match entrance.tls() {
+        None => (Either::Left(stream), None),
         Some(tls) => tokio::select! {
             shaken = tls.accept(stream) => match shaken {
-                Ok((stream, is_certified)) => (Either::Right(Box::new(stream)), is_certified),
+                Ok((stream, certified_by)) => (Either::Right(Box::new(stream)), certified_by),
                 Err(error) => return entrance.turned_away(client.map(|client| client.0), &error),
             },
             () = seat.is_cut() => return,
@@ -157,7 +163,9 @@ async fn talk(
         if let Some(client) = client {
             request.extensions_mut().insert(client);
         }
-        if is_certified {
+        let is_outdated = certified_by
+            .is_some_and(|by| entrance.tls().and_then(|tls| tls.authority()) != Some(by));
+        if certified_by.is_some() {
             request.extensions_mut().insert(Certified);
         }
         if let Some(plain) = without_spare_slashes(request.uri()) {
@@ -165,7 +173,7 @@ async fn talk(
         }
         let answer = router.clone().oneshot(request.map(Timed::body));
         async move {
-            let answer = answer.await;
+            let answer = if is_outdated { Ok(connect_again()) } else { answer.await };
             drop(working);
             answer as Result<_, Infallible>
         }
@@ -182,6 +190,12 @@ async fn talk(
         result = connection => closed(result),
         () = sitting.0.is_cut() => {}
     }
+}
+
+/// Its certificate may be good still, and a sender tries again after a 503, not after a 401.
+fn connect_again() -> Response {
+    let why = "the authority of clients has changed since this connection began: connect again";
+    ([(CONNECTION, "close")], Refusal::Unavailable(why.into())).into_response()
 }
 
 /// URLs are put together from a base and a path, by templates: a sender that hears 404 drops its alerts.

@@ -69,20 +69,25 @@ impl Tls {
         })
     }
 
-    /// Shakes hands; also whether the client has shown a certificate of the authority as its file has it now.
+    /// The file of the clients' authority as it is now.
+    pub(super) fn authority(&self) -> Option<Stamp> {
+        self.files.client_ca.as_deref().and_then(stamp)
+    }
+
+    /// Shakes hands; also the [authority](Self::authority) of the client's certificate, where it has shown one of that.
     pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
-    ) -> io::Result<(TlsStream<S>, bool)> {
-        let (config, is_current) = self.config();
+    ) -> io::Result<(TlsStream<S>, Option<Stamp>)> {
+        let (config, authority) = self.config();
         let stream = TlsAcceptor::from(config).accept(stream).await?;
-        let is_certified = is_current && stream.get_ref().1.peer_certificates().is_some();
-        Ok((stream, is_certified))
+        let certified_by = authority.filter(|_| stream.get_ref().1.peer_certificates().is_some());
+        Ok((stream, certified_by))
     }
 
-    /// Certificate and key are written one after the other: while they do not fit, those before them stay. Also whether
-    /// the authority of clients is still that of its file.
-    fn config(&self) -> (Arc<ServerConfig>, bool) {
+    /// Certificate and key are written one after the other: while they do not fit, those before them stay. Also the
+    /// authority of clients, where it is still that of its file.
+    fn config(&self) -> (Arc<ServerConfig>, Option<Stamp>) {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let stamps = self.files.stamps();
         if kept.read != stamps {
@@ -95,7 +100,7 @@ impl Tls {
             }
             kept.tried = stamps;
         }
-        (Arc::clone(&kept.config), kept.read[2] == stamps[2])
+        (Arc::clone(&kept.config), stamps[2].filter(|_| kept.read[2] == stamps[2]))
     }
 }
 

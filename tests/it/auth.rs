@@ -189,6 +189,23 @@ async fn a_certificate_lets_in_while_it_lasts_and_the_server_s_own_is_renewed_in
     second.serve(&app.path(""));
     assert_eq!((first.ask(&url, good()).await, second.ask(&url, good()).await), (None, Some(200)));
 
+    let trusted = Certificate::from_pem(second.0.pem().as_bytes()).unwrap();
+    let own = Identity::from_pem(clients.sign(3000).concat().as_bytes()).unwrap();
+    let connected = Client::builder().no_proxy().tls_certs_only([trusted]).identity(own);
+    let connected = connected.build().unwrap();
+    let again = async || {
+        let answer = connected.post(&url).json(&body()).send().await.ok()?;
+        let code = answer.status().as_u16();
+        answer.bytes().await.ok().map(|_| code)
+    };
+    assert_eq!(again().await, Some(200));
+    fs::write(app.path("clients.crt"), clients.0.pem() + &first.0.pem()).unwrap();
+    assert_eq!([again().await, again().await], [Some(503), Some(200)], "it is good still");
+    fs::write(app.path("clients.crt"), first.0.pem()).unwrap();
+    assert_eq!([again().await, again().await], [Some(503), None]);
+    fs::write(app.path("clients.crt"), clients.0.pem()).unwrap();
+    assert_eq!(again().await, Some(200));
+
     fs::write(app.path("clients.crt"), "").unwrap();
     assert_eq!(second.ask(&url, good()).await, Some(401));
 
