@@ -30,7 +30,7 @@ use crate::{
         self, ApiState,
         reload::{Asked, Outcome},
     },
-    targets::{Target, notify::Channel},
+    targets::{Target, expiry, notify::Channel},
     telemetry::metrics::Metrics,
 };
 
@@ -109,6 +109,7 @@ impl Reloader {
     pub(super) async fn run(mut self, mut asked: mpsc::Receiver<Asked>, cancel: CancellationToken) {
         let mut looks = tokio::time::interval(FILES_EVERY);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut days = tokio::time::interval(Duration::from_hours(24));
         let work = async {
             loop {
                 tokio::select! {
@@ -117,10 +118,24 @@ impl Reloader {
                         asked.send(outcome).unwrap_or_default(); // who asked may have gone
                     }
                     _ = looks.tick() => self.look_at_files().await,
+                    _ = days.tick() => self.look_at_certificate().await,
                 }
             }
         };
         cancel.run_until_cancelled(work).await;
+    }
+
+    /// The listener's is renewed in place, so no reload has to come before its end.
+    async fn look_at_certificate(&self) {
+        let Some(path) = self.in_force.config.tls.as_ref().map(|tls| tls.cert.clone()) else {
+            return;
+        };
+        let (file, now) = (path.display().to_string(), self.reach.clock.now());
+        let read = spawn_blocking(move || expiry::in_file(&path, "")).await.ok().flatten();
+        if let Some(until) = read.filter(|one| one.is_due(now)).map(|one| one.until) {
+            let ends = if until <= now { "has expired" } else { "expires soon" };
+            tracing::warn!(file, %until, "the listener's certificate {ends}: renew it, or no sender delivers an alert");
+        }
     }
 
     async fn look_at_files(&mut self) {

@@ -272,7 +272,7 @@ fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Tls> {
     let [cert_file, key_file] =
         own.map(|node| node.and_then(|node| shared.folder.file(node, sink)));
     if let (Some(path), Some(node)) = (&cert_file, own[0]) {
-        here::lives(path, shared.certificates, node, sink);
+        here::lives(path, shared.certificates, "no member answers quorate", node, sink);
     }
     Some(Tls { ca_file: ca_file?, cert_file, key_file })
 }

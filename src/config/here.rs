@@ -1,5 +1,5 @@
 //! What `check` can tell of this machine: whether an address is its own, and whether the certificates
-//! it shows to etcd still live.
+//! it shows still live.
 //!
 //! Names are resolved for `check` only ([`Names`]). What slips through here is found by looks, which
 //! believe a host only once it has shown the member that serves.
@@ -70,14 +70,14 @@ impl Known {
     }
 }
 
-/// Warns of a certificate of ours that ends soon, or has.
-pub(super) fn lives(path: &Path, known: &Known, node: &Node, sink: &mut Sink<'_>) {
+/// Warns of a certificate of ours that ends soon, or has; `harm` is what comes of that.
+pub(super) fn lives(path: &Path, known: &Known, harm: &str, node: &Node, sink: &mut Sink<'_>) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let now = Time(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
     let found = known.of(path);
     let Some(until) = found.filter(|one| one.is_due(now)).map(|one| one.until) else { return };
     let (path, ends) = (path.display(), if until <= now { "has expired" } else { "expires" });
     let message = format!("the certificate {path} {ends} ({until})");
-    let help = "renew it: with an expired one no member answers quorate";
+    let help = format!("renew it: with an expired one {harm}");
     sink.add_help(&codes::EXPIRES, &node.span, message, help);
 }

@@ -1,6 +1,6 @@
-//! What only `quorate check` says: all of it works, and is hardly what was meant.
+//! What only `quorate check` says: what works and is hardly meant, and what `serve` finds only when it opens a secret.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use crate::domain::rules::{
     Rules,
@@ -13,6 +13,7 @@ use crate::domain::rules::{
 };
 
 mod alerts;
+mod doors;
 mod inventory;
 mod nodes;
 mod promql;
@@ -49,6 +50,7 @@ pub(super) fn check(
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
             _ => {
+                doors::check(root, Path::new(file).parent().unwrap_or(Path::new("")), &mut sink);
                 for entry in items(root.get("clusters")).iter().chain([root]) {
                     cluster(entry, &mut sink);
                     inventory.inspect(|it| it.check_programs(entry, &mut sink));

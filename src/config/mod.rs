@@ -2,7 +2,7 @@
 //!
 //! Read by the same spanned YAML as the rules, with the same diagnostics: all problems at once.
 //! Relative paths are relative to the folder of the file they stand in. Secrets are only named here
-//! (`*_file`), never read; the environment is not expanded.
+//! (`*_file`), and read by `check` alone; the environment is not expanded.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

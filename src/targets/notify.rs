@@ -68,11 +68,13 @@ pub enum Channel {
 }
 
 /// Of the old one and the new one, the new one.
-async fn secret(file: &Path) -> Result<String, String> {
-    let text = papers::read(file).await?;
-    let text = String::from_utf8_lossy(&text);
+pub(crate) fn last_secret(text: &str) -> &str {
     let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
-    Ok(last.unwrap_or_default().to_owned())
+    last.unwrap_or_default()
+}
+
+async fn secret(file: &Path) -> Result<String, String> {
+    Ok(last_secret(&String::from_utf8_lossy(&papers::read(file).await?)).to_owned())
 }
 
 impl Channel {

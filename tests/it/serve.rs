@@ -2,6 +2,7 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Stdio, time::Duration};
 
+use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     io::{AsyncBufReadExt, BufReader, Lines},
@@ -191,5 +192,44 @@ async fn a_token_file_that_everybody_can_read_is_warned_of() {
     let (mut child, _, _, heard) = start_heard(&config).await;
     assert!(heard.contains("can read this secret") && heard.contains("/open\""), "{heard}");
     assert!(!heard.contains("/shut\""), "{heard}");
+    child.kill().await.unwrap();
+}
+
+#[tokio::test]
+async fn check_opens_the_secrets_that_are_here_and_an_expired_certificate_is_told_by_both() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+    let doors = "tls: {cert_file: crt, key_file: key}\nwebhook: {auth: {bearer_file: bearer}}\n\
+                 api: {tokens: [{name: a, role: viewer, file: token}]}\nnotify: {webhook: {url_file: url}}\n";
+    write("quorate.yaml", &(fs::read_to_string(&config).unwrap() + doors));
+    let check = async || {
+        let ended = said(&["check", "--format", "concise", &config], &[]).await;
+        assert!(!ended.stdout.contains("s3cret"), "{ended:?}");
+        let ids =
+            ended.stdout.lines().filter_map(|line| Some(line.split_once("[Q")?.1[..3].to_owned()));
+        (ended.code, ids.collect::<Vec<_>>().join(" "))
+    };
+    assert_eq!(check().await, (0, "420 420 420 420 420".into()));
+    assert_eq!(said(&["serve", "--config", &config], &[]).await.code, 1);
+
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.not_after = date_time_ymd(2020, 1, 2);
+    write("crt", &params.self_signed(&key).unwrap().pem());
+    write("key", &KeyPair::generate().unwrap().serialize_pem());
+    write("bearer", "\n");
+    write("token", "s3cret\nb\nc\n");
+    write("url", "s3cret");
+    assert_eq!(check().await, (1, "413 421 421 421 421".into()));
+
+    write("key", &key.serialize_pem());
+    write("bearer", "a");
+    write("token", "b");
+    write("url", "https://chat.example/s3cret");
+    assert_eq!(check().await, (0, "413".into()));
+    let (mut child, _, mut log, heard) = start_heard(&config).await;
+    if !heard.contains("certificate has expired") {
+        logged(&mut log, "certificate has expired").await;
+    }
     child.kill().await.unwrap();
 }

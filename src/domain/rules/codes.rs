@@ -94,12 +94,14 @@ codes! {
     NO_TOKENS "Q410" Warning "Beyond loopback and without tokens nobody can use the API.";
     NO_EFFECT_YET "Q411" Warning "A setting that is read and has no effect.";
     NOT_LOCAL "Q412" Warning "A member of a `transport: local` host has another machine's address.";
-    EXPIRES "Q413" Warning "A certificate that quorate shows to etcd expires soon, or has.";
+    EXPIRES "Q413" Warning "A certificate that quorate shows, to etcd or on its listener, expires soon, or has.";
     NO_WRITE_RATE "Q415" Warning "Nothing bounds a loss in revisions, so every loss is outside the budget.";
     BAD_KUBECONFIG "Q416" Error "A kubeconfig that leads to no cluster.";
     LOOKS_TOO_SLOW "Q417" Warning "A look may take longer than a response lets pass between two.";
     NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
     NO_PROGRAM "Q419" Warning "The service of a member on this machine names a program that cannot be run.";
+    NOT_ON_MACHINE "Q420" Warning "A secret, key or certificate that `check` does not find or may not read here; `serve` needs it.";
+    UNUSABLE "Q421" Error "A secret, key or certificate of the listener or of a notice that cannot be used.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";
