@@ -1,7 +1,8 @@
 //! HTTP questions to the systems around a cluster: peer ports, metrics listeners, Prometheus,
 //! Alertmanager. These only read; what changes something is asked by an action.
 //!
-//! No proxy of the environment is ever used: a question to a member must take the member's route.
+//! No proxy of the environment is used: a question to a member must take the member's route. Only what calls people
+//! goes [`outward`].
 
 use std::{
     error::Error,
@@ -100,9 +101,10 @@ const SYSTEM: Duration = Duration::from_mins(10);
 
 /// A client. What it is made of is read when it has changed.
 pub(crate) async fn client(trust: Trust<'_>, limit: Duration) -> Result<Client, Silence> {
+    static KNOWN: Known = Mutex::new(None);
     let http = match trust {
         Trust::Nobody => plain()?,
-        Trust::System => system().await?,
+        Trust::System => system(&KNOWN, builder).await?,
         Trust::Files(files) => {
             let papers = Papers::of(files).await;
             let papers = papers.map_err(|why| Silence::new(Cause::Tls, why))?;
@@ -112,10 +114,22 @@ pub(crate) async fn client(trust: Trust<'_>, limit: Duration) -> Result<Client, 
     Ok(Client { http, limit })
 }
 
+/// A client for a service that is none of the cluster's: for `https://`, by `HTTPS_PROXY` unless `NO_PROXY` names it. In
+/// the clear a proxy would read the secret.
+pub(crate) async fn outward(url: &Url, limit: Duration) -> Result<Client, Silence> {
+    static KNOWN: Known = Mutex::new(None);
+    let http = if url.scheme() == "https" { system(&KNOWN, by_proxy).await? } else { plain()? };
+    Ok(Client { http, limit })
+}
+
+fn builder() -> ClientBuilder {
+    by_proxy().no_proxy()
+}
+
 /// Each question has a connection of its own: one that was kept would tell how a member was. And a peer
 /// port offers HTTP/2 over TLS and serves nothing but gRPC on it.
-fn builder() -> ClientBuilder {
-    let builder = reqwest::Client::builder().http1_only().no_proxy().pool_max_idle_per_host(0);
+fn by_proxy() -> ClientBuilder {
+    let builder = reqwest::Client::builder().http1_only().pool_max_idle_per_host(0);
     builder.redirect(redirect::Policy::none())
 }
 
@@ -142,15 +156,17 @@ fn with(papers: &Papers) -> Result<reqwest::Client, Silence> {
     Ok(papers.http.get_or_init(|| client).clone())
 }
 
+/// A client, and when it was made.
+type Known = Mutex<Option<(Instant, reqwest::Client)>>;
+
 /// The system's authorities are many, in many files.
-async fn system() -> Result<reqwest::Client, Silence> {
-    static KNOWN: Mutex<Option<(Instant, reqwest::Client)>> = Mutex::new(None);
-    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+async fn system(known: &Known, builder: fn() -> ClientBuilder) -> Result<reqwest::Client, Silence> {
+    let known = || known.lock().unwrap_or_else(PoisonError::into_inner);
     let fresh = known().as_ref().filter(|(at, _)| at.elapsed() < SYSTEM).cloned();
     if let Some((_, client)) = fresh {
         return Ok(client);
     }
-    let made = tokio::task::spawn_blocking(|| built(builder())).await;
+    let made = tokio::task::spawn_blocking(move || built(builder())).await;
     let client = made.map_err(|error| Silence::new(Cause::Tls, error.to_string()))??;
     *known() = Some((Instant::now(), client.clone()));
     Ok(client)

@@ -109,9 +109,13 @@ impl Channel {
                 (url.clone(), None, told.event(&secret(key_file).await?, stands))
             }
         };
-        let client = http::client(Trust::of([&url]), LIMIT).await.map_err(|it| it.detail)?;
+        let trust = Trust::of([&url]);
         let url = Url::parse(&url).map_err(|error| format!("that is not a URL: {error}"))?;
-        let mut request = client.request(Method::POST, url).json(&body);
+        let client = match self {
+            Self::Alertmanager => http::client(trust, LIMIT).await, // as it is asked
+            Self::Webhook(_) | Self::PagerDuty { .. } => http::outward(&url, LIMIT).await,
+        };
+        let mut request = client.map_err(|it| it.detail)?.request(Method::POST, url).json(&body);
         if let Some(file) = token {
             request = request.bearer_auth(secret(file).await?);
         }
@@ -171,6 +175,8 @@ impl Notification {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
+
     use super::*;
 
     #[tokio::test]
@@ -187,6 +193,53 @@ mod tests {
         let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
         assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
         assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
+    }
+
+    /// It starts itself once more, with the variables: no process may change its own.
+    #[tokio::test]
+    async fn a_pager_is_called_by_the_proxy_of_the_environment_and_no_question_is_put_by_it() {
+        const INSIDE: &str = "QUORATE_TEST_BEHIND_PROXY";
+        if std::env::var_os(INSIDE).is_some() {
+            return call_and_ask().await;
+        }
+        let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut again = tokio::process::Command::new(std::env::current_exe().unwrap());
+        again.arg("a_pager_is_called_by_the_proxy").env_clear().env(INSIDE, "1");
+        again.env("HTTPS_PROXY", format!("http://{}", proxy.local_addr().unwrap()));
+        let mut ended = std::pin::pin!(again.env("NO_PROXY", "127.0.0.3").output());
+        let mut asked = Vec::new();
+        let ended = loop {
+            tokio::select! {
+                ended = &mut ended => break ended.unwrap(),
+                Ok((stream, _)) = proxy.accept() => {
+                    asked.extend(BufReader::new(stream).lines().next_line().await.unwrap());
+                }
+            }
+        };
+        assert!(ended.status.success(), "{ended:?}");
+        assert_eq!(asked, ["CONNECT 127.0.0.2:1 HTTP/1.1"]);
+    }
+
+    async fn call_and_ask() {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let key = tempfile::NamedTempFile::new().unwrap();
+        let told = Notification {
+            key: "k".into(),
+            kind: "ask",
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: Some(Endpoint { url: "https://127.0.0.4:1".into(), bearer_file: None }),
+            text: String::new(),
+            command: String::new(),
+        };
+        let pager = |url: &str| Channel::PagerDuty { url: url.into(), key_file: key.path().into() };
+        for channel in
+            [pager("https://127.0.0.2:1"), pager("https://127.0.0.3:1"), Channel::Alertmanager]
+        {
+            channel.send(&told, true, Time(0)).await.unwrap_err();
+        }
+        let client = http::client(Trust::System, LIMIT).await.unwrap();
+        http::get(&client, "https://127.0.0.5:1", &[]).await.unwrap_err();
     }
 
     /// It is told for ten minutes, and nobody has seen to it by then.
