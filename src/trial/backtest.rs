@@ -125,7 +125,8 @@ impl<'r> Backtest<'r> {
         let ledger = state.ledgers.get(&incident.subject).cloned().unwrap_or_default();
         self.asked += 1;
         self.partial += usize::from(basis.is_partial);
-        let (then, now) = differ(basis, &basis.ask(response, (incident, &ledger), at))?;
+        let (then, now) =
+            differ(basis, &basis.refiled(response).ask(response, (incident, &ledger), at))?;
         Some((incident.subject.clone(), then, now))
     }
 }

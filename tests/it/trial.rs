@@ -201,6 +201,12 @@ async fn a_backtest_tells_the_edits_that_would_have_decided_otherwise_and_no_oth
             r#"="Other", pod"#,
             Some("not opened: no signal matches"),
         ),
+        // its matcher moves to another signal
+        (
+            "    quorum:  ",
+            "    quorum: '{alertname=\"Other\"}'\n    moved:  ",
+            Some("`when` does not hold"),
+        ),
     ] {
         let rules = edited(as_served.0, as_served.1);
         edit(rules.path(), from, to);

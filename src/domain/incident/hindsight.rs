@@ -11,6 +11,7 @@ use super::{
     ledger::Ledger,
 };
 use crate::domain::{
+    alert::labels::Labels,
     base::time::Time,
     rules::{
         expr::{HostOf, Value, Variables},
@@ -65,6 +66,43 @@ impl Basis {
         let is_partial = cut_down(&mut values, of.0.subject.node());
         let basis = Self { values, is_partial, held, answer: Answer::default() };
         Self { answer: basis.ask(response, of, now), ..basis }
+    }
+
+    /// With its alerts under the signals that take them in this response. Of each signal the earliest alert was kept, and
+    /// stands for all of it.
+    #[must_use]
+    pub fn refiled(&self, response: &Response) -> Self {
+        let Some(then) = self.values.get("signals").and_then(Value::as_map) else {
+            return self.clone();
+        };
+        let takes = |name: &str, signal: &Value| {
+            let pairs =
+                signal.get("labels").and_then(Value::as_map).filter(|all| !all.is_empty())?;
+            let pairs = pairs.iter().filter_map(|(name, value)| Some((&**name, value.as_str()?)));
+            let labels = Labels::new(pairs);
+            Some(response.signals_of(&labels).any(|taker| taker == name))
+        };
+        let mut now = then.clone();
+        for name in response.signals.keys().map(String::as_str) {
+            let own = then.get(name).and_then(|signal| takes(name, signal));
+            let gained = then.values().find(|signal| takes(name, signal) == Some(true));
+            let signal = match (own, gained) {
+                (Some(true), _) | (None, None) => continue,
+                (Some(false) | None, Some(gained)) => gained.clone(),
+                (Some(false), None) => {
+                    let labels = Value::map([] as [(&str, Value); 0]);
+                    Value::map([
+                        ("firing", Value::Int(0)),
+                        ("resolved", Value::Int(0)),
+                        ("labels", labels),
+                    ])
+                }
+            };
+            now.insert(name.into(), signal);
+        }
+        let mut refiled = self.clone();
+        refiled.values.insert("signals".into(), Value::map(now));
+        refiled
     }
 
     /// What a response says, of an incident and its ledger as they were before the decision at `now`.
