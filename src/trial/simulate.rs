@@ -145,9 +145,10 @@ fn changes(alerts: &[&Incoming], rules: &Rules) -> Changes {
     for alert in alerts.iter().filter(is_heard) {
         let began = Incoming { firing: true, ends_at: None, ..(*alert).clone() };
         changes.insert((alert.starts_at, false, alert.labels.clone()), began);
-        if let Some(end) = alert.ends_at {
-            changes
-                .insert((end.max(alert.starts_at), true, alert.labels.clone()), (*alert).clone());
+        // an end before its start would be taken for that of the episode before
+        if let Some(end) = alert.ends_at.map(|end| end.max(alert.starts_at)) {
+            let ended = Incoming { ends_at: Some(end), ..(*alert).clone() };
+            changes.insert((end, true, alert.labels.clone()), ended);
         }
     }
     changes

@@ -165,6 +165,26 @@ async fn of_outages_years_apart_only_those_that_outlast_the_grace_lead_to_a_run(
     assert!(ended.stdout.contains(": 2 incidents, 1 run"), "{ended:?}");
 }
 
+#[tokio::test]
+async fn an_alert_that_ends_before_it_starts_does_not_go_on_firing() {
+    let episode = |(start, end): (&str, &str)| {
+        let mut one = alert(&json!({"alertname": "etcdInsufficientMembers", "cluster": "c1"}));
+        (one["status"], one["startsAt"], one["endsAt"]) =
+            (json!("resolved"), json!(start), json!(end));
+        webhook(&json!([one])).to_string()
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let episodes = [
+        ("2025-03-01T00:00:00Z", "2025-03-01T00:00:20Z"),
+        ("2025-03-01T00:10:00Z", "2025-03-01T00:00:05Z"),
+        ("2025-03-01T00:20:00Z", "0001-01-01T00:00:00Z"),
+        ("2025-03-01T00:30:00Z", "2025-03-01T00:30:20Z"),
+    ];
+    fs::write(&file, episodes.map(episode).join("\n")).unwrap();
+    let ended = said(&["simulate", "--alerts", text(file.path())], &[]).await;
+    assert!(ended.stdout.contains(": 4 incidents, 0 runs"), "{ended:?}");
+}
+
 /// What a server has journalled, as a folder.
 pub(crate) async fn stored(app: &TestApp) -> TempDir {
     let (folder, stream) = (tempfile::tempdir().unwrap(), StreamName::Cluster("c1".into()));

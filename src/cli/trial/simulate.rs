@@ -37,11 +37,15 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
             "there is no response here: give --config, or be where ./rules is".into(),
         ));
     }
-    let (rules, mut alerts) = (Arc::new(rules), Vec::new());
+    let (rules, mut alerts, now) = (Arc::new(rules), Vec::new(), Clock::start().now());
     for path in &args.alerts {
         let read = fs::read(path).map_err(|error| error.to_string());
-        let read = read.and_then(|text| http::recorded(&text, Clock::start().now()));
+        let read = read.and_then(|text| http::recorded(&text, now));
         alerts.extend(read.map_err(|why| Failed::Usage(format!("{}: {why}", path.display())))?);
+    }
+    // a resolve without an end, or with that of the year 1, was read as ending now: it has not fired until today
+    for alert in alerts.iter_mut().filter(|alert| alert.ends_at == Some(now)) {
+        alert.ends_at = Some(alert.starts_at);
     }
     let clusters = if config.clusters.is_empty() { by_label(&alerts) } else { config.clusters };
     let (mut by_cluster, mut unmatched) =
