@@ -10,11 +10,15 @@ use std::{
 };
 
 use axum::{Json, Router, http::StatusCode, routing::post};
-use quorate::{sim::State, targets::notify::Channel};
+use quorate::{
+    domain::{alert::labels::Labels, base::time::Time},
+    sim::{Ask, Fault, Moment, State, Wrong},
+    targets::{AlertState, notify::Channel},
+};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc};
 
-use crate::app::{TestApp, quorum_alert};
+use crate::app::{TestApp, alert, quorum_alert};
 
 /// The URL of one that refuses the first request, and the bodies of those after it.
 async fn receiver() -> (String, mpsc::UnboundedReceiver<Value>) {
@@ -153,5 +157,92 @@ async fn machines_that_may_come_back_are_told_as_a_question() {
     app.alerts(&json!([quorum_alert()])).await;
     let told = next(&mut messages).await["text"].to_string();
     assert!(told.contains("[ask] c1") && told.contains("quorate attest"), "{told}");
+    app.stop().await;
+}
+
+/// Lets minutes pass until a chat is told of `down`: how many, and what.
+async fn told_down(messages: &mut mpsc::UnboundedReceiver<Value>) -> (u32, String) {
+    for minute in 1..=60 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(1)).await;
+        tokio::time::resume();
+        while let Ok(message) =
+            tokio::time::timeout(Duration::from_millis(250), messages.recv()).await
+        {
+            let text = message.unwrap()["text"].to_string();
+            if text.contains("[down] c1") {
+                return (minute, text);
+            }
+        }
+    }
+    panic!("nobody is told within an hour");
+}
+
+#[tokio::test]
+async fn a_rebuild_that_takes_long_calls_nobody_until_it_fails() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::with(|config| {
+        fs::write(config.store.join("chat"), &chat).unwrap();
+        config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+    })
+    .await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    // its step may take ten minutes
+    app.patient.add_fault(Fault::new(Ask::Act, "etcd.restore", Wrong::Hangs(Moment::Before)));
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Gone);
+    app.alerts(&json!([quorum_alert()])).await;
+    let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    let run = runs["items"][0]["id"].as_str().unwrap();
+    assert_eq!(app.cli(&["approve", run, "--reason", "go"]).await.code, 0);
+    app.patient.halted().await;
+    let (minute, text) = told_down(&mut messages).await;
+    assert!((10..30).contains(&minute), "after {minute} minutes: {text}");
+    drop(app.stopped().await); // the call never ends
+}
+
+#[tokio::test]
+async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_silenced() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::from_files().await;
+    fs::write(app.path("chat"), &chat).unwrap();
+    app.edit("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    let labels = [("alertname", "etcdMembersDown"), ("cluster", "c1")];
+    // no repair is to begin before the silence is known
+    assert_eq!(app.cli(&["pause", "c1", "--reason", "x"]).await.code, 0);
+    app.patient.set("m2", State::Gone);
+    app.alerts(&json!([alert(&json!({"alertname": labels[0].1, "cluster": "c1"}))])).await;
+    let has = |reason: &'static str| {
+        move |all: &Value| {
+            all["items"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .any(|one| one["outcome"].is_null() && one["decision"]["reason"] == reason)
+        }
+    };
+    let listed = AlertState { labels: Labels::new(labels), starts_at: Time(0), silenced: true };
+    app.eventually("/api/v1/incidents", has("paused")).await;
+    app.patient.set_alerts(Some(vec![listed]));
+    app.edit(
+        "clusters.d/c1.yaml",
+        "etcd:\n",
+        "alertmanager: {url: \"http://127.0.0.1:1\"}\netcd:\n",
+    );
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/alerts", |all| all["items"][0]["silenced"] == true).await;
+    assert_eq!(app.cli(&["unpause", "c1", "--reason", "x"]).await.code, 0);
+    app.eventually("/api/v1/incidents", has("silenced")).await;
+    app.patient.set("m3", State::Gone);
+    app.alerts(&json!([quorum_alert()])).await;
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    let (_, text) = told_down(&mut messages).await;
+    assert!(
+        text.contains("Next: read what it asks") && text.contains("`quorate runs run_"),
+        "{text}"
+    );
+    assert!(has("silenced")(&app.get("/api/v1/incidents").await.json));
     app.stop().await;
 }

@@ -20,6 +20,9 @@ struct Item {
     stands: bool,
     /// Whether the channel last heard that it stands, and when.
     known: Option<(bool, Instant)>,
+    /// Since when it stands, and how long it has to before it is first told.
+    since: Instant,
+    wait: Duration,
     not_before: Instant,
     failures: u32,
     is_under_way: bool,
@@ -41,12 +44,14 @@ impl Outbox {
                 told: told.clone(),
                 stands: true,
                 known: None,
-                not_before: now + *wait,
+                since: now,
+                wait: *wait,
+                not_before: now,
                 failures: 0,
                 is_under_way: false,
             };
             let item = self.0.entry(told.key.clone()).or_insert_with(new);
-            (item.told, item.stands) = (told.clone(), true);
+            (item.told, item.stands, item.wait) = (told.clone(), true, *wait);
         }
         self.0.retain(|_, item| item.stands || item.is_under_way || item.may_stand_there());
     }
@@ -61,10 +66,13 @@ impl Outbox {
             UNDER_WAY_MAX.saturating_sub(self.0.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut Item| {
             let is_news = item.failures > 0
-                || item.known.map_or(item.stands, |(stood, at)| {
-                    stood != item.stands
-                        || (item.stands && repeats.is_some_and(|every| now >= at + every))
-                });
+                || item.known.map_or(
+                    item.stands && now >= item.since + item.wait,
+                    |(stood, at)| {
+                        stood != item.stands
+                            || (item.stands && repeats.is_some_and(|every| now >= at + every))
+                    },
+                );
             is_news && !item.is_under_way && now >= item.not_before
         };
         let mut due: Vec<_> = self.0.values_mut().filter(is_due).collect();

@@ -10,17 +10,17 @@ use crate::{
         incident::{Incident, reason::Reason},
         inventory::Mode,
         rules::{
-            playbook::model::{ActionCall, StepKind},
+            playbook::model::{ActionCall, Destroys, StepKind},
             response::About,
         },
         run::{
             event::List,
             parking,
-            state::{Run, StepRun},
+            state::{Run, Stage, StepRun},
         },
     },
     engine::state::State,
-    http::views::{LossView, RunView},
+    http::views::{LossView, Question, RunView, WhyView, advice},
     targets::notify::{NOTE, Notification},
 };
 
@@ -28,6 +28,8 @@ use crate::{
 const PASSING: Duration = Duration::from_mins(2);
 /// How long a cluster is without quorum before that is told by itself: twice what a rebuild takes with its grace.
 const DOWN: Duration = Duration::from_mins(5);
+/// The same while a run is at work and nothing fails: much data takes long, and a run may hang.
+const DOWN_AT_WORK: Duration = Duration::from_mins(30);
 /// Three repeats of a heartbeat that is routed as its rule asks.
 const DEAF: Duration = Duration::from_mins(15);
 
@@ -58,7 +60,7 @@ pub(super) fn all(
         all.extend(
             of_quorate(cell, silent, state.started_at).into_iter().map(|one| (one, PASSING)),
         );
-        all.extend(down(cell).map(|one| (one, DOWN)));
+        all.extend(down(state, cell));
     }
     all
 }
@@ -105,23 +107,49 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
 
 /// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
 /// Not where people have said that quorate is to keep out.
-fn down(cell: &Cell) -> Option<Notification> {
+fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
     let judgement = &cell.look().filter(|look| look.judgement.is_in_question())?.judgement;
     let is_of_etcd = |incident: &&Incident| {
         cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
     };
     let is_ours = |incident: &&Incident| {
-        let reason = incident.standing.as_ref().and_then(|it| Reason::parse(it.reason.as_ref()?));
-        !matches!(reason, Some(Reason::Paused | Reason::Maintenance | Reason::Silenced))
+        !matches!(reason(incident), Some(Reason::Paused | Reason::Maintenance | Reason::Silenced))
     };
-    let incidents = cell.state.open_incidents().filter(is_of_etcd).filter(is_ours);
-    let first = incidents.map(|incident| incident.id).min();
+    let incidents = || cell.state.open_incidents().filter(is_of_etcd).filter(is_ours);
+    let first = incidents().map(|incident| incident.id).min();
     let first = first.filter(|_| cell.inventory().mode != Mode::Observe)?;
+    // one that is held back by another tells less than that one
+    let telling = incidents().min_by_key(|one| (reason(one) == Some(Reason::Inhibited), one.id))?;
+    let question = Question::Incident(telling.id);
+    let why = WhyView::new(state, "", &question, &question.about(state));
+    let next = why.and_then(|why| advice::next(&why).into_iter().next());
+    let next = next.map(|next| format!(". Next: {next}"));
     let text = format!(
-        "etcd is not repaired yet; its verdict is {}: {}",
-        judgement.quorum, judgement.reason
+        "etcd is not repaired yet; its verdict is {}: {}{}",
+        judgement.quorum,
+        judgement.reason,
+        next.unwrap_or_default()
     );
-    Some(one(cell, "down", &first.to_string(), text, format!("quorate why {}", cell.name())))
+    let run = cell.state.open_run().filter(|run| !run.plan.is_routine());
+    let command = run.map_or_else(
+        || format!("quorate why {}", cell.name()),
+        |run| format!("quorate runs {}", run.id),
+    );
+    let wait = if run.is_some_and(|run| rebuilds_soundly(cell, run)) { DOWN_AT_WORK } else { DOWN };
+    Some((one(cell, "down", &first.to_string(), text, command), wait))
+}
+
+fn reason(incident: &Incident) -> Option<Reason> {
+    Reason::parse(incident.standing.as_ref()?.reason.as_ref()?)
+}
+
+/// Whether it goes forward, and waits neither for a person nor for a host nor for another try.
+fn rebuilds_soundly(cell: &Cell, run: &Run) -> bool {
+    let is_tried_again = |row: &StepRun| matches!(row.stage, Stage::Failed { last: false, .. });
+    run.plan.destroys == Destroys::Data
+        && run.state() == "running"
+        && cell.awaits(run).is_none()
+        && !run.steps.values().any(is_tried_again)
 }
 
 /// What playbooks have said lately.
