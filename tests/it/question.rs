@@ -61,3 +61,19 @@ async fn all_evidence_but_the_readings_of_who_serves_is_on_the_short_page() {
     }
     app.stop().await;
 }
+
+#[tokio::test]
+async fn a_survivor_that_is_silent_is_not_listed_as_away() {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    for (member, state) in [("m2", State::Gone), ("m3", State::Gone), ("m1", State::Silent)] {
+        app.patient.set(member, state);
+    }
+    app.alerts(&json!([quorum_alert()])).await;
+    let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    let page = app.cli(&["runs", runs["items"][0]["id"].as_str().unwrap()]).await.stdout;
+    let line = |field| page.lines().find(|line| line.trim_start().starts_with(field)).unwrap();
+    assert!(line("survivor").contains("m1") && line("away").contains("m2"), "{page}");
+    assert!(!line("away").contains("m1"), "{page}");
+    app.stop().await;
+}

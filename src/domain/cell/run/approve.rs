@@ -167,7 +167,9 @@ impl Draft {
         let evidence = subject.iter().cloned().chain(evidence_lines(&look.judgement));
         let evidence = evidence.chain(warnings.iter().cloned()).collect();
         let kept = chosen.map(|chosen| chosen.kept.revision);
-        let gist = Gist { subject, kept, warnings, ..gist::of(&look.judgement, run.plan.destroys) };
+        let gist =
+            gist::of(&look.judgement, run.plan.destroys, chosen.map(|chosen| &chosen.member));
+        let gist = Gist { subject, kept, warnings, ..gist };
         let ask = Ask {
             digest,
             why: None,

@@ -1,6 +1,6 @@
 //! A judgement in short, for whoever is woken by a question: who is away, and what else could be done.
 //!
-//! It leaves out only members that serve, and words that the verdict has already.
+//! It leaves out only members that serve, the survivor, which has a line of its own, and words that the verdict has already.
 
 use crate::domain::{
     base::id::MemberName,
@@ -10,10 +10,13 @@ use crate::domain::{
 };
 
 /// What a judgement gives of a question's gist.
-pub(super) fn of(judgement: &Judgement, destroys: Destroys) -> Gist {
+pub(super) fn of(judgement: &Judgement, destroys: Destroys, survivor: Option<&MemberName>) -> Gist {
     let serves =
         |one: &MemberState| one.alive == Some(true) && one.serving && one.revision.is_some();
-    let others = judgement.members.iter().filter(|(_, member)| !serves(member));
+    let others = judgement
+        .members
+        .iter()
+        .filter(|(name, member)| !serves(member) && Some(*name) != survivor);
     Gist {
         verdict: format!("{}: {}", judgement.quorum, judgement.reason),
         away: others.map(|(name, member)| away(name, member, &judgement.reason)).collect(),
