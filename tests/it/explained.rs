@@ -52,6 +52,8 @@ spec:
           - name: votes
             when: 'm in etcd.voters'
             host.service.look: {member: "${m}"}
+          - name: noted
+            record: {note: perhaps}
     - name: part
       call: {playbook: inner, with: {known: 1, open: "${steps.room.output.free_bytes}"}}
   verify: 'etcd.verdict == "healthy"'
@@ -108,6 +110,7 @@ async fn each_step_is_told_with_its_readings_and_nothing_is_claimed_that_only_a_
         "back open",
         "later open",
         "later[<m>].votes open",
+        "later[<m>].noted open",
         "part runs",
         "part.first runs",
         "part.second open",

@@ -123,10 +123,17 @@ impl Walk {
             let path = scope.step(step.name.as_str());
             let mut told = Foreseen::new(path.to_string(), depth, does(&step.kind));
             told.irreversible = step.irreversible;
+            let place = self.out.len();
             if self.is_reached(step, &mut told) {
                 self.step(step, &path, told);
             } else {
                 self.out.push(told);
+            }
+            // what stands in a loop or a call is no surer than that is
+            if self.out[place].outcome == "open" {
+                for inside in self.out[place..].iter_mut().filter(|one| one.outcome != "skipped") {
+                    inside.outcome = "open".into();
+                }
             }
         }
     }
