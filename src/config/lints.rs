@@ -2,14 +2,17 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use crate::domain::rules::{
-    Rules,
-    bindings::is_never,
-    codes,
-    diagnostic::Diagnostic,
-    playbook::model::Playbook,
-    response::Response,
-    yaml::{Node, documents, read::Sink},
+use crate::{
+    domain::rules::{
+        Rules,
+        bindings::is_never,
+        codes,
+        diagnostic::Diagnostic,
+        playbook::model::{Playbook, calls},
+        response::Response,
+        yaml::{Node, documents, read::Sink},
+    },
+    targets::catalogue::catalogue,
 };
 
 mod alerts;
@@ -41,6 +44,7 @@ pub(super) fn check(
             (Some("Playbook"), Some(spec)) => {
                 let Some(playbook) = rules.playbooks.get(name) else { continue };
                 params(playbook, spec, &mut sink);
+                silences(playbook, spec, &mut sink);
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
             (Some("Response"), Some(spec)) => {
@@ -64,7 +68,10 @@ pub(super) fn check(
 /// The documents of playbooks of which only an inventory could make us say anything: reading them again would be a
 /// third of a check.
 pub(super) fn plain(rules: &Rules) -> BTreeSet<&str> {
-    let plain = rules.playbooks.values().filter(|playbook| unused(playbook).is_empty());
+    let plain = rules
+        .playbooks
+        .values()
+        .filter(|playbook| unused(playbook).is_empty() && !may_silence(playbook));
     plain.map(|playbook| &*playbook.outline.document).collect()
 }
 
@@ -93,6 +100,32 @@ fn params(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
                 "whoever sets this changes nothing",
                 help,
             );
+        }
+    }
+}
+
+fn may_silence(playbook: &Playbook) -> bool {
+    calls(&playbook.steps).iter().any(|call| call.traits.is_incidental)
+}
+
+/// One finalizer ends all silences of a run, at whatever step it stands.
+fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    if !may_silence(playbook) {
+        return;
+    }
+    let (mut steps, mut left) = (Vec::new(), vec![spec.get("steps")]);
+    while let Some(list) = left.pop() {
+        steps.extend(items(list));
+        left.extend(items(list).iter().filter_map(|step| Some(step.get("foreach")?.get("do"))));
+    }
+    let catalogue = catalogue();
+    for (key, _) in steps.iter().flat_map(|step| pairs(Some(step))) {
+        let row = catalogue.get(key.name.as_str()).filter(|row| row.silences);
+        let Some(expire) = row.and_then(|row| row.undo) else { continue };
+        let mut finalizers = steps.iter().flat_map(|step| items(step.get("finally")));
+        if finalizers.all(|entry| entry.get(expire).is_none()) {
+            let help = format!("add `finally: [{{{expire}: {{}}}}]`");
+            sink.add_help(&codes::NEVER_EXPIRED, &key.span, "this silence outlasts its run", help);
         }
     }
 }

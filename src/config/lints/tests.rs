@@ -54,6 +54,20 @@ fn assert_found(texts: &[&str], alerts: Option<&str>, wanted: &[(&str, usize)]) 
 }
 
 #[test]
+fn a_silence_that_no_finalizer_expires_is_told() {
+    let silences =
+        format!("{PLAYBOOK}    - name: quiet\n      alertmanager.silence: {{alerts: [Slow]}}\n");
+    let folder = tempfile::tempdir().unwrap();
+    let expires = format!("{silences}      finally: [{{alertmanager.expire: {{}}}}]\n");
+    for (text, wanted) in [(silences, &[("Q223", 9)][..]), (expires, &[])] {
+        fs::write(folder.path().join("look.yaml"), text).unwrap();
+        let mut checked = check_paths(&[folder.path().into()], folder.path(), &catalogue());
+        checked.lint(&[], &catalogue());
+        assert_eq!(checked.found.iter().map(|one| (one.id, one.line)).collect::<Vec<_>>(), wanted);
+    }
+}
+
+#[test]
 fn what_does_nothing_is_told() {
     assert_found(&[PLAYBOOK, RESPONSE], None, &[]);
     assert_found(&[&PLAYBOOK.replace("${params.note}", "params.notes")], None, &[("Q222", 5)]);

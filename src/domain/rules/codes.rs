@@ -69,6 +69,7 @@ codes! {
     SHOWS_TOO_LITTLE "Q220" Error "The loss of data is approved without seeing evidence, loss and commands.";
     NOT_IN_PARALLEL "Q221" Error "A question inside a parallel loop.";
     UNUSED_PARAM "Q222" Warning "A parameter that no step reads.";
+    NEVER_EXPIRED "Q223" Warning "A silence that no finalizer expires: it outlasts its run.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";
