@@ -64,8 +64,8 @@ pub(crate) enum Verb {
     Rbac(Rbac),
     /// Show the clusters and their verdicts, or one with every member's readings.
     Clusters(One),
-    /// Show the alerts that are known.
-    Alerts(Alerts),
+    /// Show the alerts that are known, or one by its fingerprint.
+    Alerts(One),
     /// Show the incidents, or one with its timeline.
     Incidents(One),
     /// Show the runs, or one with its steps and what it asks.
@@ -358,16 +358,6 @@ pub(crate) struct Paging {
     /// Only those in one state, as the list prints it.
     #[arg(long, value_name = "WORD")]
     pub(crate) state: Option<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Alerts {
-    #[command(flatten)]
-    pub(crate) page: Paging,
-    #[command(flatten)]
-    pub(crate) again: Again,
-    #[command(flatten)]
-    pub(crate) shown: Shown,
 }
 
 #[derive(Debug, Args)]

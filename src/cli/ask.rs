@@ -8,8 +8,7 @@ use serde_json::{Map, Value as Json, json};
 use super::{
     Failed,
     args::{
-        Alerts, Approve, Attest, Because, OfRun, One, Output, Paging, Pause, Plan, Run, Server,
-        Shown, Verb,
+        Approve, Attest, Because, OfRun, One, Output, Paging, Pause, Plan, Run, Server, Shown, Verb,
     },
     client::Asker,
     contexts::Context,
@@ -47,7 +46,7 @@ fn is_watched(verb: &Verb) -> bool {
         Verb::Clusters(one) | Verb::Incidents(one) | Verb::Runs { one, .. } | Verb::Losses(one) => {
             one.again.watch
         }
-        Verb::Alerts(Alerts { again, .. }) | Verb::Why { again, .. } => again.watch,
+        Verb::Alerts(One { again, .. }) | Verb::Why { again, .. } => again.watch,
         _ => false,
     }
 }
@@ -57,7 +56,11 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         Verb::Clusters(one) => {
             show(asker, "clusters", one, out, lists::clusters, story::cluster::text)
         }
-        Verb::Alerts(Alerts { page, shown, .. }) => {
+        Verb::Alerts(One { id: Some(id), shown, .. }) => {
+            let alert = asker.get(&["alerts", id], &[])?;
+            why(asker, alert["fingerprint"].as_str().unwrap_or(id), shown, out)
+        }
+        Verb::Alerts(One { page, shown, .. }) => {
             list::<AlertView>(asker, "alerts", page, shown, out, lists::alerts)
         }
         Verb::Incidents(one) => {

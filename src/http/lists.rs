@@ -185,13 +185,24 @@ pub(super) async fn alert(
     _: Caller,
     Path(print): Path<String>,
 ) -> Result<Json<AlertView>, Refusal> {
-    let missing = Refusal::NotFound(format!("there is no alert {print}"));
-    let Some(wanted) = u64::from_str_radix(&print, 16).ok() else { return Err(missing) };
-    let view = move |state: &Engine| {
-        let alert = state.alerts.by_fingerprint(wanted).into_iter().next()?;
-        Some(AlertView::new(state, &alert))
-    };
-    api.look(view).await?.map(Json).ok_or(missing)
+    let missing = || Refusal::NotFound(format!("there is no alert {print}"));
+    // alerts are in the order of their fingerprints, so a beginning is a range
+    let [least, most] = [format!("{print:0<16}"), format!("{print:f<16}")]
+        .map(|it| u64::from_str_radix(&it, 16).ok());
+    let (least, most) = least.zip(most).ok_or_else(missing)?;
+    let (state, from) = (api.handle.state(), Key { print: least, id: i64::MIN });
+    let found = state.alerts.page(Some(from), 5, &Filter::default()).await.alerts;
+    let mut found: Vec<_> = found.into_iter().filter(|(key, _)| key.print <= most).collect();
+    found.dedup_by_key(|(key, _)| key.print);
+    match &found[..] {
+        [] => Err(missing()),
+        [(_, alert)] => Ok(Json(AlertView::new(state, alert))),
+        several => {
+            let all: Vec<_> =
+                several.iter().map(|(key, _)| format!("{:016x}", key.print)).collect();
+            Err(Refusal::Usage(format!("several ids begin with {print}: {}", all.join(", "))))
+        }
+    }
 }
 
 pub(super) async fn incidents(

@@ -73,3 +73,25 @@ async fn names_of_other_rule_sets_are_heard_where_they_mean_the_same_and_the_res
     assert!(metric(&app, "quorate_last_heartbeat_timestamp_seconds{cluster=\"c1\"}").await > 1e9);
     app.stop().await;
 }
+
+#[tokio::test]
+async fn an_alert_is_found_by_a_beginning_of_its_fingerprint_that_is_its_alone() {
+    let app = TestApp::start().await;
+    // of seventeen, two begin with the same digit
+    let all = (0..17).map(|nth| alert(&json!({"alertname": format!("a{nth}")})));
+    app.alerts(&all.collect()).await;
+    let listed = app.get("/api/v1/alerts").await.json;
+    let prints: Vec<&str> = listed["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|one| one["fingerprint"].as_str().unwrap())
+        .collect();
+    let pair = prints.windows(2).find(|pair| pair[0][..1] == pair[1][..1]).unwrap();
+    let one = app.cli(&["alerts", &pair[1][..12]]).await;
+    assert!(one.code == 0 && one.stdout.contains(pair[1]), "{one:?}");
+    let several = app.cli(&["alerts", &pair[0][..1]]).await;
+    assert!(several.code == 2 && several.stderr.contains(pair[1]), "{several:?}");
+    assert_eq!(app.cli(&["alerts", "nonsense"]).await.code, 1);
+    app.stop().await;
+}
