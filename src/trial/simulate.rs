@@ -32,17 +32,17 @@ const STEP: Duration = Duration::from_mins(1);
 const NODES_BESIDE: usize = 3;
 
 /// What the probes find while an alert fires that a response listens to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Assumed {
     /// Nothing: all are false alarms.
     Healthy,
     /// The process of one member has ended.
     MemberStopped,
-    /// Those of a majority have.
+    /// The processes of a majority have ended.
     MajorityStopped,
     /// A majority has lost its disks.
     MajorityGone,
-    /// The store is full of history.
+    /// The quota of etcd is used up.
     NoSpace,
     /// The API servers are not ready.
     ApiDown,

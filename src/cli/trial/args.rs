@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+
+use crate::trial::Assumed;
 
 #[derive(Debug, Args)]
 pub(crate) struct Test {
@@ -30,29 +32,11 @@ pub(crate) struct Simulate {
     pub(crate) alerts: Vec<PathBuf>,
     /// What the probes find while an alert fires that a response listens to.
     #[arg(long, value_enum, default_value = "healthy")]
-    pub(crate) assume: Assume,
+    pub(crate) assume: Assumed,
     /// Whose clusters and rules. Without it ./quorate.yaml; else the rules in ./rules, and a cluster of three
     /// members in mode `propose` for each value of the label `cluster`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(crate) enum Assume {
-    /// Nothing: all are false alarms.
-    Healthy,
-    /// The process of one member has ended.
-    MemberStopped,
-    /// The processes of a majority have ended.
-    MajorityStopped,
-    /// A majority has lost its disks.
-    MajorityGone,
-    /// The quota of etcd is used up.
-    NoSpace,
-    /// The API servers are not ready.
-    ApiDown,
-    /// The nodes that the alerts name are not ready.
-    NodesDown,
 }
 
 #[derive(Debug, Args)]

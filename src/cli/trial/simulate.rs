@@ -8,10 +8,7 @@ use std::{
 
 use clap::ValueEnum as _;
 
-use super::{
-    args::{Assume, Simulate},
-    counted,
-};
+use super::{args::Simulate, counted};
 use crate::{
     cli::{
         Failed, local,
@@ -26,8 +23,7 @@ use crate::{
         rules::scenario::Modelled,
     },
     engine::clock::Clock,
-    http,
-    trial::{self, Assumed},
+    http, trial,
 };
 
 pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Failed> {
@@ -60,7 +56,7 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
     }
     let (mut story, mut incidents, mut runs) = (Vec::new(), 0, 0);
     for (owner, alerts) in &by_cluster {
-        let one = trial::simulate(&clusters[*owner], alerts, assumed(args.assume), &rules);
+        let one = trial::simulate(&clusters[*owner], alerts, args.assume, &rules);
         let mut one = one.map_err(|error| super::failed(&error))?;
         story.append(&mut one.story);
         (incidents, runs) = (incidents + one.incidents, runs + one.runs);
@@ -98,16 +94,4 @@ fn by_label(alerts: &[Incoming]) -> Vec<Arc<Cluster>> {
         Some(Arc::new(Cluster { matches, ..trial::inventory(&named) }))
     };
     values.into_iter().filter_map(cluster).collect()
-}
-
-fn assumed(assume: Assume) -> Assumed {
-    match assume {
-        Assume::Healthy => Assumed::Healthy,
-        Assume::MemberStopped => Assumed::MemberStopped,
-        Assume::MajorityStopped => Assumed::MajorityStopped,
-        Assume::MajorityGone => Assumed::MajorityGone,
-        Assume::NoSpace => Assumed::NoSpace,
-        Assume::ApiDown => Assumed::ApiDown,
-        Assume::NodesDown => Assumed::NodesDown,
-    }
 }

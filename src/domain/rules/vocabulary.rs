@@ -14,6 +14,18 @@ pub const QUORUM_VERDICTS: &[&str] =
 pub const API_VERDICTS: &[&str] = &["up", "degraded", "down", "unknown"];
 /// Verdicts on a node.
 pub const NODE_VERDICTS: &[&str] = &["ready", "not_ready", "unreachable", "excluded", "unknown"];
+/// States of a run.
+pub const RUN_STATES: &[&str] = &[
+    "planned",
+    "awaiting_approval",
+    "running",
+    "undoing",
+    "finalizing",
+    "parked",
+    "succeeded",
+    "failed",
+    "cancelled",
+];
 /// Why a dead member will not come back.
 pub const PERMANENCE: &[&str] = &["disk_gone", "data_gone", "attested"];
 /// What stands in a data directory.

@@ -3,6 +3,8 @@
 //! They are here so that every series can exist from the start; the enums that they name live where
 //! they are decided.
 
+pub use crate::domain::rules::vocabulary::RUN_STATES;
+
 /// Who posted a webhook.
 pub const SOURCES: &[&str] = &["alertmanager", "grafana", "prometheus"];
 /// How webhooks are answered; anything else is counted as `other`.
@@ -38,17 +40,5 @@ pub const NODE_VERDICTS: &[&str] = &["ready", "not_ready", "unreachable", "exclu
 pub const BOUNDS: &[&str] = &["lower", "upper"];
 /// Look-outs that outlive a run.
 pub const FOLLOW_UP_KINDS: &[&str] = &["proof", "zombies"];
-/// States of a run.
-pub const RUN_STATES: &[&str] = &[
-    "planned",
-    "awaiting_approval",
-    "running",
-    "undoing",
-    "finalizing",
-    "parked",
-    "succeeded",
-    "failed",
-    "cancelled",
-];
 /// How an undo ends.
 pub const UNDO_OUTCOMES: &[&str] = &["undone", "undo_failed"];

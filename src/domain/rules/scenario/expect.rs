@@ -16,7 +16,7 @@ use crate::domain::{
         document::DocumentKind,
         expr::{Expr, Type},
         playbook::parse::literal,
-        vocabulary::response_schema,
+        vocabulary::{RUN_STATES, response_schema},
         yaml::{
             Node,
             read::{Bounds, Fields, Sink, count, duration, head, list, number, text, texts, word},
@@ -29,7 +29,7 @@ use crate::domain::{
 pub(super) const FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> Fact); 5] = [
     ("decision", || vec!["run", "wait", "skip", "ask", "escalate", "none"], Fact::Decision),
     ("reason", || Reason::ALL.map(Reason::label).into(), Fact::Reason),
-    ("run", || RUNS.into(), Fact::Run),
+    ("run", || [RUN_STATES, &["undone"]].concat(), Fact::Run),
     ("incident", || PHASES.into(), Fact::Incident),
     ("outcome", || Closed::ALL.map(Closed::label).into(), Fact::Outcome),
 ];
@@ -38,19 +38,6 @@ pub(super) const FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> Fact); 
 pub(super) const VALUE: Bounds<f64> = 0.0..=1e15;
 
 const PHASES: [&str; 6] = ["pending", "confirmed", "repairing", "quarantine", "closed", "none"];
-
-const RUNS: [&str; 10] = [
-    "planned",
-    "awaiting_approval",
-    "running",
-    "undoing",
-    "finalizing",
-    "parked",
-    "succeeded",
-    "failed",
-    "undone",
-    "cancelled",
-];
 
 pub(super) fn all(
     node: &Node,
