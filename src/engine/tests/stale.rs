@@ -6,7 +6,12 @@ use std::time::Duration;
 
 use super::bed::{Bed, Setup, said, three};
 use crate::{
-    domain::{inventory::Mode, journal::record::Record, rules::action::ErrorKind},
+    domain::{
+        inventory::Mode,
+        journal::record::Record,
+        rules::action::ErrorKind,
+        run::event::{RunEvent, RunRecord},
+    },
     engine::commands::Order,
     sim::{FakeTarget, State},
     store::{Append, Batch, Entry, Fence, NewEntry, Store as _, StreamName, memory},
@@ -25,24 +30,31 @@ async fn repaired(patient: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>
     (bed, before, journal)
 }
 
-/// Starts on these entries beside a whole cluster, resumes what is parked, and finds all members as they were.
-async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
+/// How often members were stopped, and their data moved.
+fn harm(patient: &FakeTarget) -> [usize; 3] {
+    ["host.service.stop", "etcd.data_out", "etcd.data_in"].map(|it| patient.effects_of(it))
+}
+
+/// Starts on these entries, and one more record, beside a whole cluster.
+async fn start_on(whole: Bed, before: Batch, entries: &[Entry], more: Option<Record>) -> Bed {
+    let more = more.map(|record| NewEntry::of(&record, entries.last().unwrap().at).unwrap());
     let entries = entries.iter().map(|entry| {
         NewEntry::of(&Record::decode(&entry.kind, entry.ver, &entry.body).unwrap(), entry.at)
             .unwrap()
     });
-    let stream = StreamName::Cluster("c1".into());
-    let append = Append { stream, expected_n: 0, fence: Fence(1), entries: entries.collect() };
+    let (stream, entries) = (StreamName::Cluster("c1".into()), entries.chain(more).collect());
+    let append = Append { stream, expected_n: 0, fence: Fence(1), entries };
     let old = memory();
     old.commit(Batch { appends: vec![append], ..before }).await.unwrap();
     let (patient, setup, now) = (whole.patient.clone(), whole.setup.clone(), whole.now());
-    let done = |patient: &FakeTarget| {
-        ["host.service.stop", "etcd.data_out"].map(|it| patient.effects_of(it))
-    };
-    let were = done(&patient);
     whole.stop().await;
+    Bed::on(patient, old, setup, now).await
+}
 
-    let bed = Bed::on(patient, old, setup, now).await;
+/// Starts on these entries beside a whole cluster, resumes what is parked, and finds all members as they were.
+async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
+    let were = harm(&whole.patient);
+    let bed = start_on(whole, before, entries, None).await;
     let run = bed.until_rest(3600).await;
     if run.parked.is_some() {
         bed.command(Order::Resume(run.id, said())).await.unwrap();
@@ -51,7 +63,7 @@ async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
     }
     bed.show().await;
     assert!(bed.patient.write(1));
-    assert_eq!(done(&bed.patient), were);
+    assert_eq!(harm(&bed.patient), were);
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,5 +121,29 @@ async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_br
             bed.patient.set_slow(Duration::from_secs(3));
             assert_harmless(bed, before, &journal[..=begun.unwrap()]).await;
         }
+    }
+}
+
+/// `store backup` parks what is at work, and tells who finds the cluster whole to abandon it.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
+    for step in
+        ["fence[m2].fence_data", "restore", "swap_in", "single", "rejoin[m2].join.start_learner"]
+    {
+        println!("behind {step}");
+        let (whole, before, journal) = repaired(three(), &["m2", "m3"]).await;
+        let run = whole.runs().await[0].id;
+        let last =
+            journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
+        let event = RunEvent::RunParked { why: "a backup".into(), armed: Vec::new() };
+        let were = (harm(&whole.patient), whole.patient.voters());
+        let parked = Some(Record::Run(RunRecord { run, event }));
+        let bed = start_on(whole, before, &journal[..=last.unwrap()], parked).await;
+        bed.pass(30).await;
+        bed.command(Order::Abandon(run, said())).await.unwrap();
+        bed.until(3600, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+        bed.show().await;
+        assert!(bed.patient.write(1) && ["m1", "m2", "m3"].iter().all(|it| bed.patient.runs(it)));
+        assert_eq!((harm(&bed.patient), bed.patient.voters()), were);
     }
 }
