@@ -248,8 +248,8 @@ async fn follow(server: &Server, count: usize) -> Result<Duration> {
             if cluster["incidents"].as_array().is_none_or(Vec::is_empty) {
                 continue;
             }
-            let at: Time = serde_json::from_value(cluster["looked_at"].clone())?;
-            let last = Duration::from_millis(at.0.cast_unsigned()).max(opened);
+            let at: Option<Time> = serde_json::from_value(cluster["looked_at"].clone())?;
+            let last = Duration::from_millis(at.unwrap_or_default().0.cast_unsigned()).max(opened);
             longest = longest.max(now.saturating_sub(last));
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

@@ -54,3 +54,8 @@ load_env() {
     . "$QUORATE_ENV"
     set +a
 }
+
+host_target() { rustc -vV | sed -n 's/^host: //p'; }
+
+# build_release ARGUMENT…: as it is shipped, with all libraries in it. With the target named, build scripts are built as ever.
+build_release() { RUSTFLAGS='-C target-feature=+crt-static' cargo build --locked --release --target "$(host_target)" "$@"; }
