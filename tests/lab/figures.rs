@@ -81,11 +81,6 @@ fn look(quorate: &Quorate) {
     assert_eq!(answer.code, 200, "{}", answer.text);
 }
 
-/// Gives the first machine a program of its own, as a real one has it after a boot. What all share is in memory whole,
-/// and the kernel counts what lies there beside a page that was asked for.
-const OWN_PROGRAM: &str = "cp /usr/bin/quorate /var/quorate && sync /var/quorate && \
-    dd if=/var/quorate iflag=nocache count=0 status=none && mount --bind /var/quorate /usr/bin/quorate";
-
 /// What the agent on the first machine holds after those looks, and how long another one takes to say hello and end.
 fn agent(shell: &Shell) {
     for (name, field) in [("agent_kb", "VmRSS"), ("agent_own_kb", "RssAnon")] {
@@ -127,7 +122,6 @@ fn of_three_machines_over_ssh() {
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", KEYS);
-        machines.shell().run(1, OWN_PROGRAM);
         let soon = |text: &str| text.replace("cooldown: 5m", "cooldown: 1s");
         let setup = automatic(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
         let mut quorate = setup.start();
