@@ -58,7 +58,7 @@ fn assert_put_back(pods: &Pods, before: &Value) {
 }
 
 /// The survivor is not ordinal 0. First the same pods are only deleted, and form their cluster again by themselves.
-/// Rows: B8, B10, B14, B15, B16, B17, B18, B19, B22, E18, E19.
+/// Rows: B8, B10, B14, B15, B16, B17, B18, B19, B22, B(e), E18, E19.
 #[test]
 fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
     let test =
@@ -173,7 +173,7 @@ fn an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kil
 
 /// With TLS on both ports. A step fails just before the point of no return, and all is put back. Then it is forced, while
 /// the API server is restarted, and keeps its id.
-/// Rows: E8, E18, E23.
+/// Rows: B(i), E8, E18, E23.
 #[test]
 fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
     let test = "stateful_sets::a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag";
@@ -213,7 +213,7 @@ fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
 
 /// The lost members have no volumes at first. Then the first of them fails when it has data already, under an id that
 /// is taken out again.
-/// Rows: A21, E18, E23.
+/// Rows: A21, B(g), E18, E23.
 #[test]
 fn a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end() {
     let test =
@@ -356,7 +356,7 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
     });
 }
 
-/// Rows: E18, E19.
+/// Rows: B(d), E18, E19.
 #[test]
 fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
     let below = Layout::of(1).start();

@@ -111,7 +111,7 @@ async fn health_only_persists_when_state_changes() {
     assert_eq!((since(&bed).await, health_records(&bed).await), (None, 2));
 }
 
-/// Rows: C(a), C(m).
+/// Rows: B(g), C(a), C(m).
 #[tokio::test(start_paused = true)]
 async fn backoff_and_the_limit_of_attempts_outlive_a_restart() {
     let mut bed = seen(patient().fail_from("host.run", 1, ErrorKind::Tool)).await;

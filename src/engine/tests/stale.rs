@@ -66,6 +66,8 @@ async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
     assert_eq!(harm(&bed.patient), were);
 }
 
+/// At `single` a leader of three is not taken for the member that was restored.
+/// Rows: B(f).
 #[tokio::test(start_paused = true)]
 async fn a_repair_that_is_taken_up_from_an_old_journal_leaves_healthy_voters_alone() {
     let of_a_rebuild = [
