@@ -16,8 +16,8 @@ use crate::domain::{
     },
 };
 
-/// What readers need besides the node: where relative paths begin, and whether this is only checked.
-pub(super) struct Folder<'f>(pub(super) &'f Path, pub(super) bool);
+/// What readers need besides the node: where relative paths begin.
+pub(super) struct Folder<'f>(pub(super) &'f Path);
 
 impl Folder<'_> {
     /// A path on this machine, relative ones from the file's folder.
@@ -34,15 +34,7 @@ impl Folder<'_> {
     /// A file that must be there (its content is read when it is needed).
     pub(super) fn file(&self, node: &Node, sink: &mut Sink<'_>) -> Option<PathBuf> {
         let path = self.path(node, sink)?;
-        if self.1 && !path.exists() {
-            let message = format!("{} is not on this machine, and was not checked", path.display());
-            sink.add_help(
-                &codes::NOT_ON_MACHINE,
-                &node.span,
-                message,
-                "`serve` does not start without it",
-            );
-        } else if !path.is_file() {
+        if !path.is_file() {
             let what = if path.exists() { "is not a regular file" } else { "is not there" };
             let message = format!("{} {what}", path.display());
             let relative = node.as_str().is_some_and(|text| !text.starts_with('/'));

@@ -271,7 +271,7 @@ mod tests {
         let text = format!("hosts: {hosts}\nssh: {ssh}\n");
         let mut sink = Sink::new("clusters.yaml", &text);
         let root = super::super::files::document(&mut sink, "a test").unwrap();
-        let folder = Folder(Path::new("/"), false);
+        let folder = Folder(Path::new("/"));
         let ssh = Ssh::read(root.get("ssh").unwrap(), &folder, &mut sink);
         let hosts =
             read(root.get("hosts").unwrap(), &Ways { ssh, push, kubernetes: None }, &mut sink);

@@ -153,7 +153,7 @@ impl File {
                 return Self { name, text: None, clusters: Vec::new(), found };
             }
         };
-        let folder = Folder(path.parent().unwrap_or(Path::new("")), shared.folder.1);
+        let folder = Folder(path.parent().unwrap_or(Path::new("")));
         let mut sink = Sink::new(&name, &text);
         let clusters = entries(&Shared { folder: &folder, ..*shared }, &mut sink);
         let found = sink.finish();
@@ -213,7 +213,7 @@ pub(super) fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Checks a file of clusters that no configuration names.
 pub(super) fn check_alone(name: &str, text: &str, names: &Names) -> Vec<Diagnostic> {
-    let folder = Folder(Path::new(name).parent().unwrap_or(Path::new("")), names.is_of_check());
+    let folder = Folder(Path::new(name).parent().unwrap_or(Path::new("")));
     let defaults = Config::without_file(folder.0);
     let shared = Shared {
         folder: &folder,

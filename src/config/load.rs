@@ -64,10 +64,7 @@ pub(super) fn load_asking(file: &str, source: &str, folder: &Path, names: &Names
     let rules_named = root.as_ref().is_some_and(|root| root.get("rules").is_some());
     let mut inventory = Inventory::default();
     match &root {
-        Some(root) => {
-            inventory =
-                read(root, (&Folder(folder, names.is_of_check()), names), &mut config, &mut sink);
-        }
+        Some(root) => inventory = read(root, (&Folder(folder), names), &mut config, &mut sink),
         // half of a write looks like that: taken for all defaults, it would drop tokens and clusters
         None => sink.add(
             &codes::WRONG_TYPE,

@@ -48,11 +48,6 @@ impl Names {
         Self { ask: Some(ask), asked: Mutex::new(asked) }
     }
 
-    /// Whether it is `check` that reads.
-    pub(super) fn is_of_check(&self) -> bool {
-        self.ask.is_some()
-    }
-
     /// The addresses of a host; none where that is not known.
     pub(super) fn addresses(&self, host: &str) -> Vec<IpAddr> {
         if let Ok(address) = host.parse() {

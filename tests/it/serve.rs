@@ -210,8 +210,7 @@ async fn check_opens_the_secrets_that_are_here_and_an_expired_certificate_is_tol
             ended.stdout.lines().filter_map(|line| Some(line.split_once("[Q")?.1[..3].to_owned()));
         (ended.code, ids.collect::<Vec<_>>().join(" "))
     };
-    assert_eq!(check().await, (0, "420 420 420 420 420".into()));
-    assert_eq!(said(&["serve", "--config", &config], &[]).await.code, 1);
+    assert_eq!(check().await.0, 1, "none of them is there");
 
     let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
     params.not_after = date_time_ymd(2020, 1, 2);

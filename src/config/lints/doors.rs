@@ -59,7 +59,7 @@ fn readable(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> 
     let path = Some(plain(&folder.join(node.as_str()?))).filter(|path| path.is_file())?;
     let Err(error) = File::open(&path) else { return Some(path) };
     let message = format!("{} was not checked: {error}", path.display());
-    sink.add_help(&codes::NOT_ON_MACHINE, &node.span, message, "check as the server's user");
+    sink.add_help(&codes::NOT_CHECKED, &node.span, message, "check as the server's user");
     None
 }
 

@@ -272,3 +272,15 @@ fn a_cluster_without_an_alertmanager_is_told_what_it_lacks() {
     );
     assert_eq!(ids("{name: a, etcd: {}}"), ["Q418"]);
 }
+
+#[test]
+fn a_secret_that_is_of_no_use_or_may_not_be_read_is_told() {
+    let ids = |file: &str| {
+        let config = format!("webhook: {{auth: {{bearer_file: {file}}}}}\n");
+        found(&[&config], None).iter().map(ToString::to_string).collect::<String>()
+    };
+    let empty = tempfile::NamedTempFile::new().unwrap();
+    assert!(ids(empty.path().to_str().unwrap()).contains("Q421"));
+    // not even root may read it
+    assert!(ids("/proc/sys/vm/drop_caches").contains("Q420"));
+}

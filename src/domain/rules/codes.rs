@@ -101,7 +101,7 @@ codes! {
     LOOKS_TOO_SLOW "Q417" Warning "A look may take longer than a response lets pass between two.";
     NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
     NO_PROGRAM "Q419" Warning "The service of a member on this machine names a program that cannot be run.";
-    NOT_ON_MACHINE "Q420" Warning "A secret, key or certificate that `check` does not find or may not read here; `serve` needs it.";
+    NOT_CHECKED "Q420" Warning "A secret, key or certificate that `check` may not read, and has not checked.";
     UNUSABLE "Q421" Error "A secret, key or certificate of the listener or of a notice that cannot be used.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
