@@ -481,6 +481,11 @@ fn a_start_that_systemd_is_still_at_is_not_denied() {
         let machines = Machines::boot_all(hosts);
         let bench = Bench::start(&machines, Unit::Tarball);
         bench.act("host.service.stop");
+        bench.run("systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true");
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        assert!(refused.message.contains("show-environment"), "{refused}");
+        assert!(bench.examined().is_some_and(|text| text.contains("--force-new-cluster")));
+        bench.run("systemctl unset-environment ETCD_FORCE_NEW_CLUSTER");
         let (start, patient) =
             (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
         let before = wait_for(patient.before(&start)).unwrap();

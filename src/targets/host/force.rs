@@ -119,7 +119,10 @@ pub(super) fn place(
     if let Some(file) = config_file(argv, environment) {
         let text = read(Path::new(file))?;
         let config: serde_yaml::Value = serde_yaml::from_str(&text).ok()?;
-        let is_set = config.get("force-new-cluster")?.as_bool() == Some(true);
+        let value = config.get("force-new-cluster")?;
+        // etcd reads YAML 1.1, which has more words for it
+        let is_yes = |word: &str| ["y", "yes", "on"].contains(&&*word.to_ascii_lowercase());
+        let is_set = value.as_bool() == Some(true) || value.as_str().is_some_and(is_yes);
         return is_set.then(|| format!("in its configuration file {file}"));
     }
     if flag(argv, "force-new-cluster").is_some_and(is_true) {

@@ -57,7 +57,7 @@ async fn says_by(shown: Shown, limit: Duration) -> Result<Says, Failure> {
     let mut says = shown.says(limit).await?;
     if let Says::Runs(process) = &mut says {
         // it runs, whether or not the unit's files can be read
-        process.forces = forces_by(shown, limit).await.unwrap_or_default();
+        process.forces = forces_by(shown, String::new(), limit).await.unwrap_or_default();
     }
     Ok(says)
 }
@@ -66,12 +66,22 @@ async fn says_by(shown: Shown, limit: Duration) -> Result<Says, Failure> {
 /// so this does, too.
 pub(super) async fn forces(unit: &Unit) -> Result<Option<String>, Failure> {
     systemctl(&["daemon-reload"], STATUS).await?;
-    forces_by(show(unit, STATUS).await?, STATUS).await
+    forces_by(show(unit, STATUS).await?, inherited(STATUS).await?, STATUS).await
 }
 
-async fn forces_by(shown: Shown, limit: Duration) -> Result<Option<String>, Failure> {
+/// The variables that systemd gives to all its units. No reload tells of a change, and so no look reads them.
+async fn inherited(limit: Duration) -> Result<String, Failure> {
+    let argv = ["systemctl", "show-environment"].map(str::to_owned);
+    Ok(run(&argv, Bond::Read, limit).await?.succeeded(&argv)?.stdout)
+}
+
+async fn forces_by(
+    shown: Shown,
+    inherited: String,
+    limit: Duration,
+) -> Result<Option<String>, Failure> {
     let at = Path::new("/etc/systemd/system").join(shown.id());
-    files::looked(&at, limit, move |_| Ok(next_start::forces(&shown))).await
+    files::looked(&at, limit, move |_| Ok(next_start::forces(&shown, &inherited))).await
 }
 
 /// All processes in it: a stop tells each of them to end.
@@ -271,6 +281,8 @@ pub(super) async fn fits(unit: &Unit, limit: Duration) -> Result<String, Failure
         format!("{id} is masked: nobody can start it. `systemctl unmask` it")
     } else if shown.get("UnitFileState") == "disabled" {
         format!("{id} is disabled: no boot starts it. `systemctl enable` it")
+    } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
+        format!("{id} would be started with --force-new-cluster ({place}): take that out")
     } else {
         arguments::possible(unit, &shown).await?;
         return Ok(shown.bound());

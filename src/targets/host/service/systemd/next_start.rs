@@ -2,14 +2,20 @@
 //!
 //! A script that the unit runs is not looked into.
 
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use regex::Regex;
 
 use super::shown::Shown;
 use crate::targets::host::force;
 
-/// Where it would be told to start as a cluster of its own, if it would. Reads files.
-pub(super) fn forces(shown: &Shown) -> Option<String> {
-    let variables = variables(shown);
+/// Where it would be told to start as a cluster of its own, if it would. `inherited`: what systemd gives all its
+/// units, as `show-environment` prints it. Reads files.
+pub(super) fn forces(shown: &Shown, inherited: &str) -> Option<String> {
+    let inherited = inherited.lines().filter_map(|line| line.split_once('='));
+    let inherited =
+        inherited.map(|(name, value)| (name.to_owned(), value.replace("$'", "").replace('\'', "")));
+    let variables: BTreeMap<_, _> = inherited.chain(variables(shown)).collect();
     let argv = words(shown.get("ExecStart")).flat_map(|word| {
         let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}']));
         words(name.and_then(|name| variables.get(name)).map_or(word, String::as_str))
@@ -18,7 +24,10 @@ pub(super) fn forces(shown: &Shown) -> Option<String> {
     let environment: Vec<String> =
         variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let place = force::place(&argv, &environment, |file| fs::read_to_string(file).ok())?;
-    Some(format!("{place} from the next start on; see `systemctl cat {}`", shown.id()))
+    Some(format!(
+        "{place} from the next start on; see `systemctl cat {}` and `systemctl show-environment`",
+        shown.id()
+    ))
 }
 
 /// Its variables; those of its files come last, and win. Reads files.
@@ -28,11 +37,37 @@ pub(super) fn variables(shown: &Shown) -> BTreeMap<String, String> {
     let own = own.flat_map(|(n, part)| part.split(move |c| c == ' ' && n % 2 == 0));
     let files =
         shown.get("EnvironmentFiles").split_whitespace().filter(|word| word.starts_with('/'));
-    let texts = files.filter_map(|file| fs::read_to_string(file).ok());
+    let texts = files.flat_map(expanded).filter_map(|file| fs::read_to_string(file).ok());
     let lines: Vec<String> = texts.flat_map(|text| assignments(&text)).collect();
     let pairs = own.chain(lines.iter().map(String::as_str)).filter_map(|one| one.split_once('='));
     let bare = |text: &str| text.trim().trim_matches(QUOTES).to_owned();
     pairs.map(|(name, value)| (bare(name), bare(value))).collect()
+}
+
+/// The files that a name with wildcards stands for, in their order.
+fn expanded(name: &str) -> Vec<PathBuf> {
+    let mut found = vec![PathBuf::from("/")];
+    for part in name.split('/').filter(|part| !part.is_empty()) {
+        let pattern = regex::escape(part).replace(r"\*", ".*").replace(r"\?", ".");
+        let pattern = pattern
+            .replace(r"\[!", "[^")
+            .replace(r"\[", "[")
+            .replace(r"\]", "]")
+            .replace(r"\-", "-");
+        let pattern = part.contains(['*', '?', '[']).then(|| Regex::new(&format!("^{pattern}$")));
+        let Some(Ok(pattern)) = pattern else {
+            found.iter_mut().for_each(|path| path.push(part));
+            continue;
+        };
+        let fits = |name: &str| {
+            pattern.is_match(name) && (part.starts_with('.') || !name.starts_with('.'))
+        };
+        let entries = found.iter().flat_map(fs::read_dir).flatten().flatten();
+        let entries = entries.filter(|entry| fits(&entry.file_name().to_string_lossy()));
+        found = entries.map(|entry| entry.path()).collect();
+        found.sort();
+    }
+    found
 }
 
 const QUOTES: [char; 2] = ['"', '\''];
@@ -66,12 +101,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path().to_str().unwrap();
         fs::write(dir.path().join("default"), file.replace('@', at)).unwrap();
-        fs::write(dir.path().join("etcd.yml"), "force-new-cluster: true").unwrap();
+        fs::write(dir.path().join("etcd.yml"), "force-new-cluster: yes").unwrap();
         let shown = Shown::read(&format!(
             "ExecStart={{ path=/bin/etcd ; argv[]=/bin/etcd {argv} ; ignore_errors=no }}\n\
              Environment={environment}\nEnvironmentFiles={at}/default (ignore_errors=yes)\n"
         ));
-        assert_eq!(forces(&shown).is_some(), expect);
+        assert_eq!(forces(&shown, "PATH=/bin").is_some(), expect);
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn the_flag_is_found_in_what_all_units_inherit_and_behind_a_wildcard() {
+        let flag = "ETCD_FORCE_NEW_CLUSTER=true";
+        assert!(forces(&Shown::read(""), flag).is_some());
+        assert!(forces(&Shown::read("Environment=ETCD_FORCE_NEW_CLUSTER=false"), flag).is_none());
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("10-once.env"), flag).unwrap();
+        for (name, expect) in [("*.env", true), ("[0-9]?-once.*", true), ("*.conf", false)] {
+            let shown = Shown::read(&format!("EnvironmentFiles={}/{name}", dir.path().display()));
+            assert_eq!(forces(&shown, "").is_some(), expect, "{name}");
+        }
     }
 
     /// Rows: E8.
