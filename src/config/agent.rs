@@ -24,7 +24,10 @@ use crate::{
 pub fn agent(path: &Path) -> Result<Option<Limits>, Vec<Diagnostic>> {
     let text = match read(path) {
         Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        // a link that leads nowhere is meant, too
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => {
+            return Ok(None);
+        }
         Err(error) => return Err(vec![unreadable(path, &error)]),
     };
     let name = path.display().to_string();
@@ -60,6 +63,9 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("agent.yaml");
         assert_eq!(agent(&file), Ok(None));
+        std::os::unix::fs::symlink("unmounted/agent.yaml", &file).unwrap();
+        assert!(agent(&file).is_err(), "a link that leads nowhere");
+        fs::remove_file(&file).unwrap();
         fs::write(&file, "units: [etcd.service]\npaths: [/var/lib/etcd/]\n").unwrap();
         let limits = agent(&file).unwrap().unwrap();
         assert_eq!((limits.units.len(), limits.paths), (1, vec![PathBuf::from("/var/lib/etcd")]));

@@ -45,7 +45,7 @@ const AGAIN: Duration = Duration::from_mins(2);
 /// One line without single quotes: it goes through a login shell as one word. What a power cut left of a copy
 /// is no program, though its name is there; and the last room on a disk, mostly etcd's, is not ours. The three that were used
 /// last stay, for servers of other versions; what a broken connection left is removed after an hour.
-const SCRIPT: &str = r#"d=@DIR@; f=$d/@DIGEST@; [ "$(id -u)" = 0 ] || exit 76; [ ! -e /etc/quorate/agent.yaml ] || exit 77; is() { [ "$(sha256sum <$1)" = "@DIGEST@  -" ]; }; [ ! -x $f ] || ! is $f || exit 78; set -e; umask 022; mkdir -p $d; chown 0:0 $d; chmod 755 $d; set -- $(df -Pk $d | tail -n 1); [ "$4" -gt 204800 ] || exit 80; n=$(mktemp $d/.new.XXXXXX); trap "rm -f $n" EXIT; cat >$n; is $n || exit 79; chmod 755 $n; sync; mv -f $n $f; ls -t $d | tail -n +4 | while read o; do rm -f $d/$o; done; find $d -name ".new.*" -mmin +60 -delete"#;
+const SCRIPT: &str = r#"d=@DIR@; f=$d/@DIGEST@; [ "$(id -u)" = 0 ] || exit 76; [ ! -e /etc/quorate/agent.yaml ] && [ ! -L /etc/quorate/agent.yaml ] || exit 77; is() { [ "$(sha256sum <$1)" = "@DIGEST@  -" ]; }; [ ! -x $f ] || ! is $f || exit 78; set -e; umask 022; mkdir -p $d; chown 0:0 $d; chmod 755 $d; set -- $(df -Pk $d | tail -n 1); [ "$4" -gt 204800 ] || exit 80; n=$(mktemp $d/.new.XXXXXX); trap "rm -f $n" EXIT; cat >$n; is $n || exit 79; chmod 755 $n; sync; mv -f $n $f; ls -t $d | tail -n +4 | while read o; do rm -f $d/$o; done; find $d -name ".new.*" -mmin +60 -delete"#;
 
 /// The digest of this program.
 async fn digest() -> Result<&'static str, Failure> {
@@ -153,7 +153,7 @@ async fn copy(way: &[String], digest: &str) -> Result<bool, Failure> {
 /// Why an agent that was copied does not serve: somebody narrowed its host since.
 pub fn must_not_be_narrowed(limits: &Path) -> Result<(), String> {
     let is_copied = std::env::current_exe().is_ok_and(|own| own.starts_with(DIR));
-    if is_copied && limits.exists() {
+    if is_copied && limits.symlink_metadata().is_ok() {
         return Err(format!(
             "{} says what quorate may do here: install quorate here, and write `agent: installed`",
             limits.display()
