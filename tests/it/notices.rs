@@ -29,7 +29,7 @@ async fn receiver() -> (String, mpsc::UnboundedReceiver<Value>) {
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
-    tokio::spawn(axum::serve(listener, Router::new().route("/", post(take))).into_future());
+    tokio::spawn(axum::serve(listener, Router::new().fallback(post(take))).into_future());
     (url, from)
 }
 
@@ -202,11 +202,36 @@ async fn a_rebuild_that_takes_long_calls_nobody_until_it_fails() {
 }
 
 #[tokio::test]
+async fn the_end_of_the_only_voter_is_told() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::with(|config| {
+        fs::write(config.store.join("chat"), &chat).unwrap();
+        config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+    })
+    .await;
+    app.patient.set("m2", State::LeftOut);
+    app.patient.set("m3", State::LeftOut);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "single").await;
+    app.patient.set("m1", State::Stopped);
+    app.alerts(&json!([quorum_alert()])).await;
+    let (_, text) = told_down(&mut messages).await;
+    assert!(text.contains("its verdict is single"), "{text}");
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_silenced() {
     let (chat, mut messages) = receiver().await;
     let app = TestApp::from_files().await;
     fs::write(app.path("chat"), &chat).unwrap();
-    app.edit("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    let (pager, mut events) = receiver().await;
+    fs::write(app.path("key"), "r0ut1ng").unwrap();
+    let pager = format!("pagerduty: {{routing_key_file: key, url: '{pager}'}}");
+    app.edit(
+        "quorate.yaml",
+        "watch:",
+        &format!("notify: {{webhook: {{url_file: chat}}, {pager}}}\nwatch:"),
+    );
     assert_eq!(app.reload().await.code, 200);
     app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
     let labels = [("alertname", "etcdMembersDown"), ("cluster", "c1")];
@@ -244,5 +269,12 @@ async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_sil
         "{text}"
     );
     assert!(has("silenced")(&app.get("/api/v1/incidents").await.json));
+    // one page for the outage, whichever of its incidents come and go
+    while next(&mut events).await["dedup_key"] != "quorate/down/c1" {}
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_mins(15)).await;
+    tokio::time::resume();
+    let way = "to be asked now: quorate run etcd-rebuild-hosts --cluster c1 --override approval";
+    app.eventually("/api/v1/why/c1", |why| why["next"].to_string().contains(way)).await;
     app.stop().await;
 }

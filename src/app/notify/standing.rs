@@ -6,7 +6,7 @@ use crate::{
     domain::{
         base::{id::ClusterName, time::Time},
         cell::Cell,
-        etcd::capability::Capability,
+        etcd::{capability::Capability, verdict::Quorum},
         incident::{Incident, reason::Reason},
         inventory::Mode,
         rules::{
@@ -108,7 +108,13 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
 /// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
 /// Not where people have said that quorate is to keep out.
 fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
-    let judgement = &cell.look().filter(|look| look.judgement.is_in_question())?.judgement;
+    let judgement = &cell.look()?.judgement;
+    // the verdict of one voter is `single` whether or not that lives
+    if !judgement.is_in_question()
+        && (judgement.quorum != Quorum::Single || judgement.voters_current)
+    {
+        return None;
+    }
     let is_of_etcd = |incident: &&Incident| {
         cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
     };
@@ -116,8 +122,9 @@ fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
         !matches!(reason(incident), Some(Reason::Paused | Reason::Maintenance | Reason::Silenced))
     };
     let incidents = || cell.state.open_incidents().filter(is_of_etcd).filter(is_ours);
-    let first = incidents().map(|incident| incident.id).min();
-    let first = first.filter(|_| cell.inventory().mode != Mode::Observe)?;
+    if cell.inventory().mode == Mode::Observe {
+        return None;
+    }
     // one that is held back by another tells less than that one
     let telling = incidents().min_by_key(|one| (reason(one) == Some(Reason::Inhibited), one.id))?;
     let question = Question::Incident(telling.id);
@@ -136,7 +143,8 @@ fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
         |run| format!("quorate runs {}", run.id),
     );
     let wait = if run.is_some_and(|run| rebuilds_soundly(cell, run)) { DOWN_AT_WORK } else { DOWN };
-    Some((one(cell, "down", &first.to_string(), text, command), wait))
+    // by the cluster: incidents come, go and are silenced during one outage
+    Some((one(cell, "down", cell.name().as_str(), text, command), wait))
 }
 
 fn reason(incident: &Incident) -> Option<Reason> {

@@ -158,7 +158,11 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
             "to have it done, set `mode: propose` (it asks) or `mode: auto` in the entry of {name} in \
              `clusters`; a changed file is in force within seconds"
         ),
-        "approval" => format!("to be asked no more: quorate pause {name} --reason …"),
+        "approval" => format!(
+            "to be asked now: quorate run {} --cluster {name} --override approval --reason …; to have nothing \
+             repaired, and be asked no more: quorate pause {name} --reason …",
+            view.incident.as_ref()?.runs.last().map_or("PLAYBOOK", |run| run.playbook.as_str())
+        ),
         "budget" => format!(
             "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
              --set node=NODE --reason …",
