@@ -28,7 +28,7 @@ use crate::domain::{
     run::{
         event::{List, Outcome},
         lists, parking,
-        state::Run,
+        state::{Run, Stage},
     },
 };
 
@@ -119,7 +119,10 @@ impl Cell {
                 continue;
             };
             let keeps = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.keeps);
-            let keeps = keeps.filter(|_| row.in_doubt || lists::applies(row, List::Finally));
+            let did_nothing =
+                matches!(&row.stage, Stage::Failed { failure, .. } if failure.did_nothing);
+            let may_have = !did_nothing && lists::applies(row, List::Finally);
+            let keeps = keeps.filter(|_| row.in_doubt || may_have);
             if let Some((member, keeps)) = kind.member(&row.args).zip(keeps) {
                 all.entry(member).or_default().insert(keeps);
                 has_moved |= call.traits.changes == Changes::Data;

@@ -152,7 +152,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
         let message =
             format!("there is {which} backup in {dir} that is whole ({spoilt} are spoilt)");
-        Err(Failure::new(ErrorKind::NotFound, message))
+        Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
     })
     .await
 }
