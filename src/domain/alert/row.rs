@@ -80,7 +80,8 @@ impl Alert {
             silenced: row.silenced,
             silenced_at: now,
             delivered: row.delivered,
-            listed: row.listed,
+            // only a list says these, also in rows from before that was written down
+            listed: row.listed || row.silenced || (row.firing && !row.delivered),
             owner: OwnerId::NONE,
             doubted: false,
         })
@@ -140,6 +141,7 @@ mod tests {
             [firing, silenced, delivered, listed, has_ended] in any::<[bool; 5]>(),
         ) {
             let ([starts_at, changed_at, end], now) = (times.map(Time), Time::MAX);
+            let listed = listed || silenced || (firing && !delivered);
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
                 id: 1, labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
