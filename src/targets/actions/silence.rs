@@ -13,7 +13,7 @@ use crate::{
         base::time::format_duration,
         inventory::Endpoint,
         rules::{
-            action::{ActionSpec, ArgType, Call, Changes, Done, OnResume},
+            action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
             expr::{Type, Value},
         },
     },
@@ -128,7 +128,11 @@ impl Action for Expire {
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let Some(manager) = &on.cluster.alertmanager else { return Ok(done(false)) };
-            Ok(done(in_time(on, expire(manager, on.call)).await == Ok(true)))
+            let stays = |why| {
+                let message = format!("the silence stays until it ends by itself: {why}");
+                Failure::new(ErrorKind::Unavailable, message)
+            };
+            in_time(on, expire(manager, on.call)).await.map(done).map_err(stays)
         })
     }
 }
