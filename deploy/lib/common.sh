@@ -58,4 +58,7 @@ load_env() {
 host_target() { rustc -vV | sed -n 's/^host: //p'; }
 
 # build_release ARGUMENT…: as it is shipped, with all libraries in it. With the target named, build scripts are built as ever.
-build_release() { RUSTFLAGS='-C target-feature=+crt-static' cargo build --locked --release --target "$(host_target)" "$@"; }
+build_release() {
+    QUORATE_REVISION=${QUORATE_REVISION:-$(git describe --always --dirty 2>/dev/null || echo unknown)} \
+        RUSTFLAGS='-C target-feature=+crt-static' cargo build --locked --release --target "$(host_target)" "$@"
+}

@@ -115,7 +115,8 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
             Ok(())
         }
         Verb::Audit(audit) => audit::audit(&audit, out),
-        Verb::Man { folder } => clap_mangen::generate_to(Cli::command(), &folder)
+        Verb::Man { folder } => std::fs::create_dir_all(&folder)
+            .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
             .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),
         Verb::Store(StoreVerb::Backup { from, to }) => store::backup(&from.path, &to, out),
         Verb::Rbac(rbac) => rbac::rbac(&rbac, out),

@@ -73,11 +73,13 @@ fn alerts(view: &WhyView, page: &mut Page) {
     }
     page.head("alerts");
     for alert in &view.alerts {
-        let state = if alert.silenced { "silenced" } else { &alert.state };
+        let since = if alert.state == "firing" { alert.starts_at } else { alert.changed_at };
         page.line(format!(
-            "{} {state} since {} {}",
+            "{} {} since {}{} {}",
             alert.fingerprint,
-            at(alert.starts_at),
+            alert.state,
+            at(since),
+            if alert.silenced { ", silenced" } else { "" },
             labels(&alert.labels)
         ));
         page.line(match (&alert.cluster, alert.ambiguous.is_empty()) {
