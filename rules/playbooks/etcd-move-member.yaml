@@ -112,11 +112,16 @@ spec:
             etcd.member_remove: {id: "${etcd.members[m].id}"}
             retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
 
+    - name: still_out       # from here on a voter of this name is one that people have brought back
+      expect:
+        that: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
+        message: "${params.member} votes already and is left alone: this run is behind the cluster. Abandon it."
     - name: stop            # it serves nobody, and its unit may start it again and again
-      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
+      when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       host.service.stop: {member: "${params.member}"}
       timeout: 90s
     - name: old_data
+      when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       etcd.data_out: {member: "${params.member}", to: old}
     - name: kept
       when: 'has(steps.unit.output.data) && steps.unit.output.data == "present"'

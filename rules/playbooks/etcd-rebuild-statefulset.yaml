@@ -169,6 +169,16 @@ spec:
       undo:
         - statefulset.open: {member: "${chosen.member}"}
         - etcd.data_in: {member: "${chosen.member}", from: old}
+    # Whoever had it run meanwhile, while quorate was away, may have been answered: out of its place nobody writes to it.
+    - name: last_log
+      etcd.log: {member: "${chosen.member}"}
+    - name: still_unmoved
+      expect:
+        that: >-
+          steps.last_log.output.index == steps.save.output[chosen.member].log.index
+          && steps.last_log.output.term == steps.save.output[chosen.member].log.term
+          && steps.last_log.output.member_id == steps.save.output[chosen.member].log.member_id
+        message: "${chosen.member} was written to after its snapshot was taken. Its data is put back, and the next attempt reads it again."
     - name: swap_in
       etcd.data_in: {member: "${chosen.member}", from: new}
       undo:

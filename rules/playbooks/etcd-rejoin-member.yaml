@@ -76,11 +76,16 @@ spec:
       etcd.member_remove: {id: "${etcd.members[params.member].id}"}
       retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
 
+    - name: still_out       # from here on a voter of this name is one that people have brought back
+      expect:
+        that: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
+        message: "${params.member} votes already and is left alone: this run is behind the cluster. Abandon it."
     - name: hold            # first: started on an empty directory it would be a cluster of its own
+      when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       host.service.mask: {member: "${params.member}"}
       undo: [{host.service.unmask: {member: "${params.member}"}}]
-    - name: stop            # not one that a person has brought back meanwhile; the data of one that runs is not moved
-      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
+    - name: stop
+      when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       host.service.stop: {member: "${params.member}"}
       timeout: 90s
       undo:                 # one that answered nobody is of no use, and may not even start
@@ -88,6 +93,7 @@ spec:
         - host.service.start: {member: "${params.member}"}
           when: 'etcd.members[params.member].serving'
     - name: old_data
+      when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       etcd.data_out: {member: "${params.member}", to: old}
       undo:
         - etcd.data_in: {member: "${params.member}", from: old}

@@ -99,6 +99,7 @@ spec:
     # Started on an empty directory it would be a cluster of its own. Where its host cannot keep it from that (a disk
     # that became read-only, a systemd that reloads too slowly) it could not join again either: it keeps its place.
     - name: hold
+      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
       host.service.mask: {member: "${params.member}"}
       undo: [{host.service.unmask: {member: "${params.member}"}}]
 
@@ -124,14 +125,19 @@ spec:
         in: '([params.member] + params.also.filter(m, m in steps.remove_also.output && !(m in etcd.voters))).filter(m, m in steps.units.output)'
         as: m
         do:
+          - name: still_out       # from here on a voter of this name is one that people have brought back
+            expect:
+              that: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
+              message: "${m} votes already and is left alone: this run is behind the cluster. Abandon it."
           - name: hold_also
-            when: 'm != params.member'
+            when: 'm != params.member && ((!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters))'
             host.service.mask: {member: "${m}"}
-          - name: stop          # not one that a person has brought back meanwhile; the data of one that runs is not moved
-            when: '!(m in etcd.voters && has(etcd.members[m].follows) && etcd.members[m].follows)'
+          - name: stop
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             host.service.stop: {member: "${m}"}
             timeout: 90s
           - name: old_data
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             etcd.data_out: {member: "${m}", to: old}
           - name: kept
             when: 'has(steps.units.output[m].unit.data) && steps.units.output[m].unit.data == "present"'

@@ -56,7 +56,10 @@ spec:
       when: 'steps.state.output.hangs'
       host.service.kill: {member: "${params.member}"}
       undo: [{host.service.start: {member: "${params.member}"}}]
-    - name: stop
+    - name: stop                 # asked again where quorate was away meanwhile: by then the quorum may rest on it
+      when: >-
+        etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
+          >= quorum(size(etcd.voters))
       host.service.stop: {member: "${params.member}"}
       timeout: 3m
       undo: [{host.service.start: {member: "${params.member}"}}]

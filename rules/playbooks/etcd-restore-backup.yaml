@@ -57,6 +57,15 @@ spec:
         that: '!has(steps.place.output.unstartable) && !has(steps.place.output.unwritable) && !has(etcd.members[chosen.member].unmounted)'
         message: "${chosen.member} could not be started on what is restored: look at its service, and mount a disk for its data. Nothing was changed."
 
+    - name: logs                # of those that were attested although they have data; see `unmoved`
+      on_error: continue
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        as: m
+        do:
+          - name: log
+            etcd.log: {member: "${m}"}
+
     - name: ask
       approve: {show: [evidence, loss, commands]}
 
@@ -69,10 +78,12 @@ spec:
         in: '([chosen.member] + chosen.others).filter(m, hosts[hosts.of_member(m)].reachable)'
         as: m
         do:
-          - name: fence_mask
+          - name: fence_mask          # quorate may have been away since that: one that is back fails `fence_holds`
+            when: 'has(etcd.members[m].permanence)'
             host.service.mask: {member: "${m}"}
             undo: [{host.service.unmask: {member: "${m}"}}]
           - name: fence_stop
+            when: 'has(steps.fence_mask.output)'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
@@ -80,6 +91,7 @@ spec:
               - host.service.start: {member: "${m}"}
                 when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
           - name: fence_data
+            when: 'has(steps.fence_mask.output)'
             etcd.data_out: {member: "${m}", to: old}
             undo: [{etcd.data_in: {member: "${m}", from: old}}]
           - name: fence_proof
@@ -92,6 +104,24 @@ spec:
       expect:
         that: 'chosen.others.all(m, m in steps.fence.output || etcd.members[m].permanence == "attested")'
         message: A lost member's host does not answer, and nobody says that it is off. Power it off, then `quorate attest`.
+
+    # Nobody can write now. While quorate was away, people may have brought members back and stopped them again.
+    - name: logs_now
+      on_error: continue
+      foreach:
+        in: 'steps.fence.output.filter(m, has(steps.fence.output[m].fence_data) && size(steps.fence.output[m].fence_data.moved) > 0)'
+        as: m
+        do:
+          - name: log_now
+            etcd.log: {member: "${m}"}
+    - name: unmoved
+      expect:
+        that: >-
+          steps.logs_now.output.all(m, m in steps.logs.output
+            && steps.logs_now.output[m].log_now.index == steps.logs.output[m].log.index
+            && steps.logs_now.output[m].log_now.term == steps.logs.output[m].log.term
+            && steps.logs_now.output[m].log_now.member_id == steps.logs.output[m].log.member_id)
+        message: A member has data that it did not have when this run began, and that may hold more than the backup. It is put back.
 
     - name: restore
       etcd.restore:
@@ -150,7 +180,7 @@ spec:
           - name: found
             host.service.look: {member: "${m}"}
           - name: empty_data
-            when: 'steps.found.output.data != "present" || !(m in etcd.voters)'
+            when: 'steps.found.output.data == "present" && !(m in etcd.voters)'
             etcd.data_out: {member: "${m}", to: failed}
           - name: join
             call:

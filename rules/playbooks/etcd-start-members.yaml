@@ -48,7 +48,8 @@ spec:
           - name: unblock            # a run that nobody knows any more stopped it, and never came to take its data out
             when: 'has(steps.unit.output.left_by)'
             host.service.unmask: {member: "${m}"}
-          - name: process
+          - name: process            # where quorate was away meanwhile, people may have built the cluster anew without it
+            when: 'm in etcd.voters'
             host.service.start: {member: "${m}"}
             timeout: 90s
     - name: any_down

@@ -34,6 +34,8 @@ pub enum Wrong {
     /// It answers with this error: an act without any effect, a probe that it cannot tell. A look sees
     /// nobody.
     Fails(ErrorKind),
+    /// The way to its host breaks before an act takes effect, and the host tells so.
+    IsLost,
     /// An act takes effect and answers with this error all the same.
     FailsAfter(ErrorKind),
     /// It never answers; an act before or after its effect.

@@ -55,6 +55,7 @@ impl FakeTarget {
                 Wrong::Hangs(_)
                 | Wrong::Late(_)
                 | Wrong::Lags(_)
+                | Wrong::IsLost
                 | Wrong::Fails(_)
                 | Wrong::FailsAfter(_) => {}
             }
@@ -87,6 +88,12 @@ impl FakeTarget {
         self.held_up(&wrongs, Moment::Before).await;
         if let Some(kind) = fails(&wrongs) {
             return Err(failure(kind, &call.action));
+        }
+        if wrongs.contains(&Wrong::IsLost) {
+            return Err(Failure {
+                was_lost: true,
+                ..failure(ErrorKind::Unavailable, &call.action)
+            });
         }
         self.unlocked(call).await?;
         let lag = wrongs.iter().find_map(|wrong| match wrong {

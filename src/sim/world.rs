@@ -71,6 +71,8 @@ pub(super) struct Machine {
     pub(super) places: BTreeMap<String, Data>,
     /// What the log of restored data held when it was put in.
     pub(super) restored: Option<u32>,
+    /// The run that put it in.
+    pub(super) restored_by: Option<RunId>,
     pub(super) scratch: Option<u32>,
     pub(super) args: Option<BTreeMap<String, String>>,
     pub(super) masked: bool,
@@ -186,6 +188,7 @@ impl World {
                 directory: true,
                 places: BTreeMap::new(),
                 restored: None,
+                restored_by: None,
                 scratch: None,
                 args: None,
                 masked: false,

@@ -334,7 +334,7 @@ async fn found_out(
     deadline: &Deadline,
     lost: Failure,
 ) -> Result<Done, Failure> {
-    let (name, mut why) = (&on.call.action, lost.message);
+    let (name, mut why, mut was_lost) = (&on.call.action, lost.message, false);
     while deadline.left() > AGAIN + MARGIN {
         let question = Probe(on.call.clone(), Stored(before.clone()), Given::known(on.cluster));
         let left = deadline.left().saturating_sub(MARGIN);
@@ -345,10 +345,11 @@ async fn found_out(
             Ok(Probed::Done(done)) => return Ok(done),
             Ok(Probed::NotDone { finding }) => {
                 let message = format!("{why}. {name} took no effect: {finding}");
-                return Err(Failure::new(ErrorKind::Unavailable, message));
+                let failure = Failure::new(ErrorKind::Unavailable, message);
+                return Err(Failure { was_lost: true, ..failure });
             }
             Ok(Probed::Unknown(finding)) => {
-                why = format!("{why}. {finding}");
+                (why, was_lost) = (format!("{why}. {finding}"), true);
                 break;
             }
             Err(unanswered) => why = unanswered.into_failure().message,
@@ -356,7 +357,7 @@ async fn found_out(
         sleep(AGAIN).await;
     }
     let message = format!("{why}. Whether {name} took effect there is not known");
-    Err(Failure { still_running: true, ..Failure::new(ErrorKind::Unavailable, message) })
+    Err(Failure { still_running: true, was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
 }
 
 #[cfg(test)]

@@ -272,7 +272,7 @@ fn a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another() {
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
         let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
-        await_verdict(&quorate, "healthy");
+        await_verdict(&quorate, "single");
         let look_after = |script: &str| {
             machines.shell().run(1, script);
             let plan = json!({"playbook": "etcd-start-members", "cluster": CLUSTER});

@@ -129,7 +129,7 @@ impl Draft {
 
     fn abandon(&mut self, run: RunId, said: &Attribution) -> Result<String, OrderError> {
         let parked = self.parked(run)?;
-        let undo = parked.past_return.is_none();
+        let undo = parked.past_return.is_none() && !self.is_built_in_use(parked);
         let is_nowhere =
             self.cell.setup.is_retired && self.cell.inventory().etcd.members.is_empty();
         // What is only ours, like a claim, binds nobody for long.

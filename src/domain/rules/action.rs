@@ -445,6 +445,9 @@ pub struct Failure {
     /// Whether it is certain that the call changed nothing. Without it, it may have.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub did_nothing: bool,
+    /// Whether the way to its host broke under it, and the host has told since what it knows. Never journalled.
+    #[serde(skip)]
+    pub was_lost: bool,
     /// What a script of people's own had said until then. It is kept with the run and in no log: nobody
     /// knows what is in it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -455,7 +458,7 @@ impl Failure {
     /// A failure of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (message, output) = (message.into(), String::new());
-        Self { kind, message, still_running: false, did_nothing: false, output }
+        Self { kind, message, still_running: false, did_nothing: false, was_lost: false, output }
     }
 
     /// The same, of a call that is known to have changed nothing.

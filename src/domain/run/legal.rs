@@ -382,7 +382,11 @@ fn unwinds(run: &Run, undo: bool) -> Check {
     require(run.unwind.is_none() || run.parked.is_some(), "the run is on its way back")?;
     require(!(undo && run.past_return.is_some()), "the point of no return is passed")?;
     let stays = run.past_return.is_some() || super::parking::is_at_its_end(run);
-    require(undo || stays, "what was done can be taken back")
+    // others may have put to use what it built
+    require(
+        undo || stays || (run.parked.is_some() && run.built.is_some()),
+        "what was done can be taken back",
+    )
 }
 
 fn resumes(run: &Run, retry: &[Path]) -> Check {

@@ -13,7 +13,7 @@ use crate::{
         run::event::{RunEvent, RunRecord},
     },
     engine::commands::Order,
-    sim::{FakeTarget, State},
+    sim::{Ask, FakeTarget, Fault, State, Wrong},
     store::{Append, Batch, Entry, Fence, NewEntry, Store as _, StreamName, memory},
 };
 
@@ -71,6 +71,7 @@ async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
 #[tokio::test(start_paused = true)]
 async fn a_repair_that_is_taken_up_from_an_old_journal_leaves_healthy_voters_alone() {
     let of_a_rebuild = [
+        "still_lost",
         "fence[m2].fence_stop",
         "swap_out",
         "single",
@@ -124,6 +125,125 @@ async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_br
             assert_harmless(bed, before, &journal[..=begun.unwrap()]).await;
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_had_changed_nothing_is_asked_all_that_it_expected_again() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::LeftOut);
+    bed.pass(30).await;
+    let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
+    bed.alert("etcdMembersDown", &[], true).await;
+    let run = bed.until_rest(900).await;
+    assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-rejoin-member", "succeeded"));
+    let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+    let last = journal.iter().position(|entry| entry.body.contains("\"step\":\"nobodys\""));
+    let removed = bed.patient.effects_of("etcd.member_remove");
+    let bed = start_on(bed, before, &journal[..=last.unwrap()], None).await;
+    assert_eq!(bed.until_rest(900).await.state(), "cancelled");
+    assert_eq!(bed.patient.effects_of("etcd.member_remove"), removed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_people_have_added_is_left_alone_also_while_it_is_down_or_not_heard() {
+    for state in [State::Silent, State::Stopped] {
+        let (whole, before, journal) = repaired(three(), &["m3"]).await;
+        let last = journal.iter().rposition(|entry| entry.body.contains("\"step\":\"remove\""));
+        let were = harm(&whole.patient);
+        whole.patient.set("m3", state);
+        let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
+        assert!(bed.until_rest(900).await.parked.is_some(), "{state:?}");
+        assert_eq!(harm(&bed.patient), were, "{state:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_was_begun_is_not_done_again_to_a_member_that_is_left_out_by_now() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
+    bed.patient.set("m3", State::Stopped);
+    bed.alert("etcdMembersDown", &[], true).await;
+    assert_eq!(bed.until_rest(900).await.state(), "succeeded");
+    let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+    let is_it = |entry: &Entry| entry.kind == "step_started" && entry.body.contains("].process\"");
+    let begun = journal.iter().position(is_it).unwrap();
+    bed.patient.set("m3", State::LeftOut);
+    let started = bed.patient.effects_of("host.service.start");
+    let bed = start_on(bed, before, &journal[..=begun], None).await;
+    assert_ne!(bed.until_rest(900).await.state(), "succeeded");
+    assert_eq!(bed.patient.effects_of("host.service.start"), started);
+}
+
+/// Rows: E2.
+#[tokio::test(start_paused = true)]
+async fn a_step_whose_connection_broke_before_it_took_effect_is_done_again_but_not_for_ever() {
+    for action in ["etcd.data_in", "host.service.start"] {
+        let lost = Fault::new(Ask::Act, action, Wrong::IsLost);
+        let (bed, ..) = repaired(three().fault(lost.clone()), &["m2", "m3"]).await;
+        assert_eq!(bed.runs().await[0].state(), "succeeded", "{action}");
+        let (bed, ..) = repaired(three().fault(lost.from(1)), &["m2", "m3"]).await;
+        assert_ne!(bed.runs().await[0].state(), "succeeded", "{action}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_survivor_that_was_written_to_behind_the_fence_keeps_its_data() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.patient.set("m2", State::Gone);
+    bed.patient.set("m3", State::Gone);
+    bed.patient.add_fault(Fault::new(
+        Ask::Act,
+        "etcd.data_copy",
+        Wrong::Late(Duration::from_mins(1)),
+    ));
+    bed.alert("etcdMembersDown", &[], true).await;
+    let is_held = async |bed: &Bed| bed.runs().await.iter().any(|run| run.step("copy").is_some());
+    bed.until(900, "it is fenced", is_held).await;
+    let (cluster, revision) = bed.patient.data("m1").unwrap();
+    let patient = bed.patient.clone().revision(revision + 17);
+    bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let run = bed.runs().await.swap_remove(0);
+    assert!(run.past_return.is_none(), "{}", run.state());
+    assert!(run.step("still_unmoved").is_some_and(|step| step.stage.is_broken()));
+    assert_eq!(patient.data("m1"), Some((cluster, revision + 17)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_recorded() {
+    for step in ["swap_in", "last_look", "release"] {
+        println!("behind {step}");
+        let (whole, before, journal) = repaired(three(), &["m2", "m3"]).await;
+        let were = harm(&whole.patient);
+        let last =
+            journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
+        let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
+        let run = bed.until_rest(3600).await;
+        assert!(run.parked.is_some(), "{}", run.state());
+        bed.pass(30).await;
+        bed.command(Order::Abandon(run.id, said())).await.unwrap();
+        bed.until(3600, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+        let run = bed.runs().await.swap_remove(0);
+        assert_eq!(crate::domain::run::parking::armed(&run), [""; 0], "nothing is to be put back");
+        let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+        assert_eq!(journal.iter().filter(|entry| entry.kind == "loss_recorded").count(), 1);
+        assert!(!bed.patient.residue("m1") && bed.patient.write(1));
+        assert_eq!(harm(&bed.patient), were);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_was_begun_does_not_stop_a_member_on_which_the_quorum_rests_by_now() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
+    bed.patient.set("m3", State::Hung);
+    bed.alert("etcdMembersDown", &[], true).await;
+    assert_eq!(bed.until_rest(900).await.state(), "succeeded");
+    let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+    let is_it =
+        |entry: &Entry| entry.kind == "step_started" && entry.body.contains("\"step\":\"stop\"");
+    let begun = journal.iter().position(is_it).unwrap();
+    bed.patient.set("m2", State::Stopped);
+    assert_harmless(bed, before, &journal[..=begun]).await;
 }
 
 /// `store backup` parks what is at work, and tells who finds the cluster whole to abandon it.

@@ -126,7 +126,8 @@ pub(super) fn log(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
     let data = machine.data.as_ref().or(machine.places.get(&format!("{}/old", call.run)));
     let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "there is no log"))?;
-    Ok(done([("index", Value::Int(data.revision + 7)), ("term", Value::Int(2))], false))
+    let id = ("member_id", Value::str(data.id.to_string()));
+    Ok(done([("index", Value::Int(data.revision + 7)), ("term", Value::Int(2)), id], false))
 }
 
 pub(super) fn may_force(world: &mut World, call: &Call) -> Result<Done, Failure> {

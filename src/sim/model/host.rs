@@ -132,6 +132,7 @@ pub(super) fn data_in(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let data = machine.places.remove(&place);
     let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "the place is empty"))?;
     machine.restored = (call.text("from") == Some("new")).then_some(data.log).or(machine.restored);
+    machine.restored_by = (call.text("from") == Some("new")).then_some(call.run);
     machine.data = Some(data);
     Ok(done([("path", path(call))], true))
 }
@@ -264,6 +265,10 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn mask(world: &mut World, call: &Call, masked: bool) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
+    if masked && machine.restored_by == Some(call.run) && machine.process.is_some() {
+        let failure = refused(ErrorKind::Conflict, "somebody has started it on what was restored");
+        return Err(Failure { still_running: true, ..failure });
+    }
     let changed = machine.masked != masked;
     let was_left = machine.masked_by.is_some_and(|run| run != call.run);
     machine.masked = masked;

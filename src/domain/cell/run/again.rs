@@ -1,20 +1,101 @@
-//! What is asked before a member is stopped, masked or emptied on a decision that is not of this moment.
+//! Going on after a break, and what is asked then before the cluster is changed or a member taken down.
 //!
 //! While quorate was away, the run was parked or a try was cut off, people may have finished the repair by hand. What
 //! was begun is never skipped, for it may yet take effect, and its undo and finalizers have to stay: it fails.
 
 use super::{Draft, Moved, cancel::gives_back};
 use crate::domain::{
-    cell::variables::missing,
+    base::id::RunId,
+    cell::{effect::Place, variables::missing},
     rules::{
-        action::{ErrorKind, Failure},
-        playbook::model::ActionCall,
+        action::{Done, ErrorKind, Failure},
+        playbook::model::{ActionCall, Step, StepKind},
     },
-    run::{state::Run, todo::At},
+    run::{
+        event::RunEvent,
+        state::{Run, Stage},
+        todo::At,
+    },
 };
 
+/// Tries of a step up to which a broken connection counts as chance.
+const LOST_MAX: u32 = 3;
+
 impl Draft {
-    /// Whether a step may take a member down now. `Err`: come again.
+    /// A step whose connection broke goes on as after a crash: it is done again, with all that is asked before that,
+    /// where it took no effect or may be repeated. Any other result is handed back.
+    pub(super) fn unless_lost(
+        &mut self,
+        id: RunId,
+        place: &Place,
+        result: Result<Done, Failure>,
+    ) -> Option<Result<Done, Failure>> {
+        let failure = match result {
+            Err(failure) if failure.was_lost => Failure { was_lost: false, ..failure },
+            result => return Some(result),
+        };
+        let (Place::Step(step), Some(run)) = (place, self.cell.state.runs.get(&id)) else {
+            return Some(Err(failure));
+        };
+        let is_chance = run.steps.get(step).is_some_and(|row| row.attempts <= LOST_MAX);
+        if !is_chance || (failure.still_running && !run.repeats(step)) {
+            return Some(Err(failure));
+        }
+        let step = step.clone();
+        let event = if failure.still_running {
+            let failure = Failure::new(ErrorKind::Other, failure.message);
+            RunEvent::StepFailed { step, failure, last: false }
+        } else {
+            RunEvent::StepDisproved { step, finding: failure.message }
+        };
+        self.record(id, event);
+        None
+    }
+
+    /// Before the first change of a run that was taken up, and before it takes a member down: what it has expected since
+    /// its last change holds still. Against earlier expectations its own work may stand. `Err`: come again.
+    pub(super) fn may_go_on(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        call: &ActionCall,
+    ) -> Result<(), Moved> {
+        let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster());
+        if !self.cell.driving.is_taken_up || !changes(at.step) {
+            return Ok(());
+        }
+        let rows =
+            || run.steps.iter().filter_map(|(path, row)| Some((path, row, run.plan.step(path)?)));
+        let begun = rows().filter(|(_, row, step)| row.started && changes(step));
+        let last = begun.map(|(_, row, _)| row.order).max();
+        if last.is_some() && !call.traits.fences {
+            return Ok(());
+        }
+        let fresh = self.fresh();
+        for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
+            let (StepKind::Expect { that, .. }, Stage::Done { .. }) = (&step.kind, &row.stage)
+            else {
+                continue;
+            };
+            let expected = At { path: path.clone(), step };
+            if self.truth(run, Some(&expected), that, fresh, &[]).ok_or(false)? == Ok(true) {
+                continue;
+            }
+            let why = format!(
+                "what step {path} had found before the run was taken up again is not so any more, or not known. \
+                 Look at the cluster: people may have done the rest"
+            );
+            if run.past_return.is_none() {
+                self.cancel(run.id, &why);
+            } else {
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
+            }
+            return Err(true);
+        }
+        Ok(())
+    }
+
+    /// Whether a step may take a member down now, or begin its start once more. `Err`: come again.
     pub(super) fn may_fence(
         &mut self,
         run: &Run,
@@ -22,13 +103,16 @@ impl Draft {
         call: &ActionCall,
     ) -> Result<(), Moved> {
         let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
-        if !call.traits.fences || !(was_begun || self.cell.driving.is_taken_up) {
+        let is_asked = call.traits.fences || (call.traits.releases && was_begun);
+        if !is_asked || !(was_begun || self.cell.driving.is_taken_up) {
             return Ok(());
         }
         let fresh = self.fresh();
         // the cell's own looks would find that, too, but none has to come in before this step
-        if gives_back(run) {
+        let mut is_seen = true;
+        if call.traits.fences && gives_back(run) {
             let look = self.look_since(run, fresh).ok_or(false)?;
+            is_seen = look.is_some();
             if look.is_some_and(|look| self.give_back(run.id, &look)) {
                 return Err(true);
             }
@@ -51,7 +135,7 @@ impl Draft {
                 return Err(true);
             }
         }
-        self.cell.driving.is_taken_up = false;
+        self.cell.driving.is_taken_up &= !(is_seen && call.traits.fences);
         Ok(())
     }
 }

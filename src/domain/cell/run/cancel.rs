@@ -35,10 +35,10 @@ fn has_changed(run: &Run) -> bool {
     run.own_steps().any(changed)
 }
 
-/// Whether a run holds members that it would give back to a majority.
+/// Whether a run would make way for a majority.
 pub(super) fn gives_back(run: &Run) -> bool {
     let may_turn = run.is_active() && run.past_return.is_none() && run.unwind.is_none();
-    may_turn && run.plan.destroys == Destroys::Data && !run.quiesced.is_empty()
+    may_turn && run.plan.destroys == Destroys::Data
 }
 
 const MAJORITY: &str = "a majority of the voters is up again: all members are given back";
@@ -75,6 +75,7 @@ impl Draft {
         let is_open = may_turn && !has_begun;
         let (id, incident) = (run.id, run.incident);
         if gives_back(run)
+            && !run.quiesced.is_empty()
             && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive())
         {
             self.cancel(id, MAJORITY);

@@ -109,6 +109,16 @@ impl Draft {
         }
     }
 
+    /// Whether the cluster that a run built answers although the run never started it: people have passed its point
+    /// of no return. One that kept the old ids cannot be told from the old one.
+    pub(in crate::domain::cell) fn is_built_in_use(&self, run: &Run) -> bool {
+        let answer = Self::chosen(run).zip(self.cell.look()).and_then(|(chosen, look)| {
+            let status = look.evidence.members.get(chosen.member.as_str())?.client.value()?;
+            (status.member_id != chosen.id).then_some(status.cluster_id)
+        });
+        answer.is_some() && answer == run.built
+    }
+
     /// A run that is given up past the point of no return lost what it lost all the same.
     pub(in crate::domain::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
         let Some(run) = self.cell.state.runs.get(&run).cloned() else { return };

@@ -61,7 +61,9 @@ impl Draft {
         }
         match &at.step.kind {
             StepKind::Action(call) => {
-                match self.may_change(run, at, call).and_then(|()| self.may_fence(run, at, call)) {
+                let may = self.may_go_on(run, at, call);
+                let may = may.and_then(|()| self.may_change(run, at, call));
+                match may.and_then(|()| self.may_fence(run, at, call)) {
                     Ok(()) => self.prepare(run, at, call),
                     Err(moved) => moved,
                 }
@@ -256,6 +258,7 @@ impl Draft {
     /// What a call that acted came to. What could not be ended at its limit may go on: it is in doubt,
     /// and neither tried again nor taken back before somebody has looked.
     pub(super) fn acted(&mut self, run: RunId, place: &Place, result: Result<Done, Failure>) {
+        let Some(result) = self.unless_lost(run, place, result) else { return };
         let result = result.map_err(|failure| self.passed_over(run, place, failure));
         match (place, result) {
             (_, Err(failure))

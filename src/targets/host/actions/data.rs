@@ -143,6 +143,7 @@ impl Action for DataOut {
             let (places, to) = (on.places()?, kept_in(before, place(on.call, "to", &BESIDE)?));
             let gone = must_be_gone(on.member()?).await;
             if to == RESTORED {
+                restored::must_not_run(on.member()?, places.clone()).await?;
                 gone.map_err(unlooked)?;
                 return blocking(move |stop| {
                     must_be_unused_since(&places, stop).map_err(unlooked)?;

@@ -11,6 +11,7 @@ use crate::{
             files::{blocking, exists},
             places::Places,
             tail::{self, Last},
+            wal,
         },
     },
 };
@@ -23,12 +24,16 @@ impl Log {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![member()],
-            output: Type::record([("index", Type::Int), ("term", Type::Int)]),
+            output: Type::record([
+                ("index", Type::Int),
+                ("term", Type::Int),
+                ("member_id", Type::Str),
+            ]),
             ..ActionSpec::new(
                 "etcd.log",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the last entry of the member's log on its host, also where this run moved it to `old`.",
+                "Reads the last entry of the member's log on its host and whose log that is, also where this run moved it to `old`.",
             )
         })
     }
@@ -48,14 +53,17 @@ impl Action for Log {
             let places = on.places()?;
             let last = blocking(move |stop| {
                 let dir = stands(&places)?;
-                tail::last(&dir, stop)?.ok_or_else(|| {
+                let last = tail::last(&dir, stop)?.ok_or_else(|| {
                     let message = format!("the log in {} has no entry", dir.display());
                     Failure::new(ErrorKind::NotFound, message)
-                })
+                })?;
+                Ok((last, wal::owner(&dir)))
             });
-            let Last { index, term } = last.await?;
+            let (Last { index, term }, owner) = last.await?;
+            let id = Value::str(owner.map(|id| id.to_string()).unwrap_or_default());
             let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-            let output = Value::map([("index", int(index)), ("term", int(term))]);
+            let output =
+                Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
             Ok(Done { output, changed: false })
         })
     }

@@ -15,6 +15,7 @@ use crate::{
     targets::{
         action::{Action, Doing, On, member},
         host::{
+            actions::data::restored,
             files::{self, blocking},
             places::Places,
             service::{self, STATUS, Verb},
@@ -65,6 +66,7 @@ impl Mask {
         let masked = before.get(MASKED).and_then(Value::as_bool);
         let mut was_left = false;
         let changed = if self.masks() {
+            restored::must_not_run(member, on.places()?).await?;
             let is_free = masked != Some(true);
             was_left = service::left_by(member, on.call.run).await?.is_some();
             (is_free && give_back(on).await?) || service::mask(member, masked, on.call.run).await?

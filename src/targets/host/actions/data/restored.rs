@@ -4,10 +4,14 @@
 use std::{path::PathBuf, sync::atomic::AtomicBool};
 
 use crate::{
-    domain::rules::action::{ErrorKind, Failure},
+    domain::{
+        inventory::Member,
+        rules::action::{ErrorKind, Failure},
+    },
     targets::host::{
-        files::{exists, failure, write_atomic},
+        files::{blocking, exists, failure, write_atomic},
         places::Places,
+        service::{STATUS, status},
         wal,
     },
 };
@@ -28,6 +32,25 @@ pub(super) fn note_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure
 /// Whether what this run restored stands in the place of the member's own data.
 pub(in crate::targets::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
     Ok(exists(&log_note(places))? && exists(&places.wal_in("old"))?)
+}
+
+/// Fails where the member runs on what this run restored, and the run is about to take that back: somebody else has
+/// started it, and it may be the cluster by now.
+pub(in crate::targets::host::actions) async fn must_not_run(
+    member: &Member,
+    places: Places,
+) -> Result<(), Failure> {
+    let is_put_in =
+        move |_: &_| Ok(exists(&log_note(&places))? && !exists(&places.wal_in(super::RESTORED))?);
+    if !blocking(is_put_in).await? || status(member, STATUS).await?.is_none() {
+        return Ok(());
+    }
+    let message = format!(
+        "somebody has started {} on what this run restored, so that is not taken back. Do not put the old data back: \
+         abandon this run while the member answers, which leaves all as it is and records the loss",
+        member.name
+    );
+    Err(unlooked(Failure::new(ErrorKind::Conflict, message)))
 }
 
 /// Fails where a member was started on the restored data since it was put in: that may hold what
