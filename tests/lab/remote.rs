@@ -279,15 +279,16 @@ fn a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another() {
             assert_eq!(quorate.post("plans", &plan).code, 200);
             cluster(&quorate).to_string()
         };
-        let shown = || format!(r#""pid {}""#, etcd.pid("m1").unwrap());
+        let pid = machines.shell().run(1, "systemctl show --property MainPID --value etcd");
+        let shown = format!(r#""pid {pid}""#);
         let flag = "mkdir -p /run/systemd/system/etcd.service.d && cd $_ && \
             printf '[Service]\\nEnvironment=ETCD_FORCE_NEW_CLUSTER=true\\n' >flag.conf";
         let page = look_after(flag);
-        assert!(page.contains(&shown()) && !page.contains("from the next start on"), "{page}");
+        assert!(page.contains(&shown) && !page.contains("from the next start on"), "{page}");
         let page = look_after("systemctl daemon-reload");
         assert!(page.contains("from the next start on"), "{page}");
         let page = look_after("mount --bind /bin/false /bin/systemctl");
-        assert!(page.contains(&shown()), "{page}");
+        assert!(page.contains(&shown), "{page}");
         let page = look_after("umount -l /bin/systemctl && systemctl stop etcd");
         assert!(page.contains("no process"), "{page}");
     });

@@ -90,7 +90,7 @@ impl Alert {
 
 fn push_text(json: &mut Vec<u8>, text: &str) {
     // no early end, so that many bytes are looked at together
-    let is_escaped = |byte: u8| (byte < b' ') | (byte == b'"') | (byte == b'\\');
+    let is_escaped = |byte: u8| matches!(byte, ..b' ' | b'"' | b'\\');
     if text.bytes().fold(false, |any, byte| any | is_escaped(byte)) {
         serde_json::to_writer(json, text).expect("a text is JSON");
     } else {

@@ -172,7 +172,7 @@ async fn a_member_that_was_told_to_end_is_not_seen_as_never_stopped() {
     let was = before(&bench.cluster, &call).await.unwrap();
     cut_off_its_stop(&bench).await;
     let on = On { cluster: &bench.cluster, call: &call };
-    let probed = stopped_before(on, &was, Duration::ZERO).await.unwrap();
+    let probed = Box::pin(stopped_before(on, &was, Duration::ZERO)).await.unwrap();
     assert!(matches!(&probed, Probed::Unknown(why) if why.contains("told to end")), "{probed:?}");
     let (probed, ()) = tokio::join!(probe(&bench.cluster, &call, &was), async {
         fs::write(bench.path("may_end"), "").unwrap();

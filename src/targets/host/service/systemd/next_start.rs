@@ -56,7 +56,7 @@ fn expanded(name: &str) -> Vec<PathBuf> {
             .replace(r"\-", "-");
         let pattern = part.contains(['*', '?', '[']).then(|| Regex::new(&format!("^{pattern}$")));
         let Some(Ok(pattern)) = pattern else {
-            found.iter_mut().for_each(|path| path.push(part));
+            found = found.iter().map(|path| path.join(part)).collect();
             continue;
         };
         let fits = |name: &str| {
