@@ -275,6 +275,8 @@ async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_sil
     tokio::time::advance(Duration::from_mins(15)).await;
     tokio::time::resume();
     let way = "to be asked now: quorate run etcd-rebuild-hosts --cluster c1 --override approval";
-    app.eventually("/api/v1/why/c1", |why| why["next"].to_string().contains(way)).await;
+    let incident = app.get("/api/v1/runs").await.json["items"][0]["incident"].take();
+    let why = format!("/api/v1/why/{}", incident.as_str().unwrap());
+    app.eventually(&why, |why| why["next"].to_string().contains(way)).await;
     app.stop().await;
 }
