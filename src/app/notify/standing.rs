@@ -6,7 +6,7 @@ use crate::{
     domain::{
         base::{id::ClusterName, time::Time},
         cell::Cell,
-        etcd::{capability::Capability, verdict::Quorum},
+        etcd::capability::Capability,
         incident::{Incident, reason::Reason},
         inventory::Mode,
         rules::{
@@ -108,13 +108,7 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
 /// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
 /// Not where people have said that quorate is to keep out.
 fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
-    let judgement = &cell.look()?.judgement;
-    // the verdict of one voter is `single` whether or not that lives
-    if !judgement.is_in_question()
-        && (judgement.quorum != Quorum::Single || judgement.voters_current)
-    {
-        return None;
-    }
+    let judgement = &cell.look().filter(|look| look.judgement.may_be_down())?.judgement;
     let is_of_etcd = |incident: &&Incident| {
         cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
     };

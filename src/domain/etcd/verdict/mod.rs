@@ -193,6 +193,11 @@ impl Judgement {
         }
     }
 
+    /// The same, or the only voter does not answer: its verdict is `single` whether or not it lives.
+    pub fn may_be_down(&self) -> bool {
+        self.is_in_question() || (self.quorum == Quorum::Single && !self.voters_current)
+    }
+
     /// Whether so much is gone that a repair may destroy what is left; `None` is unknown.
     pub fn is_lost(&self) -> Option<bool> {
         match self.quorum {
