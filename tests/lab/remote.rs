@@ -44,6 +44,15 @@ fn a_machine_whose_key_is_not_known_is_refused(etcd: &Etcd, machines: &Machines<
     fs::write(&known, &all).unwrap();
 }
 
+fn an_agent_that_is_not_root_is_told(etcd: &Etcd, machines: &Machines<'_>) {
+    let setup = automatic(etcd).on_machines(etcd, machines);
+    let quorate = setup.unset("/clusters/0/hosts/h1/become").start();
+    eventually(GENEROUS, "h1 lacks root", || {
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        told.lines().any(|line| ["BAD", "m1", "`become: "].iter().all(|part| line.contains(part)))
+    });
+}
+
 /// Its keeper says what quorate may touch, on the machine itself: no entry of an inventory widens that.
 /// Rows: C19, C(n), E2.
 #[test]
@@ -55,6 +64,10 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         let shell = machines.shell();
         let data = etcd.member("m1").data.display().to_string();
         let all = format!("{data}, /var/backups/etcd");
+        an_agent_that_is_not_root_is_told(&etcd, &machines);
+        let block = "/etc/systemd/system/etcd.service.d/zzzz-quorate-block.conf";
+        shell.write_file(1, block, "[Unit]\nAssertPathExists=!/\n");
+        shell.run(1, "systemctl daemon-reload");
         (1..=3).for_each(|n| narrow(shell, n, if n == 2 { "/var/backups/etcd" } else { &all }));
         let said = shell.ask_as("quorate", 1, "touch /tmp/anything");
         assert!(said.is_err() || shell.ask(1, "ls /tmp/anything").is_err(), "{said:?}");
@@ -73,6 +86,7 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         });
         narrow(shell, 2, &all);
         eventually(GENEROUS, "all is well", || doctor().code == 0);
+        assert!(quorate.log().contains("the block was taken away"), "{}", quorate.log());
         let revision = etcd.put_many("m1", "k", 100);
         await_seen(&quorate, revision);
         for member in ["m2", "m3"] {

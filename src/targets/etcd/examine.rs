@@ -63,6 +63,9 @@ pub(crate) struct Examine {
 pub(crate) struct Examined {
     now: Time,
     found: Vec<Finding>,
+    /// What was taken away from members at rest, in words.
+    #[serde(default)]
+    swept: Vec<(MemberName, String)>,
 }
 
 impl Question for Examine {
@@ -90,10 +93,12 @@ impl Question for Examine {
         let each = members.iter().map(async |member| {
             let is_at_rest = self.at_rest.contains(&member.name);
             let left = if is_at_rest { swept(cluster, member).await } else { None };
-            about(cluster, member, left, limit).await
+            let told = left.clone().map(|left| (member.name.clone(), left));
+            (about(cluster, member, left, limit).await, told)
         });
-        found.extend(join_all(each).await.into_iter().flatten());
-        Ok(Examined { now: now(), found })
+        let (each, told): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
+        found.extend(each.into_iter().flatten());
+        Ok(Examined { now: now(), found, swept: told.into_iter().flatten().collect() })
     }
 }
 
@@ -256,6 +261,9 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
         Ok(examined) => examined,
         Err(failure) => return vec![Finding::new(Capability::Host, host, Err(failure.message))],
     };
+    for (member, what) in &examined.swept {
+        tracing::warn!(cluster = %cluster.name, %member, what, "what a run had left was found");
+    }
     // its clock was read between these two
     let early = asked.since(examined.now).as_millis();
     let late = examined.now.since(now()).as_millis();

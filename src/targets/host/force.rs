@@ -118,7 +118,10 @@ pub(super) fn place(
 ) -> Option<String> {
     if let Some(file) = config_file(argv, environment) {
         let text = read(Path::new(file))?;
-        let config: serde_yaml::Value = serde_yaml::from_str(&text).ok()?;
+        let parse = |text: &str| serde_yaml::from_str::<serde_yaml::Value>(text).ok();
+        // we refuse a file that has a key twice, as `>>` leaves it; etcd takes the last one
+        let last = || text.lines().rfind(|line| line.starts_with("force-new-cluster"));
+        let config = parse(&text).or_else(|| parse(last()?))?;
         let value = config.get("force-new-cluster")?;
         // etcd reads YAML 1.1, which has more words for it
         let is_yes = |word: &str| ["y", "yes", "on"].contains(&&*word.to_ascii_lowercase());
@@ -193,6 +196,16 @@ mod tests {
         // beside a file neither counts
         let both = "etcd --config-file=/etc/plain.yaml --force-new-cluster";
         check(both, "ETCD_FORCE_NEW_CLUSTER=true", None);
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn of_a_key_that_a_file_has_twice_the_last_counts() {
+        let argv = ["etcd".to_owned(), "--config-file=etcd.yaml".to_owned()];
+        for (first, last) in [(false, true), (true, false)] {
+            let text = format!("force-new-cluster: {first}\nforce-new-cluster: {last}\n");
+            assert_eq!(place(&argv, &[], |_| Some(text.clone())).is_some(), last);
+        }
     }
 
     /// Rows: E7, E19.

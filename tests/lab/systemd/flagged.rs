@@ -18,6 +18,10 @@ fn a_unit_that_was_given_the_flag_is_told_and_not_started() {
         let place = look.get("forces").and_then(Value::as_str).unwrap_or_default();
         assert!(place.contains("ETCD_FORCE_NEW_CLUSTER"), "{look:?}");
         bench.run("sed -i /FORCE_NEW/d /etc/default/etcd");
+        let (unit, forced) = ("/lib/systemd/system/etcd.service", "--force-new-cluster");
+        bench.run(&format!("cp {unit} /etc/unit && sed -i 's/^ExecStart=.*/& {forced}/' {unit}"));
+        assert!(bench.act("host.service.look").get("forces").is_some(), "its stop would load it");
+        bench.run(&format!("cp /etc/unit {unit}"));
         bench.act("host.service.stop");
         let folder = "/etc/systemd/system/etcd.service.d";
         let drop_in = "[Service]\nExecStart=\nExecStart=/usr/bin/etcd --force-new-cluster\n";

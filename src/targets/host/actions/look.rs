@@ -11,7 +11,7 @@ use tokio::{net::TcpStream, time::timeout};
 use crate::{
     domain::{
         etcd::reading::Cause,
-        inventory::Tls,
+        inventory::{Service, Tls},
         rules::{
             action::{ActionSpec, Changes, Done, Failure, OnResume},
             expr::{Type, Value},
@@ -25,7 +25,7 @@ use crate::{
             files::{self, blocking},
             force, mounts,
             process::{self, Hang},
-            service::{Found, STATUS, disabled, found, left_by, seen_up, unstartable},
+            service::{Found, STATUS, disabled, found, left_by, seen_up, systemd, unstartable},
         },
         http::{self, LATE, Trust},
         knock,
@@ -112,7 +112,10 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let forces = match (&found, hangs) {
         (Found::Runs(process), None | Some(Hang::Signal)) => {
             let process = process.clone();
-            blocking(move |_| Ok(force::flagged(process).forces)).await?
+            match (blocking(move |_| Ok(force::flagged(process).forces)).await?, &member.service) {
+                (None, Service::Systemd(unit)) => systemd::forces_unread(unit).await?,
+                (forces, _) => forces,
+            }
         }
         (Found::Runs(_) | Found::Down | Found::Changes, _) => None,
     };

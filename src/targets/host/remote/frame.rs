@@ -24,6 +24,9 @@ const FRAME_MAX: u32 = 8 << 20;
 pub const BEAT: Duration = Duration::from_secs(3);
 /// After how long without any the other side counts as gone. A network that is cut tells nobody.
 pub const SILENCE: Duration = Duration::from_secs(12);
+/// How long a login may take: sshd and sudo each wait for a name server that is away. Nobody who asks waits for it
+/// beyond his own limit.
+pub const LOGIN: Duration = Duration::from_secs(45);
 
 /// To the agent.
 #[derive(Debug, Serialize, Deserialize)]

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::{
     Machine, Question,
-    frame::SILENCE,
+    frame::LOGIN,
     open::{Heard, Open, connect},
     push,
 };
@@ -162,8 +162,8 @@ fn attempt(way: Transport) -> Attempt {
         let mut holds = AGAIN;
         let connected = match &way {
             Transport::Agent(command) | Transport::Pod(command) => {
-                let connected = timeout(SILENCE, connect(command)).await;
-                connected.unwrap_or_else(|_| Err(late(SILENCE)))
+                let connected = timeout(LOGIN, connect(command)).await;
+                connected.unwrap_or_else(|_| Err(late(LOGIN)))
             }
             Transport::Push(way) => push::connect_or_copy(way).await.map_err(|(failure, again)| {
                 holds = again.unwrap_or(AGAIN);
@@ -189,7 +189,10 @@ mod tests {
     use super::*;
     use crate::{
         domain::inventory::sample,
-        targets::host::{questions::ReadFree, remote::frame::MAGIC},
+        targets::host::{
+            questions::ReadFree,
+            remote::frame::{MAGIC, SILENCE},
+        },
     };
 
     async fn asked(script: &str, limit: Duration) -> Unanswered {
@@ -203,6 +206,14 @@ mod tests {
         let unanswered = asked("exec sleep 1000", Duration::from_millis(100)).await;
         let Unanswered::Unasked(failure) = unanswered else { panic!("{unanswered:?}") };
         assert_eq!(failure.kind, ErrorKind::Timeout);
+    }
+
+    #[tokio::test]
+    async fn a_login_may_take_longer_than_an_agent_may_be_silent() {
+        let script = format!("sleep {}; echo 'at last' >&2", SILENCE.as_secs() + 1);
+        let unanswered = asked(&script, LOGIN).await;
+        let Unanswered::Unasked(failure) = unanswered else { panic!("{unanswered:?}") };
+        assert_eq!(failure.message, "at last");
     }
 
     #[tokio::test]

@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::{process::Command, sync::OnceCell, time::timeout};
 
 use super::{
-    frame::{MAGIC, SILENCE},
+    frame::{LOGIN, MAGIC},
     open::{Open, connect, drain},
     refusal,
 };
@@ -95,7 +95,7 @@ async fn soon(
     connects: impl Future<Output = Result<Arc<Open>, Failure>>,
 ) -> Result<Arc<Open>, Failure> {
     let late = |_| Err(Failure::new(ErrorKind::Timeout, "no answer to a greeting"));
-    timeout(SILENCE, connects).await.unwrap_or_else(late)
+    timeout(LOGIN, connects).await.unwrap_or_else(late)
 }
 
 /// Copies this program there; `false`: it was there already.

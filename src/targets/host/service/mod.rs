@@ -386,8 +386,8 @@ pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Opti
              file that is out of date? Let the command print nothing then"
         ),
         Service::Systemd(unit) => format!(
-            "{} runs process {pid}, which does not use the data of {name}: correct `service` or `data_dir` in \
-             the inventory",
+            "{} runs process {pid}, which does not use the data of {name}: either etcd has ended and what \
+             started it has not (stop the unit), or correct `service` or `data_dir` in the inventory",
             unit.name
         ),
         Service::StaticPod(_) | Service::StatefulSet(_) => format!(

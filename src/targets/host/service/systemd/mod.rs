@@ -69,6 +69,14 @@ pub(super) async fn forces(unit: &Unit) -> Result<Option<String>, Failure> {
     forces_by(show(unit, STATUS).await?, inherited(STATUS).await?, STATUS).await
 }
 
+/// The same where its files were changed and systemd has not read them: the stop of a repair has it do so.
+pub(in crate::targets::host) async fn forces_unread(
+    unit: &Unit,
+) -> Result<Option<String>, Failure> {
+    let is_unread = show(unit, STATUS).await?.get("NeedDaemonReload") == "yes";
+    if is_unread { forces(unit).await } else { Ok(None) }
+}
+
 /// The variables that systemd gives to all its units. No reload tells of a change, and so no look reads them.
 async fn inherited(limit: Duration) -> Result<String, Failure> {
     let argv = ["systemctl", "show-environment"].map(str::to_owned);
@@ -266,9 +274,12 @@ pub(super) async fn fits(unit: &Unit, limit: Duration) -> Result<String, Failure
     let shown = show(unit, limit).await?;
     let id = shown.id();
     let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
-    let message = if let Some(left) =
-        shown.drop_ins().find(|one| left.iter().any(|path| path == one))
-    {
+    let message = if !rustix::process::geteuid().is_root() {
+        format!(
+            "quorate is not root there, so it could neither stop {id} nor keep it from being started: write \
+             `become: [sudo, -n]` for this host, and allow `quorate agent` in its sudoers"
+        )
+    } else if let Some(left) = shown.drop_ins().find(|one| left.iter().any(|path| path == one)) {
         let run = drop_in::blocked_by(&shown).await?;
         let run = run.map_or_else(|| "a run".to_owned(), |run| format!("{run} of quorate"));
         format!(

@@ -2,9 +2,14 @@
 //!
 //! A script that the unit runs is not looked into.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 use super::shown::Shown;
 use crate::targets::host::force;
@@ -15,19 +20,44 @@ pub(super) fn forces(shown: &Shown, inherited: &str) -> Option<String> {
     let inherited = inherited.lines().filter_map(|line| line.split_once('='));
     let inherited =
         inherited.map(|(name, value)| (name.to_owned(), value.replace("$'", "").replace('\'', "")));
-    let variables: BTreeMap<_, _> = inherited.chain(variables(shown)).collect();
-    let argv = words(shown.get("ExecStart")).flat_map(|word| {
-        let name = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}']));
-        words(name.and_then(|name| variables.get(name)).map_or(word, String::as_str))
-    });
-    let argv: Vec<String> = argv.map(str::to_owned).collect();
+    let mut variables: BTreeMap<_, _> = inherited.chain(variables(shown)).collect();
+    for unset in shown.get("UnsetEnvironment").split_whitespace() {
+        variables.remove(unset);
+    }
+    let argv = command(shown.get("ExecStart"), &mut variables);
     let environment: Vec<String> =
         variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let place = force::place(&argv, &environment, |file| fs::read_to_string(file).ok())?;
+    // before it systemd shows whether it may be missing
+    let folder = Path::new("/").join(shown.get("WorkingDirectory").trim_start_matches(['-', '!']));
+    let place =
+        force::place(&argv, &environment, |file| fs::read_to_string(folder.join(file)).ok())?;
     Some(format!(
         "{place} from the next start on; see `systemctl cat {}` and `systemctl show-environment`",
         shown.id()
     ))
+}
+
+/// The words of a command as `env` or a shell in it would hand them on; what these set is added to the variables.
+fn command(text: &str, variables: &mut BTreeMap<String, String>) -> Vec<String> {
+    static NAMED: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"\$+\{?(\w+)(?::?-([^}]*)\}|\})?").expect("it is a pattern"));
+    let mut argv = Vec::new();
+    for word in words(text) {
+        let value = |named: &Captures<'_>| {
+            let given = variables.get(&named[1]).filter(|given| !given.is_empty());
+            given.map_or(named.get(2).map_or("", |usual| usual.as_str()), String::as_str).to_owned()
+        };
+        let filled = NAMED.replace_all(word, value).into_owned();
+        for word in words(&filled) {
+            match word.split_once('=').filter(|_| !word.starts_with('-')) {
+                Some((name, value)) => {
+                    variables.insert(name.into(), value.replace(QUOTES, ""));
+                }
+                None => argv.push(word.replace(QUOTES, "")),
+            }
+        }
+    }
+    argv
 }
 
 /// Its variables; those of its files come last, and win. Reads files.
@@ -35,8 +65,9 @@ pub(super) fn variables(shown: &Shown) -> BTreeMap<String, String> {
     // systemd shows one that holds blanks in quotes
     let own = shown.get("Environment").split('"').enumerate();
     let own = own.flat_map(|(n, part)| part.split(move |c| c == ' ' && n % 2 == 0));
-    let files =
-        shown.get("EnvironmentFiles").split_whitespace().filter(|word| word.starts_with('/'));
+    // each is followed by `(ignore_errors=…)`, and may hold blanks
+    let files = shown.get("EnvironmentFiles").split(" (ignore_errors=");
+    let files = files.filter_map(|part| part.get(part.find('/')?..));
     let texts = files.flat_map(expanded).filter_map(|file| fs::read_to_string(file).ok());
     let lines: Vec<String> = texts.flat_map(|text| assignments(&text)).collect();
     let pairs = own.chain(lines.iter().map(String::as_str)).filter_map(|one| one.split_once('='));
@@ -89,7 +120,8 @@ fn assignments(text: &str) -> Vec<String> {
 }
 
 fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split_whitespace().map(|word| word.trim_matches(QUOTES))
+    let words = text.split(|c: char| c.is_whitespace() || ";&|()".contains(c));
+    words.map(|word| word.trim_matches(QUOTES)).filter(|word| !word.is_empty())
 }
 
 #[cfg(test)]
@@ -100,11 +132,12 @@ mod tests {
     fn check(argv: &str, environment: &str, file: &str, expect: bool) {
         let dir = tempfile::tempdir().unwrap();
         let at = dir.path().to_str().unwrap();
-        fs::write(dir.path().join("default"), file.replace('@', at)).unwrap();
+        fs::write(dir.path().join("the default"), file.replace('@', at)).unwrap();
         fs::write(dir.path().join("etcd.yml"), "force-new-cluster: yes").unwrap();
         let shown = Shown::read(&format!(
             "ExecStart={{ path=/bin/etcd ; argv[]=/bin/etcd {argv} ; ignore_errors=no }}\n\
-             Environment={environment}\nEnvironmentFiles={at}/default (ignore_errors=yes)\n"
+             Environment={environment}\nEnvironmentFiles=/none (ignore_errors=yes)\n\
+             EnvironmentFiles={at}/the default (ignore_errors=yes)\nWorkingDirectory=!{at}\n"
         ));
         assert_eq!(forces(&shown, "PATH=/bin").is_some(), expect);
     }
@@ -135,5 +168,22 @@ mod tests {
         check("", "ETCD_FORCE_NEW_CLUSTER=true", "", true);
         check("", "ETCD_FORCE_NEW_CLUSTER=true", "ETCD_FORCE_NEW_CLUSTER=\"false\"", false);
         check("", "", "ETCD_CONFIG_FILE=@/etcd.yml", true);
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn the_flag_is_found_behind_env_and_a_shell() {
+        check("ETCD_FORCE_NEW_CLUSTER=true etcd", "", "", true);
+        check("ETCD_FORCE_NEW_CLUSTER=false etcd", "ETCD_FORCE_NEW_CLUSTER=true", "", false);
+        check("-c \"export ETCD_FORCE_NEW_CLUSTER='1'; exec etcd\"", "", "", true);
+        check("-c etcd --force-new-cluster; true", "", "", true);
+        check("-c etcd --force-new-cluster=false&&true", "", "", false);
+        check("--force-new-cluster=$${F:-false}", "", "", false);
+        check("--force-new-cluster=$${F:-false}", "F=true", "", true);
+        let unset = Shown::read("UnsetEnvironment=ETCD_FORCE_NEW_CLUSTER");
+        assert!(forces(&unset, "ETCD_FORCE_NEW_CLUSTER=true").is_none());
+        check("--config-file=${C}/etcd.yml", "", "C=@", true);
+        check("--config-file etcd.yml", "", "", true);
+        check("--config-file other.yml", "", "", false);
     }
 }
