@@ -13,7 +13,8 @@ use rustls::{
     RootCertStore, ServerConfig,
     crypto::ring::default_provider,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
-    server::{NoServerSessionStorage, WebPkiClientVerifier},
+    server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -98,6 +99,12 @@ impl Tls {
                 }
                 Err(_) => {}
             }
+            // senders give up on a 401, and their authority has nothing to do with our key
+            if kept.read[2] != stamps[2]
+                && let Ok(config) = self.files.around(Arc::clone(&kept.config.cert_resolver))
+            {
+                (kept.config, kept.read[2]) = (config, stamps[2]);
+            }
             kept.tried = stamps;
         }
         (Arc::clone(&kept.config), stamps[2].filter(|_| kept.read[2] == stamps[2]))
@@ -121,6 +128,15 @@ impl Files {
     }
 
     fn read(&self) -> Result<Arc<ServerConfig>, TlsError> {
+        let key = read_regular(&self.key, PEM_BYTES_MAX).map_err(wrong(&self.key))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
+        let key = key.map_err(|_| wrong(&self.key)("it holds no private key"))?;
+        let own = CertifiedKey::from_der(certificates(&self.cert)?, key, &default_provider());
+        self.around(Arc::new(SingleCertAndKey::from(own.map_err(wrong(&self.key))?)))
+    }
+
+    /// With this certificate of our own, and the authorities of clients as they are now.
+    fn around(&self, own: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, TlsError> {
         let provider = Arc::new(default_provider());
         let mut clients = WebPkiClientVerifier::no_client_auth();
         if let Some(path) = &self.client_ca {
@@ -133,14 +149,10 @@ impl Files {
                 WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
             clients = builder.allow_unauthenticated().build().map_err(wrong(path))?;
         }
-        let key = read_regular(&self.key, PEM_BYTES_MAX).map_err(wrong(&self.key))?;
-        let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-        let key = key.map_err(|_| wrong(&self.key)("it holds no private key"))?;
         let builder =
             ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(wrong(&self.cert))?.with_client_cert_verifier(clients);
-        let config = builder.with_single_cert(certificates(&self.cert)?, key);
-        let mut config = config.map_err(wrong(&self.key))?;
+        let mut config = builder.with_cert_resolver(own);
         // a session that is resumed shows no certificate, and would outlast its end
         config.session_storage = Arc::new(NoServerSessionStorage {});
         Ok(Arc::new(config))

@@ -186,6 +186,8 @@ async fn a_certificate_lets_in_while_it_lasts_and_the_server_s_own_is_renewed_in
 
     fs::write(app.path("server.crt"), &second.sign(3000)[0]).unwrap();
     assert_eq!(first.ask(&url, good()).await, Some(200), "its key is not there yet");
+    fs::write(app.path("clients.crt"), clients.0.pem() + "\n").unwrap();
+    assert_eq!(first.ask(&url, good()).await, Some(200), "nor does that keep an authority out");
     second.serve(&app.path(""));
     assert_eq!((first.ask(&url, good()).await, second.ask(&url, good()).await), (None, Some(200)));
 
