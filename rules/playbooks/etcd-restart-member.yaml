@@ -60,9 +60,14 @@ spec:
       when: >-
         etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
           >= quorum(size(etcd.voters))
+        && !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows)
       host.service.stop: {member: "${params.member}"}
       timeout: 3m
       undo: [{host.service.start: {member: "${params.member}"}}]
+    - name: stopped
+      expect:
+        that: 'has(steps.stop.output)'
+        message: "${params.member} follows the leader by now, or the others are no quorum without it any more: it is not restarted."
     - name: start
       host.service.start: {member: "${params.member}"}
       timeout: 2m

@@ -9,8 +9,8 @@
 #
 # All that was written since the backup is lost: the question says from when it is, and how many revisions that is at
 # least. It is refused while any voter lives, or may come back: where data is there and of no use, stop the member and
-# say so (`quorate attest --despite-data`). That data is moved aside, not deleted. Where quorate is killed in the step
-# `restore`, the run is taken back: order another one.
+# say so (`quorate attest --despite-data`). That data is moved aside, not deleted. Where the member that is restored
+# had some, and quorate is killed in the step `restore`, the run is taken back: order another one.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -60,10 +60,13 @@ spec:
     - name: logs                # of those that were attested although they have data; see `unmoved`
       on_error: continue
       foreach:
-        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        in: '([chosen.member] + chosen.others).filter(m, hosts[hosts.of_member(m)].reachable)'
         as: m
         do:
+          - name: lies                # whoever's it is
+            host.service.look: {member: "${m}"}
           - name: log
+            when: 'steps.lies.output.data == "present"'
             etcd.log: {member: "${m}"}
 
     - name: ask
@@ -109,7 +112,7 @@ spec:
     - name: logs_now
       on_error: continue
       foreach:
-        in: 'steps.fence.output.filter(m, has(steps.fence.output[m].fence_data) && size(steps.fence.output[m].fence_data.moved) > 0)'
+        in: 'steps.fence.output.filter(m, has(steps.fence.output[m].fence_data) && steps.fence.output[m].fence_data.had_data)'
         as: m
         do:
           - name: log_now
@@ -117,7 +120,8 @@ spec:
     - name: unmoved
       expect:
         that: >-
-          steps.logs_now.output.all(m, m in steps.logs.output
+          steps.logs_now.failed.all(m, m in steps.logs.failed)
+          && steps.logs_now.output.all(m, m in steps.logs.output && has(steps.logs.output[m].log)
             && steps.logs_now.output[m].log_now.index == steps.logs.output[m].log.index
             && steps.logs_now.output[m].log_now.term == steps.logs.output[m].log.term
             && steps.logs_now.output[m].log_now.member_id == steps.logs.output[m].log.member_id)
@@ -134,15 +138,25 @@ spec:
       register: restored
     - name: swap_in
       etcd.data_in: {member: "${chosen.member}", from: new}
-      undo: [{etcd.data_out: {member: "${chosen.member}", to: new}}]
-    - name: release
-      host.service.unmask: {member: "${chosen.member}"}
-      undo: [{host.service.mask: {member: "${chosen.member}"}}]
+      undo:
+        - host.service.mask: {member: "${chosen.member}"}     # a start that took no effect may have lifted it
+        - etcd.data_out: {member: "${chosen.member}", to: new}
+    - name: still_fenced        # people may have built a cluster there since the fence, and stopped it again
+      foreach:
+        in: 'chosen.others.filter(m, m in steps.fence.output && hosts[hosts.of_member(m)].reachable)'
+        as: m
+        do:
+          - name: last_proof
+            host.service.look: {member: "${m}"}
+          - name: still_empty
+            expect:
+              that: '!steps.last_proof.output.running && steps.last_proof.output.data != "present"'
+              message: "${m} runs or has data again since it was fenced, and that may hold writes. Nothing is started."
 
     # ===== Point of no return: from here clients may write to the new cluster. =====
-    - name: start
+    - name: start               # without its mask any boot starts it: that is lifted on this side of the line
       irreversible: true
-      host.service.start: {member: "${chosen.member}"}
+      host.service.start: {member: "${chosen.member}", masked: unmask}
       timeout: 2m
     - name: single
       wait:
@@ -180,8 +194,12 @@ spec:
           - name: found
             host.service.look: {member: "${m}"}
           - name: empty_data
-            when: 'steps.found.output.data == "present" && !(m in etcd.voters)'
+            when: '(steps.found.output.data == "present" || has(etcd.voters)) && !(m in etcd.voters)'     # also a part of some
             etcd.data_out: {member: "${m}", to: failed}
+          - name: kept
+            when: 'has(steps.found.output.data) && steps.found.output.data == "present"'
+            record:
+              note: "${m} had data again when it was to join; it is kept in ${steps.empty_data.output.path}. Unless an earlier try to join left it, it was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
           - name: join
             call:
               playbook: etcd-join-member

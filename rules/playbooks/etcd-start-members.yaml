@@ -65,6 +65,7 @@ spec:
       wait:
         until: >-
           etcd.verdict in ["healthy", "degraded"]
+            || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].follows) && etcd.members[m].follows))
             || size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) < quorum(size(etcd.voters))
         timeout: 2m
         poll: 1s
@@ -84,4 +85,6 @@ spec:
           steps.start.output.all(m, has(etcd.members[m].follows) && etcd.members[m].follows) || etcd.verdict == "lost"
         timeout: 5m
         poll: 1s
-  verify: 'etcd.verdict in ["healthy", "degraded"]'
+  verify: >-
+    etcd.verdict in ["healthy", "degraded"]
+    || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].follows) && etcd.members[m].follows))

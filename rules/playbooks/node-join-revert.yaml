@@ -101,18 +101,25 @@ spec:
             when: 'm in etcd.voters'
             etcd.member_remove: {id: "${etcd.members[m].id}"}
             retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout]}
+          - name: still_out       # from here on a voter of this name is one that people have brought back
+            expect:
+              that: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
+              message: "${m} votes again and is left alone: this run is behind the cluster. Abandon it."
           - name: hold
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             on_error: continue
             host.service.mask: {member: "${m}"}
           - name: stop
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             on_error: continue
             host.service.stop: {member: "${m}"}
             timeout: 90s
           - name: learner_out
-            when: '!has(steps.voter_out.output)'
+            when: '!has(steps.voter_out.output) && !(m in etcd.voters)'
             etcd.member_remove: {id: "${etcd.members[m].id}"}
             retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout]}
           - name: data
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             on_error: continue
             etcd.data_out: {member: "${m}", to: failed}
     - name: kubelet

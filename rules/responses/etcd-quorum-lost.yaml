@@ -24,7 +24,10 @@ spec:
 
   # What we ask ourselves, every max_gap/2, for the whole of `for`.
   grace: {for: 60s, samples: 6, max_gap: 15s}
-  confirm: 'etcd.verdict == "lost"'
+  # The verdict on a cluster of one is `single` whether or not it lives. That one is started again, and never rebuilt.
+  confirm: >-
+    etcd.verdict == "lost"
+    || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].alive) && !etcd.members[m].alive))
 
   # While this is open and not healthy, nobody restarts kubelets or API servers, and no lesser repair of etcd is in its way.
   inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, node-join-failed]
@@ -53,6 +56,6 @@ spec:
           && has(etcd.members[m].data) && etcd.members[m].data == "present"
           && !has(etcd.members[m].permanence))
         && !etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)
-    - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"]'}
-    - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset"'}
+    - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"] && etcd.verdict != "single"'}
+    - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single"'}
   approval: {role: approver, timeout: 15m}

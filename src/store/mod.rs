@@ -256,6 +256,12 @@ impl NewEntry {
         Ok(Self { kind: record.kind(), ver: VERSION, at, body })
     }
 
+    /// The record as it is written.
+    #[cfg(test)]
+    pub(crate) fn body(&self) -> &str {
+        &self.body
+    }
+
     /// What nobody has shown to be a record: for tests of what must be refused, and for long
     /// histories that are copied.
     #[cfg(any(test, feature = "sim"))]

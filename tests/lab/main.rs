@@ -45,6 +45,7 @@ mod notices;
 mod old_members;
 mod others;
 mod outages;
+mod overtaken;
 mod package;
 mod partition;
 mod parts;

@@ -17,7 +17,7 @@ use crate::domain::{
     },
     etcd::evidence::{DataState, Observed},
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
-    rules::playbook::model::Entry,
+    rules::{action::Changes, playbook::model::Entry},
     run::{
         event::{EntryKey, List},
         parking,
@@ -38,7 +38,7 @@ impl Cell {
     /// What a run that was given up left to be done by hand; empty once the cluster was seen whole.
     pub fn leftovers(&self, run: &Run, now: Time) -> Vec<Leftover> {
         if !self.leaving().any(|id| id == run.id) {
-            return not_taken_back(run);
+            return self.not_taken_back(run);
         }
         let armed = armed(run).map(|(key, entry)| Leftover {
             what: format!("step {} left {} undone", key.step, entry.call.action),
@@ -50,6 +50,27 @@ impl Cell {
             && missing.keys().any(|member| !self.is_in(run, member));
         let missing = missing.iter().map(|(member, why)| self.missing(run, member, why, now));
         armed.filter(|_| !is_held).chain(missing).collect()
+    }
+
+    /// Of a run that was given up before its point of no return. Without commands: what was right then may do harm now.
+    fn not_taken_back(&self, run: &Run) -> Vec<Leftover> {
+        let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
+        if !is_given_up || run.finished.is_none() || run.past_return.is_some() {
+            return Vec::new();
+        }
+        // nobody is told to move the data of a voter that people have brought back
+        let is_overtaken = |key: &EntryKey, entry: &Entry| {
+            let member = run.plan.step(&key.step)?.kind.member(&run.steps.get(&key.step)?.args)?;
+            let state = self.look()?.judgement.members.get(member)?;
+            let is_well = state.voter && state.follows == Some(true);
+            Some(is_well && entry.call.traits.changes == Changes::Data)
+        };
+        let armed = parking::armed_but(run, |key, entry| is_overtaken(key, entry) == Some(true));
+        let told = |armed| Leftover {
+            what: format!("not done when it ended: {armed}"),
+            commands: Vec::new(),
+        };
+        armed.into_iter().map(told).collect()
     }
 
     /// A member that is no healthy voter. On one that is in stands what clients wrote since: it is
@@ -123,17 +144,6 @@ impl Cell {
         });
         missing.collect()
     }
-}
-
-/// Of a run that was given up before its point of no return. Without commands: what was right then may do harm now.
-fn not_taken_back(run: &Run) -> Vec<Leftover> {
-    let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
-    if !is_given_up || run.finished.is_none() || run.past_return.is_some() {
-        return Vec::new();
-    }
-    let told =
-        |armed| Leftover { what: format!("not done when it ended: {armed}"), commands: Vec::new() };
-    parking::armed(run).into_iter().map(told).collect()
 }
 
 /// The finalizers that a run has not done.

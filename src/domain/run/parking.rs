@@ -41,8 +41,13 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
 
 /// What is armed or left changed: the entries of each list that were not carried out.
 pub fn armed(run: &Run) -> Vec<String> {
+    armed_but(run, |_, _| false)
+}
+
+/// The same without some entries.
+pub fn armed_but(run: &Run, is_left_out: impl Fn(&EntryKey, &Entry) -> bool) -> Vec<String> {
     let mut out: Vec<(Path, List, Vec<&str>)> = Vec::new();
-    for (key, entry) in left(run) {
+    for (key, entry) in left(run).into_iter().filter(|(key, entry)| !is_left_out(key, entry)) {
         let action = entry.call.action.as_str();
         match out.last_mut() {
             Some((path, list, actions)) if *path == key.step && *list == key.list => {

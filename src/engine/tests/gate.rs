@@ -44,7 +44,7 @@ pub(super) struct Gate {
     seen: AtomicUsize,
     last: AtomicUsize,
     effects_too: AtomicBool,
-    last_effect: Mutex<Option<(FakeTarget, &'static str)>>,
+    last_record: Mutex<Option<&'static str>>,
     shut: AtomicBool,
     bell: Notify,
     trouble: Mutex<Option<(usize, Outcome)>>,
@@ -85,18 +85,16 @@ impl Gate {
         self.last.store(self.seen() + commits, Ordering::SeqCst);
     }
 
-    /// Shuts after the first commit that follows an effect of this action; what was allowed to begin
-    /// by then does.
-    pub(super) fn shut_after_effect(&self, patient: &FakeTarget, action: &'static str) {
-        *self.last_effect.lock().unwrap() = Some((patient.clone(), action));
+    /// Shuts after the first commit with a record that holds this text; what was allowed to begin by then does.
+    pub(super) fn shut_after_record(&self, text: &'static str) {
+        *self.last_record.lock().unwrap() = Some(text);
     }
 
-    /// Whether the commit that was just made is the last one.
-    fn is_last(&self, seen: usize) -> bool {
-        let last_effect = self.last_effect.lock().unwrap();
-        let took_effect =
-            |(patient, action): &(FakeTarget, &'static str)| patient.effects_of(action) > 0;
-        seen == self.last.load(Ordering::SeqCst) || last_effect.as_ref().is_some_and(took_effect)
+    /// Whether a commit is the last one for what it holds.
+    fn holds_last_record(&self, batch: &Batch) -> bool {
+        let mut entries = batch.appends.iter().flat_map(|append| &append.entries);
+        let text = *self.last_record.lock().unwrap();
+        text.is_some_and(|text| entries.any(|entry| entry.body().contains(text)))
     }
 
     /// The `nth` commit from now on comes to this.
@@ -167,10 +165,11 @@ impl Store for GatedStore {
             self.1.hurt(&self.0);
             self.1.note(&batch);
         }
+        let is_last = self.1.holds_last_record(&batch);
         let pending = self.0.commit(batch);
         if counts && !self.1.is_shut() {
             let seen = self.1.seen.fetch_add(1, Ordering::SeqCst) + 1;
-            if self.1.is_last(seen) {
+            if is_last || seen == self.1.last.load(Ordering::SeqCst) {
                 self.0.hold();
                 self.1.shut.store(true, Ordering::SeqCst);
                 self.1.bell.notify_one();

@@ -107,10 +107,10 @@ async fn a_start_that_is_seen_a_moment_later_is_in_doubt_no_more() {
 
 /// Rows: E22, E23. The restored directory is what it was: nobody can have been answered from it.
 #[tokio::test(start_paused = true)]
-async fn a_start_that_never_took_effect_is_undone() {
+async fn a_start_that_never_took_effect_is_taken_back() {
     let bed = cut_off_after(commits_until_the_start().await, true).await;
     let (bed, run) = resumed(bed).await;
-    assert_eq!(outcome(&run), Some(Outcome::Undone));
+    assert_eq!(outcome(&run), Some(Outcome::Cancelled), "what it had read is too old by now");
     assert_eq!(bed.patient.data("m1").map(|(_, revision)| revision), Some(100));
     assert!(bed.patient.runs("m1"));
 }
@@ -129,7 +129,7 @@ async fn about_to_start() -> Bed {
     }
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
-    bed.gate.shut_after_effect(&bed.patient, "host.service.unmask");
+    bed.gate.shut_after_record(r#""step":"last_look""#);
     bed.approve(&run, None).await.unwrap();
     bed.gate.shuts().await;
     bed

@@ -26,3 +26,16 @@ async fn a_majority_that_is_gone_for_good_is_rebuilt_from_the_survivor() {
     assert_eq!(runs[0].finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
     bed.stop().await;
 }
+
+/// Each of them once waited for a silent member by itself.
+#[tokio::test(start_paused = true)]
+async fn conditions_that_follow_each_other_share_a_look_and_none_sees_one_from_before_an_effect() {
+    let bed = Bed::start(three(), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.patient.set_slow(std::time::Duration::from_secs(1));
+    bed.lose_majority().await;
+    let run = bed.until_rest(900).await;
+    let at = |step: &str| run.step(&format!("rejoin[m2].join.{step}")).unwrap().at;
+    assert_eq!(at("caught_up"), at("one_cluster"));
+    assert!(at("settled").since(at("promote")).as_secs() >= 1);
+}

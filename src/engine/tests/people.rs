@@ -250,18 +250,20 @@ async fn a_member_that_was_not_fenced_keeps_its_data_and_is_left_out() {
     assert!(note.contains("old data") && note.contains("compared with nothing"), "{note}");
 }
 
-/// The last look before the point of no return refuses, with the survivor released already.
+/// The last look before the point of no return refuses, and somebody has taken the survivor's mask away.
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
 async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() {
     for started in [false, true] {
         let late = Wrong::Late(Duration::from_secs(30));
-        let patient = three().fault(Fault::new(Ask::Act, "host.service.unmask", late));
+        let patient = three().fault(Fault::new(Ask::Act, "etcd.data_in", late));
         let bed = Bed::start(patient, Mode::Auto, 9).await;
         bed.pass(30).await;
         bed.lose_majority().await;
-        let released = async |bed: &Bed| bed.patient.effects_of("host.service.unmask") == 1;
-        bed.until(600, "it is released", released).await;
+        let swapped = async |bed: &Bed| bed.patient.effects_of("etcd.data_in") == 1;
+        bed.until(600, "it is swapped", swapped).await;
+        let m1 = ("member", crate::domain::rules::expr::Value::str("m1"));
+        super::abandoned::act(&bed.patient, "host.service.unmask", &[m1]).await;
         let paused = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
         bed.command(paused).await.unwrap();
         if started {

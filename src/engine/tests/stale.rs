@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::bed::{Bed, Setup, said, three};
 use crate::{
     domain::{
+        cell::order::ByHand,
         inventory::Mode,
         journal::record::Record,
         rules::action::ErrorKind,
@@ -26,6 +27,26 @@ async fn repaired(patient: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>
     }
     bed.alert("etcdMembersDown", &[], true).await;
     bed.until_rest(900).await;
+    let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
+    (bed, before, journal)
+}
+
+/// The same by a person's order, with the old ids.
+async fn forced() -> (Bed, Batch, Vec<Entry>) {
+    let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+    let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
+    bed.patient.set("m2", State::Gone);
+    bed.patient.set("m3", State::Gone);
+    bed.pass(30).await;
+    for _ in 0..2 {
+        bed.command(Order::Look("c1".into())).await.unwrap();
+    }
+    let (cluster, playbook) = ("c1".into(), "etcd-force-new-cluster".into());
+    let order =
+        ByHand { cluster, playbook, params: [].into(), said: said(), overrides: Vec::new() };
+    bed.command(Order::Run(Box::new(order))).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    assert_eq!(bed.until_rest(900).await.state(), "succeeded");
     let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
     (bed, before, journal)
 }
@@ -210,15 +231,22 @@ async fn a_survivor_that_was_written_to_behind_the_fence_keeps_its_data() {
 
 #[tokio::test(start_paused = true)]
 async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_recorded() {
-    for step in ["swap_in", "last_look", "release"] {
+    for step in ["swap_in", "last_look", "rebuild.swap_in"] {
         println!("behind {step}");
-        let (whole, before, journal) = repaired(three(), &["m2", "m3"]).await;
+        let (whole, before, journal) = if step.starts_with("rebuild.") {
+            forced().await
+        } else {
+            repaired(three(), &["m2", "m3"]).await
+        };
         let were = harm(&whole.patient);
         let last =
             journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
         let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
         let run = bed.until_rest(3600).await;
         assert!(run.parked.is_some(), "{}", run.state());
+        if step == "last_look" {
+            bed.patient.set("m1", State::Stopped); // the others serve what it began
+        }
         bed.pass(30).await;
         bed.command(Order::Abandon(run.id, said())).await.unwrap();
         bed.until(3600, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
@@ -246,6 +274,20 @@ async fn a_restart_that_was_begun_does_not_stop_a_member_on_which_the_quorum_res
     assert_harmless(bed, before, &journal[..=begun]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_restart_that_leaves_its_stop_out_says_so_and_waits_for_nothing() {
+    let late = Fault::new(Ask::Act, "host.service.kill", Wrong::Late(Duration::from_secs(20)));
+    let bed = Bed::seen(three().fault(late), Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::Hung);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "it is killed", async |bed| bed.patient.effects_of("host.service.kill") > 0)
+        .await;
+    bed.patient.set("m2", State::Stopped);
+    let (_, failure, _) = bed.until_rest(120).await.finished.unwrap();
+    assert!(failure.unwrap().message.contains("it is not restarted"));
+    assert!(bed.patient.runs("m3"), "who was killed is started again");
+}
+
 /// `store backup` parks what is at work, and tells who finds the cluster whole to abandon it.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
@@ -267,5 +309,21 @@ async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
         bed.show().await;
         assert!(bed.patient.write(1) && ["m1", "m2", "m3"].iter().all(|it| bed.patient.runs(it)));
         assert_eq!((harm(&bed.patient), bed.patient.voters()), were);
+        let (cell, run) = (bed.handle.state().cell("c1").unwrap(), bed.runs().await.swap_remove(0));
+        let left = format!("{:?}", cell.leftovers(&run, bed.now()));
+        assert!(!left.contains("etcd.data_"), "a healthy voter's data is to be moved: {left}");
+    }
+}
+
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn the_point_of_no_return_is_not_passed_on_what_the_hosts_showed_before_a_long_break() {
+    for (away, end) in [(5, "succeeded"), (120, "cancelled")] {
+        let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+        bed.gate.shut_after_record(r#""step":"last_look""#);
+        bed.lose_majority().await;
+        bed.gate.shuts().await;
+        let bed = bed.crash_for(away).await;
+        assert_eq!(bed.until_rest(900).await.state(), end);
     }
 }

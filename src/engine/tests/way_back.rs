@@ -100,8 +100,13 @@ async fn a_long_copy_is_cut_off_where_the_run_turns_back() {
 /// Rows: A2, E5.
 #[tokio::test(start_paused = true)]
 async fn a_member_is_given_back_once_its_host_can_be_reached_again() {
+    is_given_back_despite(Ask::Before).await;
+    is_given_back_despite(Ask::Act).await;
+}
+
+async fn is_given_back_despite(refused: Ask) {
     let away = Wrong::Fails(ErrorKind::Unavailable);
-    let away = Fault::new(Ask::Before, "host.service.start", away);
+    let away = Fault::new(refused, "host.service.start", away);
     let long = Wrong::Late(Duration::from_mins(8));
     let patient = three()
         .fault(Fault::new(Ask::Act, "etcd.data_copy", long))
@@ -123,7 +128,7 @@ async fn a_member_is_given_back_once_its_host_can_be_reached_again() {
 #[tokio::test(start_paused = true)]
 async fn what_could_not_be_taken_back_is_not_built_upon() {
     let patient = three()
-        .fault(Fault::new(Ask::Act, "host.service.unmask", Wrong::Fails(ErrorKind::Tool)))
+        .fault(Fault::new(Ask::Before, "host.service.start", Wrong::Fails(ErrorKind::Tool)))
         .fault(Fault::new(Ask::Act, "etcd.data_out", Wrong::Fails(ErrorKind::Timeout)).nth(4));
     let bed = Bed::start(patient, Mode::Auto, 1000).await;
     bed.pass(30).await;

@@ -150,7 +150,9 @@ pub(super) fn restore(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let source = call.text("snapshot").and_then(|path| machine.places.get(path)).cloned();
     let source = source.ok_or_else(|| refused(ErrorKind::NotFound, "there is no such snapshot"))?;
     let to = place(call).unwrap_or_default();
-    if machine.data.is_none() && machine.places.contains_key(&to) {
+    let was_swapped = machine.places.contains_key(&format!("{}/old", call.run))
+        || machine.restored_by == Some(call.run);
+    if machine.data.is_none() && machine.places.contains_key(&to) && was_swapped {
         return Err(refused(ErrorKind::Conflict, "the place holds the only data"));
     }
     if call.text("by") == Some("force") {

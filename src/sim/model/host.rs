@@ -53,8 +53,9 @@ pub(super) fn run() -> Done {
     done([("stdout", Value::str("")), ("stderr", Value::str(""))], true)
 }
 
-fn moved(call: &Call) -> [(&'static str, Value); 2] {
-    [("path", path(call)), ("moved", Value::list(vec![path(call)]))]
+fn moved(call: &Call, had_data: bool) -> Done {
+    let moved = ("moved", Value::list(vec![path(call)]));
+    done([("path", path(call)), moved, ("had_data", Value::Bool(had_data))], had_data)
 }
 
 pub(super) fn data_copy(world: &mut World, call: &Call) -> Result<Done, Failure> {
@@ -87,7 +88,7 @@ pub(super) fn data_out(world: &mut World, call: &Call) -> Result<Done, Failure> 
     let unlooked = |failure| Failure { still_running: takes_back, ..failure };
     let machine = idle(world, call).map_err(unlooked)?;
     let place = free(machine, call);
-    let Some(data) = machine.data.take() else { return Ok(done(moved(call), false)) };
+    let Some(data) = machine.data.take() else { return Ok(moved(call, false)) };
     let was_used = machine.restored.is_some_and(|log| log != data.log);
     if machine.places.contains_key(&place) || (takes_back && was_used) {
         machine.data = Some(data);
@@ -95,14 +96,14 @@ pub(super) fn data_out(world: &mut World, call: &Call) -> Result<Done, Failure> 
         return Err(unlooked(refused(ErrorKind::Conflict, why)));
     }
     machine.places.insert(place, data);
-    Ok(done(moved(call), true))
+    Ok(moved(call, true))
 }
 
 pub(super) fn moved_out(world: &World, call: &Call, before: &Value) -> Probed {
     match stands(world, call, before) {
         (true, false) => Probed::not_done("the data is where it was"),
-        (false, true) => Probed::Done(done(moved(call), was(before, "data"))),
-        (false, false) if !was(before, "data") => Probed::Done(done(moved(call), false)),
+        (false, true) => Probed::Done(moved(call, was(before, "data"))),
+        (false, false) if !was(before, "data") => Probed::Done(moved(call, false)),
         _ => Probed::Unknown("the data is at both places, or at neither".into()),
     }
 }
@@ -146,6 +147,9 @@ pub(super) fn moved_in(world: &World, call: &Call, before: &Value) -> Probed {
 }
 
 pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    if call.text("masked") == Some("unmask") {
+        mask(world, call, false)?;
+    }
     let running = world.running(call.started_at);
     let (mark, log) = (world.fresh().into(), world.fresh());
     let learner = membership::learner_of(world, call);

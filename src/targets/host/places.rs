@@ -111,6 +111,11 @@ impl Places {
         self.beside("args")
     }
 
+    /// Where the mark of the restored log is noted, before that is put in the place of the member's own.
+    pub(crate) fn restored_note(&self) -> PathBuf {
+        self.beside("new.log")
+    }
+
     /// Whether a person had masked the member before this run unmasked it.
     pub(crate) fn mask_kept(&self) -> PathBuf {
         self.backups.join("masked")

@@ -3,6 +3,8 @@
 //! While quorate was away, the run was parked or a try was cut off, people may have finished the repair by hand. What
 //! was begun is never skipped, for it may yet take effect, and its undo and finalizers have to stay: it fails.
 
+use std::time::Duration;
+
 use super::{Draft, Moved, cancel::gives_back};
 use crate::domain::{
     base::id::RunId,
@@ -13,13 +15,18 @@ use crate::domain::{
     },
     run::{
         event::RunEvent,
-        state::{Run, Stage},
+        state::{Run, Stage, StepRun},
         todo::At,
     },
 };
 
 /// Tries of a step up to which a broken connection counts as chance.
 const LOST_MAX: u32 = 3;
+
+/// How old the last readings of the hosts may be on which a run that was taken up destroys data: in more time people
+/// build a cluster there.
+const READ_MAX: Duration = Duration::from_secs(30);
+const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away: the next attempt reads them anew";
 
 impl Draft {
     /// A step whose connection broke goes on as after a crash: it is done again, with all that is asked before that,
@@ -68,6 +75,16 @@ impl Draft {
             || run.steps.iter().filter_map(|(path, row)| Some((path, row, run.plan.step(path)?)));
         let begun = rows().filter(|(_, row, step)| row.started && changes(step));
         let last = begun.map(|(_, row, _)| row.order).max();
+        let done = rows().filter(|(_, row, step)| row.output().is_some() && changes(step));
+        let last_done = done.map(|(_, row, _)| row.order).max();
+        let is_old = |(_, row, step): (_, &StepRun, &Step)| {
+            let has_read = matches!(step.kind, StepKind::Action(_)) && row.output().is_some();
+            has_read && Some(row.order) > last_done && self.now.since(row.at) > READ_MAX
+        };
+        if at.step.irreversible && gives_back(run) && rows().any(is_old) {
+            self.cancel(run.id, TOO_OLD);
+            return Err(true);
+        }
         if last.is_some() && !call.traits.fences {
             return Ok(());
         }

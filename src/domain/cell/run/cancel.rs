@@ -41,7 +41,8 @@ pub(super) fn gives_back(run: &Run) -> bool {
     may_turn && run.plan.destroys == Destroys::Data
 }
 
-const MAJORITY: &str = "a majority of the voters is up again: all members are given back";
+const MAJORITY: &str =
+    "processes run again for a majority of the voters: all members are given back";
 
 impl Cell {
     /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.

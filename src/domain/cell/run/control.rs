@@ -246,8 +246,9 @@ impl Draft {
         extra: &[(&str, Value)],
     ) -> Read {
         let now = self.now;
-        let waits = &mut self.cell.driving.waits;
-        let mut waiting = waits.remove(wait).unwrap_or_else(|| Waiting::from(now));
+        let next = self.just_looked().filter(|_| r#for.is_zero()).unwrap_or(now);
+        let first = || Waiting { next, ..Waiting::from(now) };
+        let mut waiting = self.cell.driving.waits.remove(wait).unwrap_or_else(first);
         self.stand_still(run, &mut waiting);
         self.cell.driving.waits.insert(wait.clone(), waiting.clone());
         let deadline = waiting.began.after(timeout);

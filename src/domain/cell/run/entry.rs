@@ -13,7 +13,7 @@ use crate::domain::{
         variables::missing,
     },
     rules::{
-        action::{Call, Done, Failure, OnResume, Probed},
+        action::{Call, Done, ErrorKind, Failure, OnResume, Probed},
         expr::Value,
         playbook::{arguments, model::Entry},
     },
@@ -24,7 +24,7 @@ use crate::domain::{
     },
 };
 
-/// How often an entry is tried whose target could not even be asked what stands there. Nothing was done yet, and
+/// How often an entry is tried whose target could not be reached. An entry may be done twice, and
 /// whoever gives up leaves a member stopped: the way back often leads into the outage that the run turned back
 /// for. Each try waits for its host by itself.
 const TRIES_UNREACHED: u32 = 15;
@@ -166,7 +166,11 @@ impl Draft {
         }
         let next = found.entries.get(key).map_or(1, StepRun::next_try);
         let tries = if unstarted { next } else { next - 1 };
-        let is_unreached = unstarted && failure.may_pass() && !entry.call.traits.stateless;
+        // a host that boots may have answered the reading and refuse the act
+        let was_refused =
+            failure.kind == ErrorKind::Unavailable && entry.call.traits.on_resume != OnResume::Park;
+        let is_away = if unstarted { failure.may_pass() } else { was_refused };
+        let is_unreached = is_away && !entry.call.traits.stateless;
         let is_last = entry.retry.is_last(tries, &failure);
         let last = is_last && !(is_unreached && tries < TRIES_UNREACHED);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };

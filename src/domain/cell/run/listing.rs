@@ -118,7 +118,10 @@ pub(in crate::domain::cell) fn start_commands(run: &Run, cell: &Cell, member: &s
     if !action.traits.releases {
         return Vec::new();
     }
-    let args = BTreeMap::from([("member".to_owned(), Value::str(member))]);
+    let begun = run.past_return.as_ref().and_then(|path| run.steps.get(path));
+    let args = begun.map(|row| args_of(&row.args));
+    let own = args.filter(|args| args.get("member").and_then(Value::as_str) == Some(member));
+    let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
     let (action, run) = (action.action.clone(), run.id);
     cell.setup.commands.commands(&Call::new(action, args, run, Time(0)))
 }

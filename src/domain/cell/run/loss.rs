@@ -1,7 +1,7 @@
 //! What was lost, written down once: at the first moment the rebuilt member is its own leader, or
 //! when the run is given up past the point of no return, if that comes first.
 
-use super::{Draft, Moved};
+use super::{Draft, Moved, step::entry_of};
 use crate::domain::{
     base::id::{EtcdId, LossId, RunId},
     cell::{follow_ups, variables::missing},
@@ -11,12 +11,16 @@ use crate::domain::{
     },
     journal::record::{FollowUpKind, Record},
     rules::{
-        action::{ErrorKind, Failure},
+        action::{Changes, ErrorKind, Failure},
         expr::{Template, Value},
         output::{Choice, Rebuilt},
-        playbook::model::Destroys,
+        playbook::model::{ActionCall, Destroys, StepKind},
     },
-    run::{event::RunEvent, state::Run, todo::At},
+    run::{
+        event::RunEvent,
+        state::{Run, Stage},
+        todo::At,
+    },
 };
 
 impl Draft {
@@ -110,13 +114,19 @@ impl Draft {
     }
 
     /// Whether the cluster that a run built answers although the run never started it: people have passed its point
-    /// of no return. One that kept the old ids cannot be told from the old one.
+    /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
     pub(in crate::domain::cell) fn is_built_in_use(&self, run: &Run) -> bool {
-        let answer = Self::chosen(run).zip(self.cell.look()).and_then(|(chosen, look)| {
-            let status = look.evidence.members.get(chosen.member.as_str())?.client.value()?;
-            (status.member_id != chosen.id).then_some(status.cluster_id)
-        });
-        answer.is_some() && answer == run.built
+        let Some((chosen, look)) = Self::chosen(run).zip(self.cell.look()) else { return false };
+        let answers = look.evidence.members.iter();
+        let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
+        answers.any(|(name, status)| {
+            let is_built = if *name == chosen.member {
+                status.member_id != chosen.id || is_swapped(run)
+            } else {
+                status.leader.is_some() && is_swapped(run) // people have added it
+            };
+            is_built && Some(status.cluster_id) == run.built
+        })
     }
 
     /// A run that is given up past the point of no return lost what it lost all the same.
@@ -134,4 +144,17 @@ impl Draft {
             self.write(follow_up);
         }
     }
+}
+
+/// Whether a step has put data in place, and no entry has moved any since.
+fn is_swapped(run: &Run) -> bool {
+    let moves = |call: &ActionCall| call.traits.changes == Changes::Data;
+    let is_done = |stage: &Stage| matches!(stage, Stage::Done { .. });
+    let done = run.steps.iter().filter(|(_, row)| is_done(&row.stage));
+    let is_put_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
+        |step| matches!(&step.kind, StepKind::Action(call) if moves(call) && !call.traits.fences),
+    );
+    let undone = run.entries.iter().filter(|(_, row)| is_done(&row.stage));
+    let mut undone = undone.filter_map(|(key, _)| entry_of(&run.plan, key));
+    is_put_in && !undone.any(|entry| moves(&entry.call))
 }

@@ -1,6 +1,6 @@
 //! What a run's expressions see: the run itself, and its cluster as it is now.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{AGE_MAX, RunObservation, step::args_of};
 use crate::domain::{
@@ -23,6 +23,9 @@ use crate::domain::{
     },
     run::{path::Path, state::Run, todo::At, values},
 };
+
+/// Time enough for a few records to be written.
+const AT_ONCE: Duration = Duration::from_millis(100);
 
 /// A look, or that it brought nothing.
 pub(super) type MaybeLook = Option<Arc<Observation>>;
@@ -84,6 +87,13 @@ impl Draft {
         let oldest = self.now.before(AGE_MAX);
         let oldest = just_in.map_or(oldest, |seen| seen.began.min(oldest));
         self.cell.driving.floor.max(oldest)
+    }
+
+    /// When the look began that has only just come in. Conditions that follow each other with nothing between are judged
+    /// on it as one: beside a silent member each look of their own would take a second.
+    pub(super) fn just_looked(&self) -> Option<Time> {
+        let seen = self.cell.driving.look.as_ref().filter(|seen| seen.look.is_some())?;
+        (self.now.since(seen.at) <= AT_ONCE).then_some(seen.began)
     }
 
     /// The variables at a place. The cluster is read only where the text names it; `None`: come

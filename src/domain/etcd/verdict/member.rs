@@ -415,7 +415,8 @@ fn life(readings: &MemberEvidence, who: Who<'_>) -> (Life, String) {
             None => ("is silent", owner(readings)),
         };
         let id = id.unwrap_or_default();
-        return (Life::Unknown, format!("another member {does} in its place ({id})"));
+        let todo = "stop it, unless somebody meant it to run there";
+        return (Life::Unknown, format!("another member {does} in its place ({id}): {todo}"));
     }
     if who.answers(readings) {
         let why = match readings.client.cause().filter(|_| !readings.client.has_answered()) {

@@ -304,6 +304,12 @@ impl Table<'_> {
         });
         let outside: Vec<_> = outside.map(|(name, _)| name.clone()).collect();
         let alone = match voters {
+            [voter] if self.seen.get(voter).is_some_and(|it| it.state.alive == Some(false)) => {
+                return format!(
+                    "the cluster has a single voter, and that is down: {}",
+                    self.explain(voters)
+                );
+            }
             [voter] => format!("the cluster has a single voter, {voter}"),
             _ => "the cluster has no voter".into(),
         };

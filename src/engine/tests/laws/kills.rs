@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{CASES, Case, Hurt, TRIED, calls, effects, instants, is_whole, outcome};
+use super::{CASES, Case, Hurt, calls, effects, instants, is_whole, outcome};
 use crate::{
     domain::{rules::action::ErrorKind, run::event::Outcome},
     engine::tests::bed::three,
@@ -59,10 +59,6 @@ async fn any_kill(case: Case, last: Last) {
             let kill = Hurt::Kill { commits, effects_too };
             let (life, run) = case.live(three(), &[], kill).await;
             life.assert_ended_well(&run, &format!("{case:?}: {kill:?}")).await;
-            if life.is_not_restored_twice(&run) {
-                life.bed.stop().await;
-                continue;
-            }
             // nobody can tell what a hook did that was killed
             let doubts = usize::from(run.has_called(|action, _| action == "host.run"));
             assert!(life.parks <= doubts, "{case:?}: {kill:?}");
@@ -203,7 +199,7 @@ async fn kills_without_end_change_nothing_about_the_end() {
             let (next, run) = life.until_gate().await;
             life = next;
             if let Some(run) = run {
-                assert_eq!(outcome(&run), Some(Outcome::Succeeded));
+                assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{case:?}: {:?}", run.finished);
                 break;
             }
         }
@@ -313,9 +309,13 @@ async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
     let fails = Wrong::Fails(ErrorKind::Unavailable);
     let unknown =
         || three().fault(Fault { action: None, ..Fault::new(Ask::Probe, "", fails.clone()) });
-    let (commits, expected) = undisturbed(CASES[0]).await;
+    let (life, _) = CASES[0].live(three(), &[], Hurt::None).await;
+    let (kinds, expected) = (life.kinds().await, effects(&life.bed.patient));
+    life.bed.stop().await;
+    // only what was begun is in doubt; one instant of three may miss nearly all of these
+    let begins = (1..).zip(&kinds).filter(|(_, all)| all.iter().any(|kind| kind == "step_started"));
     let mut met = 0;
-    for commits in instants(1..=commits) {
+    for (commits, _) in begins {
         for &effects_too in Last::InTurns.variants(commits) {
             let kill = Hurt::Kill { commits, effects_too };
             let (life, run) = CASES[0].live(unknown(), &[], kill).await;
@@ -327,5 +327,5 @@ async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
             life.bed.stop().await;
         }
     }
-    assert!(met * TRIED > 5, "only {met} lives met a doubt");
+    assert!(met > 5, "only {met} lives met a doubt");
 }

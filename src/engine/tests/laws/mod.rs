@@ -192,9 +192,6 @@ impl Life {
             Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied(run) => {
                 end == Outcome::Failed
             }
-            Some(Outcome::Undone | Outcome::Failed) if self.is_not_restored_twice(run) => {
-                run.past_return.is_none() && picture(&self.bed.patient) == self.before
-            }
             Some(Outcome::Succeeded) => is_repaired(run, &self.bed.patient),
             // who is started again on the way back is better off than before
             Some(Outcome::Undone | Outcome::Cancelled)
@@ -226,13 +223,6 @@ impl Life {
             let (now, before) = (picture(&self.bed.patient), &self.before);
             panic!("{what}: {:?}\nnow {now:?}\nbefore {before:?}\nleft {left:?}", run.finished);
         }
-    }
-
-    /// A member without data is not restored a second time by one run: who was killed in that orders another run.
-    fn is_not_restored_twice(&self, run: &Run) -> bool {
-        let failure = run.finished.as_ref().and_then(|(_, failure, _)| failure.as_ref());
-        self.case.playbook == "etcd-restore-backup"
-            && failure.is_some_and(|failure| failure.message.contains("holds the only data"))
     }
 
     /// The kinds of the records of each commit after the alert, in order.

@@ -121,11 +121,13 @@ pub(super) async fn own_snapshot(places: &Places, snapshot: &Path) -> Result<(),
 }
 
 /// Makes room beside the data. The old directory of this place is removed first: it can only be
-/// what an earlier try of this run made and nobody ever started.
+/// what an earlier try of this run made and nobody ever started. A member to which a backup is restored has no data of its own.
 async fn empty(member: &Member, places: &Places, to: &str) -> Result<(), Failure> {
     let (dir, wal) = (places.beside(to), places.wal_beside(to));
     let (home, made) = (places.data_dir.join("member"), dir.join("member"));
-    if blocking(move |_| Ok(!exists(&home)? && exists(&made)?)).await? {
+    let (own, put_in) = (places.wal_in("old"), places.restored_note());
+    let was_swapped = move || Ok::<_, Failure>(exists(&own)? || exists(&put_in)?);
+    if blocking(move |_| Ok(!exists(&home)? && exists(&made)? && was_swapped()?)).await? {
         // Made before, and the member's own data moved out since: it may have been started.
         let message = format!(
             "{} holds the only data of {}: it is not made again",

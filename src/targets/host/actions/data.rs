@@ -106,7 +106,11 @@ impl DataOut {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![member(), place_argument("to", "old, new or failed.")],
-            output: Type::record([("path", Type::Str), ("moved", Type::list(Type::Str))]),
+            output: Type::record([
+                ("path", Type::Str),
+                ("moved", Type::list(Type::Str)),
+                ("had_data", Type::Bool),
+            ]),
             undo: Some("etcd.data_in"),
             quiesces: true,
             fences: true,
@@ -127,7 +131,11 @@ impl Action for DataOut {
     }
 
     fn without_volume(&self) -> Option<Done> {
-        let output = Value::map([("path", Value::str("")), ("moved", Value::list(Vec::new()))]);
+        let output = Value::map([
+            ("path", Value::str("")),
+            ("moved", Value::list(Vec::new())),
+            ("had_data", Value::Bool(false)),
+        ]);
         Some(Done { output, changed: false })
     }
 
@@ -141,18 +149,18 @@ impl Action for DataOut {
     fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (places, to) = (on.places()?, kept_in(before, place(on.call, "to", &BESIDE)?));
-            let gone = must_be_gone(on.member()?).await;
+            let (gone, had_data) = (must_be_gone(on.member()?).await, was_present(before));
             if to == RESTORED {
                 restored::must_not_run(on.member()?, places.clone()).await?;
                 gone.map_err(unlooked)?;
                 return blocking(move |stop| {
                     must_be_unused_since(&places, stop).map_err(unlooked)?;
-                    data_out(&places, &to)
+                    data_out(&places, &to, had_data)
                 })
                 .await;
             }
             gone?;
-            blocking(move |_| data_out(&places, &to)).await
+            blocking(move |_| data_out(&places, &to, had_data)).await
         })
     }
 
@@ -258,6 +266,10 @@ async fn data_before(
     .await
 }
 
+fn was_present(before: &Value) -> bool {
+    before.get("data").and_then(Value::as_str) == Some(DataState::Present.label())
+}
+
 /// The place that was found before the first try: a later one must not find another.
 fn kept_in(before: &Value, place: &str) -> String {
     before.get(KEPT).and_then(Value::as_str).unwrap_or(place).to_owned()
@@ -271,8 +283,7 @@ fn moved_before(
     before: &Value,
     out: bool,
 ) -> Result<Probed, Failure> {
-    let was_present =
-        before.get("data").and_then(Value::as_str) == Some(DataState::Present.label());
+    let was_present = was_present(before);
     let parts = places.parts(place);
     let mut stands = parts.iter().map(Part::stands).collect::<Result<Vec<Stands>, Failure>>()?;
     let both = parts.iter().zip(&stands).find(|(_, stands)| **stands == Stands::Both);
@@ -283,7 +294,7 @@ fn moved_before(
     let (wanted, other) =
         if out { (Stands::Kept, Stands::Home) } else { (Stands::Home, Stands::Kept) };
     if stands.iter().all(|stands| *stands == wanted) {
-        let output = if out { moved(places, place, &parts) } else { put_back(places) };
+        let output = if out { moved(places, place, &parts, was_present) } else { put_back(places) };
         return Ok(Probed::Done(Done { output, changed: was_present == out }));
     }
     let shown = |part: &Part| format!("{} and {}", part.home.display(), part.kept.display());
@@ -321,11 +332,12 @@ impl Part {
     }
 }
 
-fn moved(places: &Places, place: &str, parts: &[Part]) -> Value {
+fn moved(places: &Places, place: &str, parts: &[Part], had_data: bool) -> Value {
     let moved = parts.iter().map(|part| Value::str(part.kept.to_string_lossy())).collect();
     Value::map([
         ("path", Value::str(places.beside(place).to_string_lossy())),
         ("moved", Value::list(moved)),
+        ("had_data", Value::Bool(had_data)),
     ])
 }
 
@@ -335,7 +347,7 @@ fn put_back(places: &Places) -> Value {
 
 /// All are looked at before any is moved: a rename that cannot be done must not leave the data in
 /// two places. One that was moved by an earlier try is left where it is.
-fn data_out(places: &Places, to: &str) -> Result<Done, Failure> {
+fn data_out(places: &Places, to: &str, had_data: bool) -> Result<Done, Failure> {
     let parts = places.parts(to);
     let mut moving = Vec::new();
     for part in &parts {
@@ -346,7 +358,7 @@ fn data_out(places: &Places, to: &str) -> Result<Done, Failure> {
         }
     }
     rename_all(&moving, |part| (&part.home, &part.kept))?;
-    Ok(Done { output: moved(places, to, &parts), changed: !moving.is_empty() })
+    Ok(Done { output: moved(places, to, &parts, had_data), changed: !moving.is_empty() })
 }
 
 /// Renames all of them or none: data is never left in two places.

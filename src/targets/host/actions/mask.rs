@@ -71,10 +71,7 @@ impl Mask {
             was_left = service::left_by(member, on.call.run).await?.is_some();
             (is_free && give_back(on).await?) || service::mask(member, masked, on.call.run).await?
         } else {
-            if service::masked_by_hand(member).await? {
-                note(on).await?;
-            }
-            service::unmask(member, masked).await?
+            lift(on, masked).await?
         };
         let put = self.masks().then_some(("put", Value::Bool(changed || was_left)));
         Ok(Done { output: Value::map(put), changed })
@@ -83,6 +80,15 @@ impl Mask {
     fn masks(&self) -> bool {
         self.0.quiesces
     }
+}
+
+/// Takes any mask away; whether there was one. `masked` is what was read before.
+pub(super) async fn lift(on: On<'_>, masked: Option<bool>) -> Result<bool, Failure> {
+    let member = on.member()?;
+    if service::masked_by_hand(member).await? {
+        note(on).await?;
+    }
+    service::unmask(member, masked).await
 }
 
 async fn note(on: On<'_>) -> Result<(), Failure> {

@@ -6,19 +6,19 @@
 
 use std::time::{Duration, Instant};
 
-use super::{args::args_of, data::restored};
+use super::{args::args_of, data::restored, mask};
 use crate::{
     domain::{
         base::{id::EtcdId, time::Time},
         etcd::evidence::{DataState, Process},
         inventory::Member,
         rules::{
-            action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
             expr::{Type, Value},
         },
     },
     targets::{
-        action::{Action, Doing, On, member},
+        action::{Action, Doing, On, member, optional},
         host::{
             files::{self, blocking},
             force, hang_up,
@@ -53,7 +53,14 @@ pub(super) struct Start(ActionSpec);
 impl Start {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member()],
+            args: vec![
+                member(),
+                optional(
+                    "masked",
+                    ArgType::Word(&["refuse", "unmask"]),
+                    "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps.",
+                ),
+            ],
             output: Type::record([("pid", Type::Int), ("started_at", Type::Time)]),
             undo: Some("host.service.stop"),
             releases: true,
@@ -97,9 +104,17 @@ impl Action for Start {
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
-        let typed = service::typed(member, Verb::Start);
-        typed.map(|typed| format!("{typed} [arguments in force]")).into_iter().collect()
+        let unmask = service::typed(member, Verb::Unmask).filter(|_| unmasks(on));
+        let start = service::typed(member, Verb::Start);
+        unmask
+            .into_iter()
+            .chain(start.map(|typed| format!("{typed} [arguments in force]")))
+            .collect()
     }
+}
+
+fn unmasks(on: On<'_>) -> bool {
+    on.call.text("masked") == Some("unmask")
 }
 
 async fn log_mark(places: &Places) -> Result<Option<String>, Failure> {
@@ -244,6 +259,9 @@ async fn is_by_another_hand(process: &Process, wanted_at: Time) -> Result<bool, 
 async fn start(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let began = Instant::now();
+    if unmasks(on) {
+        mask::lift(on, service::masked(&member.service, STATUS).await?).await?;
+    }
     let process = running(member, &places).await?;
     let args = args_of(&places).await?.unwrap_or_default();
     let joins = args.get("initial-cluster-state").is_some_and(|state| state == "existing");

@@ -1,7 +1,7 @@
 //! Restored data that was put in place of the member's own, and may have been used since: only what is
 //! still what the restore made is moved aside again.
 
-use std::{path::PathBuf, sync::atomic::AtomicBool};
+use std::sync::atomic::AtomicBool;
 
 use crate::{
     domain::{
@@ -16,22 +16,17 @@ use crate::{
     },
 };
 
-/// Where the mark of the restored log is noted.
-fn log_note(places: &Places) -> PathBuf {
-    places.beside("new.log")
-}
-
 /// Notes what the restored log holds before it is put in.
 pub(super) fn note_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
     match wal::mark_in(&places.wal_in(super::RESTORED), stop)? {
-        Some(mark) => write_atomic(&log_note(places), &mark),
+        Some(mark) => write_atomic(&places.restored_note(), &mark),
         None => Ok(()), // moved already, by an earlier try, which noted it
     }
 }
 
 /// Whether what this run restored stands in the place of the member's own data.
 pub(in crate::targets::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
-    Ok(exists(&log_note(places))? && exists(&places.wal_in("old"))?)
+    Ok(exists(&places.restored_note())? && exists(&places.wal_in("old"))?)
 }
 
 /// Fails where the member runs on what this run restored, and the run is about to take that back: somebody else has
@@ -40,8 +35,9 @@ pub(in crate::targets::host::actions) async fn must_not_run(
     member: &Member,
     places: Places,
 ) -> Result<(), Failure> {
-    let is_put_in =
-        move |_: &_| Ok(exists(&log_note(&places))? && !exists(&places.wal_in(super::RESTORED))?);
+    let is_put_in = move |_: &_| {
+        Ok(exists(&places.restored_note())? && !exists(&places.wal_in(super::RESTORED))?)
+    };
     if !blocking(is_put_in).await? || status(member, STATUS).await?.is_none() {
         return Ok(());
     }
@@ -56,7 +52,7 @@ pub(in crate::targets::host::actions) async fn must_not_run(
 /// Fails where a member was started on the restored data since it was put in: that may hold what
 /// clients were told is kept.
 pub(super) fn must_be_unused_since(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
-    let note = log_note(places);
+    let note = places.restored_note();
     if !exists(&note)? || !exists(&places.wal())? {
         return Ok(());
     }
