@@ -54,9 +54,11 @@ pub(super) fn check(
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
             _ => {
-                doors::check(root, Path::new(file).parent().unwrap_or(Path::new("")), &mut sink);
+                let folder = Path::new(file).parent().unwrap_or(Path::new(""));
+                doors::check(root, folder, &mut sink);
                 for entry in items(root.get("clusters")).iter().chain([root]) {
                     cluster(entry, &mut sink);
+                    entry.get("etcd").inspect(|etcd| doors::check_etcd(etcd, folder, &mut sink));
                     inventory.inspect(|it| it.check_programs(entry, &mut sink));
                 }
             }

@@ -75,7 +75,7 @@ impl Secret {
     /// Reads the file; blanks around a line are no part of its secret.
     pub fn open(path: &Path) -> Result<Self, SecretError> {
         let (stamp, lines) = (stamp(path), read(path)?);
-        if fs::metadata(path).is_ok_and(|meta| meta.mode() & OTHERS_READ != 0) {
+        if is_open_to_all(path) {
             let file = path.display();
             tracing::warn!(%file, "every user of this machine can read this secret; chmod o-r it");
         }
@@ -131,6 +131,11 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Secret").field("path", &self.path).finish_non_exhaustive()
     }
+}
+
+/// Whether every user of this machine can read a file.
+pub fn is_open_to_all(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|meta| meta.mode() & OTHERS_READ != 0)
 }
 
 pub(super) fn stamp(path: &Path) -> Option<Stamp> {

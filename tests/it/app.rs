@@ -325,3 +325,17 @@ pub(crate) fn alert(labels: &Value) -> Value {
 pub(crate) fn quorum_alert() -> Value {
     alert(&json!({"alertname": "etcdInsufficientMembers", "cluster": "c1"}))
 }
+
+/// Writes a file that a configuration names, so that it is of use and nobody else can read it.
+pub(crate) fn write_paper(file: &Path) {
+    use std::os::unix::fs::PermissionsExt as _;
+    static KEY: std::sync::LazyLock<rcgen::KeyPair> =
+        std::sync::LazyLock::new(|| rcgen::KeyPair::generate().unwrap());
+    let text = match file.extension().and_then(|end| end.to_str()) {
+        Some("crt") => rcgen::CertificateParams::default().self_signed(&*KEY).unwrap().pem(),
+        Some("key") => KEY.serialize_pem(),
+        _ => format!("http://127.0.0.1{}", file.display()),
+    };
+    fs::write(file, text).unwrap();
+    fs::set_permissions(file, fs::Permissions::from_mode(0o600)).unwrap();
+}

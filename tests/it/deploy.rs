@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use regex::Regex;
 use serde_yaml::Value;
 
-use crate::app::said;
+use crate::app::{said, write_paper};
 
 fn file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
@@ -46,8 +46,10 @@ async fn the_configuration_of_a_pod_passes_the_check() {
     for name in names {
         let leads = r#"{"clusters": [{"name": "c", "cluster": {"server": "https://10.0.0.1:6443"}}], "users": [{"name": "u", "user": {"token": "t"}}],
             "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "current-context": "c"}"#;
-        let content = if name.ends_with("kubeconfig") { leads } else { "a-secret-of-the-test" };
-        fs::write(dir.path().join(name), content).unwrap();
+        write_paper(&dir.path().join(&name));
+        if name.ends_with("kubeconfig") {
+            fs::write(dir.path().join(name), leads).unwrap();
+        }
     }
     let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/rules/");
     let text = text.replace(SECRET, &format!("{}/", dir.path().display()));

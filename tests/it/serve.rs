@@ -199,7 +199,10 @@ async fn a_token_file_that_everybody_can_read_is_warned_of() {
 async fn check_opens_the_secrets_that_are_here_and_an_expired_certificate_is_told_by_both() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
-    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
+    let write = |name: &str, text: &str| {
+        fs::write(dir.path().join(name), text).unwrap();
+        fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(0o600)).unwrap();
+    };
     let doors = "tls: {cert_file: crt, key_file: key}\nwebhook: {auth: {bearer_file: bearer}}\n\
                  api: {tokens: [{name: a, role: viewer, file: token}]}\nnotify: {webhook: {url_file: url}}\n";
     write("quorate.yaml", &(fs::read_to_string(&config).unwrap() + doors));

@@ -1,11 +1,13 @@
-//! The secrets and certificates of the listener and of notices, opened as `serve` opens them.
+//! The secrets and certificates of the listener, of notices and for etcd, opened as `serve` opens them.
 //!
 //! That one is not there was told when its name was read. Nothing of what they hold is repeated.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     path::{Path, PathBuf},
 };
+
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::nodes::items;
 use crate::{
@@ -19,10 +21,10 @@ use crate::{
     },
     engine::chain,
     http::{
-        secret::{Secret, read_regular},
+        secret::{Secret, is_open_to_all, read_regular},
         tls::{Files, Tls},
     },
-    targets::notify::last_secret,
+    targets::{notify::last_secret, papers},
 };
 
 /// More than any URL or key.
@@ -34,24 +36,72 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
     let tokens = items(at(&["api", "tokens"])).iter().map(|token| token.get("file"));
     let ways = [&["bearer_file"][..], &["basic", "password_file"], &["hmac", "secret_file"]];
     let ways = ways.map(|way| at(&[&["webhook", "auth"], way].concat()));
+    let mut opened: Vec<Secret> = Vec::new();
     for node in tokens.chain(ways).flatten() {
-        if let Some(Err(error)) = readable(node, folder, sink).map(|path| Secret::open(&path)) {
-            sink.add(&codes::UNUSABLE, &node.span, chain(&error));
+        match secret(node, folder, sink).map(|path| Secret::open(&path)) {
+            Some(Err(error)) => sink.add(&codes::UNUSABLE, &node.span, chain(&error)),
+            Some(Ok(one)) if opened.iter().any(|other| other.is_shared_with(&one)) => {
+                let message = "another door has the same secret, so each can act as the other";
+                sink.add_help(&codes::OPEN_SECRET, &node.span, message, "give each its own");
+            }
+            one => opened.extend(one.and_then(Result::ok)),
         }
     }
     for (channel, key) in [("webhook", "url_file"), ("pagerduty", "routing_key_file")] {
         if let Some(node) = at(&["notify", channel, key])
-            && let Some(path) = readable(node, folder, sink)
+            && let Some(path) = secret(node, folder, sink)
             && let Some(why) = unfit(&path, channel == "webhook")
         {
-            sink.add(
-                &codes::UNUSABLE,
-                &node.span,
-                format!("{} is of no use: {why}", path.display()),
-            );
+            useless(&path, &why, node, sink);
         }
     }
+    if let Some(node) = at(&["store", "embedded", "path"])
+        && let Some(path) = node.as_str().map(|path| folder.join(path))
+        && fs::metadata(&path).is_ok_and(|meta| !meta.is_dir())
+    {
+        let message = format!("{} is there, and is not a folder", plain(&path).display());
+        sink.add(&codes::BAD_PATH, &node.span, message);
+    }
     tls(["cert_file", "key_file", "client_ca_file"].map(|key| at(&["tls", key])), folder, sink);
+}
+
+/// Of the `etcd` of a cluster's entry.
+pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
+    let mut read = |section: &str, key: &str| {
+        let node = etcd.get(section)?.get(key)?;
+        let path = readable(node, folder, sink)?;
+        Some((fs::read(&path).ok()?, path, node))
+    };
+    let [ca, cert, key] = ["ca_file", "cert_file", "key_file"].map(|key| read("tls", key));
+    if let Some((text, path, node)) = read("auth", "password_file")
+        && text.trim_ascii().is_empty()
+    {
+        useless(&path, "it is empty", node, sink);
+    }
+    if let Some((pem, path, node)) = ca
+        && CertificateDer::from_pem_slice(&pem).is_err()
+    {
+        useless(&path, "it holds no certificate", node, sink);
+    }
+    if let Some(((cert, ..), (key, path, node))) = cert.zip(key)
+        && let Err(why) = papers::config(None, Some(&(cert, key)))
+    {
+        useless(&path, &why, node, sink);
+    }
+}
+
+fn useless(path: &Path, why: &str, node: &Node, sink: &mut Sink<'_>) {
+    sink.add(&codes::UNUSABLE, &node.span, format!("{} is of no use: {why}", path.display()));
+}
+
+/// [`readable`], of a file that is not for everybody.
+fn secret(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> {
+    let path = readable(node, folder, sink)?;
+    if is_open_to_all(&path) {
+        let message = format!("every user of this machine can read {}", path.display());
+        sink.add_help(&codes::OPEN_SECRET, &node.span, message, "`chmod o-r` it");
+    }
+    Some(path)
 }
 
 /// The file that is named there, where it is on this machine and may be read.

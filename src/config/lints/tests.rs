@@ -284,3 +284,48 @@ fn a_secret_that_is_of_no_use_or_may_not_be_read_is_told() {
     // not even root may read it
     assert!(ids("/proc/sys/vm/drop_caches").contains("Q420"));
 }
+
+#[test]
+fn secrets_that_are_open_or_shared_and_papers_of_no_use_are_told_at_their_lines() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let dir = tempfile::tempdir().unwrap();
+    let (key, other) = (rcgen::KeyPair::generate().unwrap(), rcgen::KeyPair::generate().unwrap());
+    let cert = rcgen::CertificateParams::default().self_signed(&key).unwrap().pem();
+    let write = |name: &str, text: &str, mode: u32| {
+        fs::write(dir.path().join(name), text).unwrap();
+        fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
+    };
+    let text = "api: {tokens: [{name: a, role: viewer, file: a}]}
+webhook: {auth: {bearer_file: b}}
+store: {embedded: {path: store}}
+clusters:
+  - etcd:
+      auth: {password_file: password}
+      tls:
+        ca_file: ca
+        cert_file: cert
+        key_file: key
+";
+    let told = || {
+        let file = dir.path().join("quorate.yaml").display().to_string();
+        let found = check(&file, text, &rules::Rules::default(), None, None);
+        let mut found: Vec<_> = found.iter().map(|one| (one.line, one.id)).collect();
+        found.sort_unstable();
+        found
+    };
+    write("a", "same", 0o644);
+    for (name, text) in [("b", "same"), ("store", ""), ("password", "\n"), ("ca", "junk")] {
+        write(name, text, 0o600);
+    }
+    write("cert", &cert, 0o644);
+    write("key", &other.serialize_pem(), 0o600);
+    let all = [(1, "Q422"), (2, "Q422"), (3, "Q408"), (6, "Q421"), (8, "Q421"), (10, "Q421")];
+    assert_eq!(told(), all);
+    fs::remove_file(dir.path().join("store")).unwrap();
+    for (name, text) in
+        [("a", "own"), ("password", "p"), ("ca", &cert), ("key", &key.serialize_pem())]
+    {
+        write(name, text, 0o600);
+    }
+    assert_eq!(told(), []);
+}

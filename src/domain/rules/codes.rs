@@ -102,7 +102,8 @@ codes! {
     NO_ALERTMANAGER "Q418" Warning "A cluster names no Alertmanager, so nothing settles which alerts fire and which are silenced.";
     NO_PROGRAM "Q419" Warning "The service of a member on this machine names a program that cannot be run.";
     NOT_CHECKED "Q420" Warning "A secret, key or certificate that `check` may not read, and has not checked.";
-    UNUSABLE "Q421" Error "A secret, key or certificate of the listener or of a notice that cannot be used.";
+    UNUSABLE "Q421" Error "A secret, key or certificate that cannot be used.";
+    OPEN_SECRET "Q422" Warning "A secret that every user of the machine can read, or that opens two doors.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";

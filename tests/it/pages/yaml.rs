@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use serde_json::{Value, json};
 
 use super::{assert_none, blocks, holds};
-use crate::app::{repository, said};
+use crate::app::{repository, said, write_paper};
 
 /// What promtool and amtool check in `tests/run alerts`. A block of theirs is a piece of one of these, letter for letter.
 const OF_OTHERS: [&str; 4] = [
@@ -52,8 +52,10 @@ fn furnish(value: &mut Value, dir: &Path) {
                     || (key.ends_with("_file") && key != "config_file") =>
             {
                 let file = dir.join(Path::new(name).file_name().unwrap());
-                let text = if key == "kubeconfig" { KUBECONFIG } else { "http://127.0.0.1/secret" };
-                fs::write(&file, text).unwrap();
+                write_paper(&file);
+                if key == "kubeconfig" {
+                    fs::write(&file, KUBECONFIG).unwrap();
+                }
                 *inner = json!(file);
             }
             _ => furnish(inner, dir),
