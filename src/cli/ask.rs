@@ -136,7 +136,18 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
 fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Failed> {
     let mut id = whole(asker, id)?;
     if Question::parse(&id).is_none() {
-        let cluster = asker.get(&["clusters", &id], &[])?;
+        let cluster = match asker.get(&["clusters", &id], &[]) {
+            Err(none @ Failed::No(_)) if id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                let alert = match asker.get(&["alerts", &id], &[]) {
+                    Err(Failed::No(_)) => return Err(none),
+                    alert => alert?,
+                };
+                let print =
+                    alert["fingerprint"].as_str().filter(|it| Question::parse(it).is_some());
+                return why(asker, print.ok_or(none)?, shown, out);
+            }
+            cluster => cluster?,
+        };
         let page = asker.get(&["incidents"], &[("cluster", &id), ("limit", "1000")])?;
         let all = || page["items"].as_array().into_iter().flatten();
         let open = all().filter(|one| one["outcome"].is_null());

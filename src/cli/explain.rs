@@ -18,7 +18,7 @@ use crate::{
             glossary,
         },
     },
-    targets::catalogue::catalogue,
+    targets::{catalogue::catalogue, notify},
 };
 
 const HEAD: &str = "# Reference
@@ -49,6 +49,7 @@ fn parts() -> Vec<(&'static str, Vec<Entry>)> {
         ("Functions", functions.collect()),
         ("Actions", catalogue().values().map(|spec| entry(spec.name, &action(spec))).collect()),
         ("Reasons not to act", Reason::ALL.map(|one| entry(one.label(), reason(one))).into()),
+        ("Kinds of notices", notify::KINDS.map(|(kind, about)| entry(kind, about)).into()),
         ("Diagnostics", problems.collect()),
     ]
 }

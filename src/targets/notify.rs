@@ -27,17 +27,30 @@ const LASTS: Duration = Duration::from_mins(4);
 const SUMMARY_BYTES_MAX: usize = 1024;
 
 const RUNBOOK: &str =
-    "https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenoticesfail";
+    "https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenotice";
 
 /// The kind of what a playbook says: it happens, and is never over.
 pub const NOTE: &str = "note";
+
+/// Each kind of notification, and what it is sent for.
+pub const KINDS: [(&str, &str); 9] = [
+    ("ask", "A run waits for a yes or a no."),
+    ("park", "A run can neither go on nor back until a person has looked."),
+    ("loss", "Writes may be missing, and nobody has acknowledged that."),
+    ("escalate", "quorate has given an incident up."),
+    ("down", "No quorum for five minutes; for 30 beside a rebuild that goes well."),
+    ("capability", "Something is missing that a repair needs: `quorate doctor` says what."),
+    ("blind", "quorate reaches no control target, and judges nothing."),
+    ("deaf", "No heartbeat of a cluster has come for 15 minutes: its alerts may not get here."),
+    (NOTE, "A playbook says something by `notify`."),
+];
 
 /// Something that a person has to see to, for as long as it stands.
 #[derive(Clone, Debug)]
 pub struct Notification {
     /// The same for as long as it is the same thing; of runs, losses and incidents also after a restart.
     pub key: String,
-    /// `ask`, `park`, `loss`, `escalate`, `down`, `capability`, `blind` or `deaf`; or [`NOTE`].
+    /// One of [`KINDS`].
     pub kind: &'static str,
     /// Whether it cannot wait for the morning.
     pub is_critical: bool,

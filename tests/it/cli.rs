@@ -122,6 +122,8 @@ async fn lists_are_aligned_tables_that_no_label_can_break() {
     insta::assert_snapshot!("alerts", settled(&app.cli(&["alerts"]).await.stdout));
     let first = app.cli(&["alerts", "--limit", "1"]).await;
     assert!(first.stderr.starts_with("there are more: --after "), "{}", first.stderr);
+    let print = &first.stdout.lines().nth(1).unwrap()[..16];
+    assert!(app.cli(&["why", &print[..6]]).await.stdout.starts_with(print), "{print}");
     app.stop().await;
 }
 

@@ -71,6 +71,10 @@ fn the_runbook_has_a_section_for_each_alert_and_each_response_and_no_other() {
         assert!(url.as_str().is_some_and(|url| url.ends_with(&place)), "{name}");
         take(name);
     }
+    let sent_by_quorate = take("QuorateNotice");
+    for (kind, _) in quorate::targets::notify::KINDS {
+        assert!(sent_by_quorate.contains(&format!("`{kind}`")), "{kind}");
+    }
     for response in all_in("rules/responses") {
         let (name, spec) = (response["metadata"]["name"].as_str().unwrap(), &response["spec"]);
         let (section, ladder) = (take(name), spec["ladder"].as_array().unwrap());

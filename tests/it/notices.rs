@@ -270,7 +270,7 @@ async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_sil
     );
     assert!(has("silenced")(&app.get("/api/v1/incidents").await.json));
     // one page for the outage, whichever of its incidents come and go
-    while next(&mut events).await["dedup_key"] != "quorate/down/c1" {}
+    while !next(&mut events).await["dedup_key"].to_string().contains("quorate/down/c1/") {}
     tokio::time::pause();
     tokio::time::advance(Duration::from_mins(15)).await;
     tokio::time::resume();

@@ -137,8 +137,9 @@ fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
         |run| format!("quorate runs {}", run.id),
     );
     let wait = if run.is_some_and(|run| rebuilds_soundly(cell, run)) { DOWN_AT_WORK } else { DOWN };
-    // by the cluster: incidents come, go and are silenced during one outage
-    Some((one(cell, "down", cell.name().as_str(), text, command), wait))
+    // by the cluster, for incidents come, go and are silenced during one outage; by the process, as `of_quorate` says
+    let id = format!("{}/{}", cell.name(), state.started_at.0);
+    Some((one(cell, "down", &id, text, command), wait))
 }
 
 fn reason(incident: &Incident) -> Option<Reason> {

@@ -53,11 +53,16 @@ pub(in crate::cli) fn text(view: &WhyView) -> String {
     page.head("what to do next");
     if view.next.is_empty() {
         let is_open = view.incident.as_ref().is_some_and(|incident| incident.outcome.is_none());
+        let decision = view.incident.as_ref().and_then(|incident| incident.decision.as_ref());
+        let is_refuted = decision.is_some_and(|it| it.reason.as_deref() == Some("not_confirmed"));
         match view.runs.last().filter(|run| is_open && run.state == "failed") {
             Some(run) => page.line(format!(
                 "see why the last repair failed: another try may fail alike. `quorate clusters {}` has every reading",
                 run.cluster
             )),
+            None if is_open && !is_refuted => {
+                page.line("nothing yet: quorate is at it, and says here when it needs a person");
+            }
             None => page.line("nothing: no person is needed"),
         }
     }

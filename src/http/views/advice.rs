@@ -89,6 +89,7 @@ pub fn next(view: &WhyView) -> Vec<String> {
     if view.evidence.as_ref().is_some_and(|cluster| cluster.stopped.is_some()) {
         next.push("restart quorate: this cluster is not worked on until then".into());
     }
+    next.extend(of_rebuilt_member(view));
     for run in &view.runs {
         of_run_left(run, &mut next);
     }
@@ -119,6 +120,21 @@ pub fn next(view: &WhyView) -> Vec<String> {
         }
     }
     next
+}
+
+/// Where the member is down that a rebuild at work has built. Until a look has read its cluster it is judged by the
+/// old one, and its data is called another's.
+fn of_rebuilt_member(view: &WhyView) -> Option<String> {
+    let run = view.runs.iter().find(|run| run.finished_at.is_none())?;
+    let name = &view.losses.iter().find(|loss| loss.run == run.id)?.survivor;
+    let member = view.evidence.as_ref()?.members.iter().find(|member| member.name == *name)?;
+    ["gone", "down"].contains(&member.state.as_str()).then(|| {
+        format!(
+            "start {name} on {}, and attest nothing of it: the data that lies there is the rebuilt cluster's, \
+             whatever it is called here",
+            member.host
+        )
+    })
 }
 
 /// What a run asks, what it is parked for, and what it noted for people.
@@ -161,7 +177,7 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
         "approval" => format!(
             "to be asked now: quorate run {} --cluster {name} --override approval --reason …; to have nothing \
              repaired, and be asked no more: quorate pause {name} --reason …",
-            view.incident.as_ref()?.runs.last().map_or("PLAYBOOK", |run| run.playbook.as_str())
+            view.incident.as_ref()?.runs.last().map_or("PLAYBOOK", |run| &run.again)
         ),
         "budget" => format!(
             "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
@@ -215,7 +231,9 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
                           and the backups); else restore from a snapshot by hand"
                 .into()
         }
-        "no_playbook" => of_silent_host(cluster)?,
+        "no_playbook" => of_silent_host(cluster).unwrap_or_else(|| {
+            format!("no playbook is for this, so it is for a person; every reading: quorate clusters {name}")
+        }),
         "capability" | "version" => "put right what is missing; it is looked at again".into(),
         "own_store" => "move quorate's store off this cluster's hosts".into(),
         "conflict" => match cluster.run {

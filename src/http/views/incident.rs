@@ -77,6 +77,9 @@ pub struct RunLink {
     pub playbook: PlaybookName,
     /// How it ended.
     pub outcome: Option<String>,
+    /// What `quorate run` is given to have it run once more: the playbook, and `--set` for what that needs.
+    #[serde(skip)]
+    pub again: String,
 }
 
 /// A signal.
@@ -135,6 +138,7 @@ impl IncidentView {
                     id: *id,
                     playbook: playbook.clone(),
                     outcome: outcome.map(|outcome| outcome.label().into()),
+                    again: format!("{playbook}{}", set_for(cell, *id).unwrap_or_default()),
                 })
                 .collect(),
             alert: BTreeMap::new(),
@@ -168,4 +172,16 @@ impl SignalView {
             since: signal.since,
         }
     }
+}
+
+/// The parameters of a run that are not its playbook's defaults, as `quorate run` takes them.
+fn set_for(cell: &Cell, run: RunId) -> Option<String> {
+    let plan = &cell.state.runs.get(&run)?.plan;
+    let declared = &cell.setup.rules.playbooks.get(&plan.playbook)?.params;
+    let set = declared.iter().filter_map(|param| {
+        let given = plan.params.get(&param.name).filter(|it| param.default.as_ref() != Some(it))?;
+        let text = given.to_text().unwrap_or_else(|| format!("'{}'", given.to_json()));
+        Some(format!(" --set {}={text}", param.name))
+    });
+    Some(set.collect())
 }
