@@ -210,8 +210,8 @@ async fn a_backtest_tells_the_edits_that_would_have_decided_otherwise_and_no_oth
         ("{for: 1s,", "{for: 10m,", Some("wait (grace): `confirm` had held for")),
         ("tolerance: 0s", "tolerance: 10m", Some("wait (tolerance) until")),
         (
-            r#"confirm: 'etcd.verdict == "lost""#,
-            r#"confirm: 'size(etcd.voters) > 3 && etcd.verdict == "lost""#,
+            "confirm: >-\n    etcd.verdict",
+            "confirm: >-\n    size(etcd.voters) > 3 && etcd.verdict",
             Some("skip (not_confirmed)"),
         ),
         (r#"["hosts", "static_pods"]"#, r#"["static_pods"]"#, Some("skip (no_playbook)")),
