@@ -60,7 +60,7 @@ spec:
       when: >-
         etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
           >= quorum(size(etcd.voters))
-        && !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows)
+        && (has(steps.kill.output) || !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows))
       host.service.stop: {member: "${params.member}"}
       timeout: 3m
       undo: [{host.service.start: {member: "${params.member}"}}]
