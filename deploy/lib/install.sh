@@ -212,6 +212,12 @@ find_cargo_deny() {
     cargo_deny=$(command -v cargo-deny) && return
     cargo_deny="$deny_dir/bin/cargo-deny"
     [ ! -x "$cargo_deny" ] || return 0
+    if command -v micromamba >/dev/null; then
+        step "cargo-deny of conda-forge, unpacked into $deny_dir" "10 s"
+        rm -rf "$deny_dir"
+        tries micromamba create -y -q -p "$deny_dir" -c conda-forge cargo-deny && done_step && return
+        rm -rf "$deny_dir"
+    fi
     step "cargo-deny, built from source once and kept in $deny_dir" "1–4 min on two cores"
     # Unoptimised it takes a third of the time to build and runs as fast as is needed.
     CARGO_TARGET_DIR="$deny_dir/target" tries cargo install cargo-deny --locked --debug --quiet --root "$deny_dir" ||

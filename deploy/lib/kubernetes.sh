@@ -19,7 +19,7 @@ need_go() {
 build_go() {
     local module="$root/deploy/lib/go/$1" dir=$2 flags=$3
     shift 3
-    mkdir -p "$dir" && (cd "$module" && CGO_ENABLED=0 tries go build -trimpath -ldflags "-s -w $flags" -o "$dir/" "$@")
+    mkdir -p "$dir" && (cd "$module" && CGO_ENABLED=0 tries go build -trimpath -gcflags=all=-dwarf=false -ldflags "-s -w $flags" -o "$dir/" "$@")
 }
 
 module_version() { sed -n 's/^require k8s.io\/kubernetes //p' "$root/deploy/lib/go/kubernetes/go.mod"; }
