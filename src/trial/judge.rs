@@ -51,12 +51,19 @@ pub(super) struct Judged<'e> {
     expected: &'e Expectation,
     facts: Found,
     readings: Found,
+    /// Whether what is waited for was read before anything had happened.
+    is_idle: bool,
 }
 
 impl<'e> Judged<'e> {
     pub(super) fn new(expected: &'e Expectation) -> Self {
         let readings = Found { is_met: expected.readings.is_empty(), got: String::new() };
-        Self { expected, facts: facts(expected, &ClusterState::default()), readings }
+        Self {
+            expected,
+            facts: facts(expected, &ClusterState::default()),
+            readings,
+            is_idle: false,
+        }
     }
 
     /// Takes the state after a record. The one in force when the time begins counts, and each later one until it ends.
@@ -87,6 +94,15 @@ impl<'e> Judged<'e> {
         Ok(())
     }
 
+    /// Takes those that are waited for from the beginning, before anything has happened.
+    pub(super) fn read_first(&mut self, stage: &Stage) -> Result<(), TrialError> {
+        if !self.readings.is_met && self.expected.from.is_zero() && !self.expected.until.is_zero() {
+            self.read(stage, Duration::ZERO)?;
+            self.is_idle = self.readings.is_met;
+        }
+        Ok(())
+    }
+
     /// When time must next stand still for it.
     pub(super) fn due(&self, now: Duration, every: Duration) -> Option<Duration> {
         let Expectation { from, until, .. } = *self.expected;
@@ -95,8 +111,12 @@ impl<'e> Judged<'e> {
         Some(next).filter(|next| *next > now)
     }
 
-    pub(super) fn miss(self) -> Option<Miss> {
-        if self.facts.is_met && self.readings.is_met {
+    pub(super) fn miss(mut self) -> Option<Miss> {
+        if self.is_idle {
+            self.readings.got =
+                "this is so before anything happens: write `at`, or a `from` at which it is not so"
+                    .into();
+        } else if self.facts.is_met && self.readings.is_met {
             return None;
         }
         let Expectation { line, from, until, .. } = *self.expected;

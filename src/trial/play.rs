@@ -81,10 +81,17 @@ async fn perform(
         happen(event, stage).await?;
     }
     stage.start(ZERO.before(scenario.healthy_for)).await?;
-    let mut next = Some(Duration::ZERO);
+    stage.pass_until(ZERO).await?;
+    for one in judged.iter_mut() {
+        one.read_first(stage)?;
+    }
+    let (mut next, mut faults) = (Some(Duration::ZERO), Vec::new());
     while let Some(now) = next {
         stage.pass_until(ZERO.after(now)).await?;
         while let Some(event) = events.next_if(|event| event.at <= now) {
+            if let Happens::Fail { action, .. } = &event.happens {
+                faults.push((event, action, calls(stage, action)));
+            }
             misses.extend(happen(event, stage).await?.map(|why| Miss::refused(event, why)));
         }
         stage.pass_until(ZERO.after(now + SETTLED)).await?;
@@ -95,7 +102,14 @@ async fn perform(
         next = due.chain(events.peek().map(|event| event.at)).min();
     }
     stage.cell()?;
-    Ok(misses)
+    let unmet = faults.into_iter().filter(|(_, action, before)| calls(stage, action) == *before);
+    let unmet = unmet
+        .map(|(event, action, _)| Miss::refused(event, format!("no call of {action} follows")));
+    Ok(misses.into_iter().chain(unmet).collect())
+}
+
+fn calls(stage: &Stage, action: &str) -> usize {
+    stage.model.calls().iter().filter(|(name, _)| name == action).count()
 }
 
 /// Answers why it could not happen.
@@ -120,8 +134,7 @@ async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, Tria
             return Ok((!stage.model.write(*count)).then(|| "the cluster takes no write".into()));
         }
         Happens::Fail { action, error, times } => {
-            let before = stage.model.calls().iter().filter(|(name, _)| name == action).count();
-            let before = u32::try_from(before).unwrap_or(u32::MAX - 1);
+            let before = u32::try_from(calls(stage, action)).unwrap_or(u32::MAX - 1);
             let calls = before + 1..=before.saturating_add(times.unwrap_or(u32::MAX));
             stage
                 .model

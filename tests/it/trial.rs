@@ -72,15 +72,20 @@ async fn each_kind_of_expectation_fails_where_it_is_not_met_and_says_what_there_
             "quorate_data_loss_possible{cluster=\"c1\"}: 1",
         ),
         ("at: 5m, metric: quorate_nothing, value: 0", "quorate_nothing{}: no such series"),
+        ("by: 5m, state: {etcd.verdict: healthy}", "this is so before anything"),
     ];
     let expect: Vec<_> =
         cases.iter().map(|(expected, _)| format!("    - {{{expected}}}\n")).collect();
-    let ended = played("{at: 10s, approve: true}", &expect.concat()).await;
+    let ended = played(
+        "{at: 10s, approve: true}, {at: 4m, fail: {action: etcd.restore}}",
+        &expect.concat(),
+    )
+    .await;
     let got: Vec<_> =
         ended.stdout.lines().filter_map(|line| line.strip_prefix("    got: ")).collect();
-    assert_eq!((ended.code, got.len()), (1, cases.len() + 1), "{ended:?}");
-    assert_eq!(got[0], "no run is under way");
-    for ((expected, there), got) in cases.iter().zip(&got[1..]) {
+    assert_eq!((ended.code, got.len()), (1, cases.len() + 2), "{ended:?}");
+    assert_eq!(got[..2], ["no run is under way", "no call of etcd.restore follows"]);
+    for ((expected, there), got) in cases.iter().zip(&got[2..]) {
         assert!(got.starts_with(there), "{expected}: {got}");
     }
     assert!(

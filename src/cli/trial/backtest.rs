@@ -42,7 +42,7 @@ pub(in crate::cli) fn backtest(args: &args::Backtest, out: &mut Out) -> Result<(
         }
     }
     out.line(
-        "judged are `when`, `confirm`, `grace.for` and `.samples`, the guards of pace, the ladder's rungs, and which \
+        "judged are `when`, `confirm`, `grace.for` and `.samples`, the guards of pace, which rung is taken (not its `with`), and which \
          signal takes the earliest alert of each; nothing else, and no alert that opened no incident",
     );
     if backtest.otherwise.is_empty() { Ok(()) } else { Err(Failed::No(String::new())) }

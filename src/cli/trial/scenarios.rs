@@ -22,6 +22,10 @@ use crate::{
 };
 
 pub(in crate::cli) fn test(args: &Test, out: &mut Out) -> Result<(), Failed> {
+    // where nothing is played, the report of an earlier day must not stand for this one
+    if let Some(path) = args.junit.as_ref().filter(|path| path.is_file()) {
+        drop(fs::remove_file(path));
+    }
     let mut checked = read(&args.paths)?;
     if checked.rules.responses.is_empty() && !args.paths.is_empty() {
         checked = read(&with_rules_beside(&args.paths))?;
