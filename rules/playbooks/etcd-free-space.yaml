@@ -32,7 +32,7 @@ spec:
       etcd.compact: {keep: "${params.keep}"}
     - name: compacted
       record:
-        note: "History was compacted. That stays so, however this run ends."
+        note: "History before the last ${params.keep} revisions is compacted. That stays so, however this run ends."
     - name: kept
       etcd.space: {}
     - name: compact_all
@@ -99,7 +99,7 @@ spec:
     - name: soon               # said while there is time: next time the keys may fill it, and nothing here helps
       when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
       record:
-        note: "There is room again, but not for long: the keys alone take ${steps.live.output.used} of ${steps.live.output.quota} bytes, without any history. Find out who writes so much and delete what is not needed, or start every member, one after the other, with a larger --quota-backend-bytes (8 GiB at most)."
+        note: "There is room again, but not for long: ${has(steps.compact_all.output) ? 'the keys alone take' : 'the keys and their last revisions (`--set keep=0` gives those up) take'} ${steps.live.output.used} of ${steps.live.output.quota} bytes. Find out who writes so much and delete what is not needed, or start every member, one after the other, with a larger --quota-backend-bytes (8 GiB at most)."
     - name: left_out
       foreach:
         in: 'etcd.voters.filter(m, !(m in steps.followers.output) && !(m in steps.leader.output))'

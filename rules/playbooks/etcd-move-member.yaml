@@ -39,8 +39,12 @@ spec:
         message: "${params.member} is not a member of the inventory whose host answers, or the cluster has it already. Nothing was changed."
     - name: free
       expect:
-        that: '!etcd.members[params.member].serving'
-        message: "Where ${params.member} is to run, an etcd of another cluster serves. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
+        that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
+        message: "Where ${params.member} is to run, an etcd of another cluster serves, or one that does not let quorate in. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
+    - name: mounted         # else it would join on the disk below the mount point, and fill that
+      expect:
+        that: '!has(etcd.members[params.member].unmounted)'
+        message: "${params.member} is not added: ${etcd.members[params.member].unmounted}. Nothing was changed. Mount that volume."
     - name: unit
       host.service.look: {member: "${params.member}"}
     - name: writable
@@ -89,6 +93,10 @@ spec:
             retry: {attempts: 2, delay: 1s, on: [timeout, unavailable]}
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: still_free
+      expect:
+        that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
+        message: "Where ${params.member} is to run, another etcd answers by now. Nothing was changed."
 
     # Started on an empty directory it would be a cluster of its own. Where its host cannot keep it from that, nobody
     # could take the old one's place, which stays as it is then.

@@ -16,6 +16,7 @@ use crate::{
 fn name_another(quorate: &mut Quorate, there: &Etcd) {
     let new = there.member("m3");
     let command = |verb: &str| json!([Etcd::service_script(), there.dir(), verb, "${member}"]);
+    let plain = |url: &str| url.replace("https:", "http:");
     let verbs = ["start", "stop", "status", "mask", "unmask"];
     let commands: serde_json::Map<String, Value> =
         verbs.iter().map(|verb| ((*verb).to_owned(), command(verb))).collect();
@@ -23,7 +24,7 @@ fn name_another(quorate: &mut Quorate, there: &Etcd) {
         let cluster = &mut config["clusters"][0];
         cluster["hosts"]["h9"] = json!({"address": new.address, "transport": "local"});
         cluster["etcd"]["members"][2] = json!({
-            "name": "m3", "client": new.client, "peer": new.peer, "metrics": new.metrics,
+            "name": "m3", "client": plain(&new.client), "peer": plain(&new.peer), "metrics": new.metrics,
             "host": "h9", "data_dir": new.data, "service": {"command": commands},
         });
     });
@@ -67,6 +68,26 @@ fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
     // it votes: the cluster goes on without another one
     etcd.kill9("m2");
     eventually(GENEROUS, "it takes writes", || there.put("m3", "writable", "again").is_ok());
+}
+
+/// It wants TLS, and the inventory has none.
+/// Rows: E4, E23.
+#[test]
+fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves_there() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).with_tls().start();
+    let (url, theirs) = (etcd.member("m3").peer.clone(), pids(&there));
+    etcd.destroy("m3");
+    await_verdict(&quorate, "degraded");
+    name_another(&mut quorate, &there);
+    alert(&quorate);
+    eventually(GENEROUS, "it is told", || {
+        cli(&quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"))
+    });
+    attest(&quorate, &[&url]);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"]["message"].to_string().contains("does not let quorate in"), "{run:#}");
+    assert_eq!((pids(&there), etcd.member_list("m1").unwrap().len()), (theirs, 3));
 }
 
 /// The same where it is met: a fourth machine has the unit, and has never run it.
