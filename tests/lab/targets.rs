@@ -323,6 +323,12 @@ fn a_change_of_membership_is_made_once_however_often_it_is_asked_for() {
     ]);
     bench.act("host.service.set_args", "m3", &[("args", arguments)]);
     bench.act("host.service.start", "m3", &[]);
+    // etcd itself would promote it: it has had nearly all of the log
+    crate::story::await_member_at(&bench.etcd, "m3", bench.etcd.put_many("m1", "more", 200));
+    bench.etcd.kill9("m3");
+    let down = by_id("etcd.member_promote", added.get("id").unwrap()).unwrap_err();
+    assert!(down.message.contains("m3 does not answer"), "{down}");
+    bench.act("host.service.start", "m3", &[]);
     assert_eq!(again("etcd.member_promote", added.get("id").unwrap()), (true, false));
     assert_eq!(bench.look().voters.unwrap().voters().count(), 3);
 }
