@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::{
-    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually, eventually_some,
+    },
     losses::assert_losses_are_true,
     members,
     story::{
         CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_reason,
-        await_run, await_seen, cli, cluster, identities, runs,
+        await_run, await_seen, cli, cluster, identities, runs, step,
     },
     users::{PASSWORD, with_password},
 };
@@ -29,6 +31,50 @@ fn a_cluster_behind_passwords_is_rebuilt_over_ssh_with_its_users() {
 fn a_cluster_of_five_is_rebuilt_over_ssh_with_tls_and_its_users() {
     let test = "power::a_cluster_of_five_is_rebuilt_over_ssh_with_tls_and_its_users";
     rebuilt_with_users(test, 5, true);
+}
+
+/// quorate was restarted and holds no token, so the survivor is stopped for its copy. Only its answers keep the other
+/// two, whom systemd starts each second, from forming an empty cluster.
+/// Rows: E2, E7, E16.
+#[test]
+fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_copied() {
+    let test = "power::members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_copied";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 100);
+        etcd.demand_users(PASSWORD, "client");
+        let mut quorate = with_password(automatic(&etcd).on_machines(&etcd, &machines)).start();
+        await_seen(&quorate, revision);
+        for member in ["m2", "m3"] {
+            etcd.stop(member);
+            etcd.wipe(member);
+        }
+        let always = "[Unit]\nStartLimitIntervalSec=0\n[Service]\nRestart=always\nRestartSec=1\n";
+        for n in [2, 3] {
+            machines.shell().write_file(
+                n,
+                "/etc/systemd/system/etcd.service.d/always.conf",
+                always,
+            );
+            machines.shell().run(n, "systemctl daemon-reload && systemctl start --no-block etcd");
+        }
+        etcd.wait_leaderless("m1");
+        quorate.kill9();
+        quorate.start();
+        alert(&quorate);
+        let ended = eventually_some(REPAIR, "the run ends", || {
+            let run = runs(&quorate).pop()?;
+            if run["state"] == "awaiting_approval" {
+                quorate.cli(&["approve", run["id"].as_str()?, "--reason", "go on"]);
+            }
+            run["outcome"].is_string().then_some(run)
+        });
+        assert_eq!(ended["state"], "succeeded", "{ended:#}");
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "denied[m1].denied_blank.each[m2].blank_stop"), "done");
+        assert_rebuilt(&etcd, &quorate, 100);
+    });
 }
 
 /// Most members lose their disks.

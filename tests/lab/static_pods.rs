@@ -132,7 +132,7 @@ fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
         }
         alert(&quorate);
         let run = await_run(&quorate, &["succeeded"]);
-        assert_eq!(step(&run, "blank[m2].blank_stop"), "done");
+        assert_eq!(step(&run, "blank.each[m2].blank_stop"), "done");
         assert_eq!(step(&run, "save[m1].quiet_copy"), "done");
         assert_rebuilt(&etcd, &quorate, 100);
         assert_eq!(files(shell), manifests);

@@ -264,6 +264,7 @@ impl Walk<'_> {
                         self.steps(inner, &path.iteration(item.clone()), depth + 1);
                     }
                 }
+                StepKind::Call { .. } if self.out[place].state == "skipped" => {}
                 StepKind::Call { steps: inner, .. } => self.steps(inner, &path, depth + 1),
                 StepKind::Action(_)
                 | StepKind::Wait { .. }

@@ -1,0 +1,36 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
+# A member without data that its service starts again and again gives up each time only because another one answers for
+# it. While that one is stopped, two of them form an empty cluster under the old ids, which asks nobody for a password.
+# Called before a survivor is stopped and the others are not fenced yet.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: etcd-stop-blank-members
+  description: Stop the voters that have no data and are started again and again.
+spec:
+  destroys: nothing
+  timeout: 10m
+  steps:
+    - name: each
+      foreach:
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data != "present"
+            && !etcd.members[m].serving && hosts[hosts.of_member(m)].reachable)
+        as: m
+        do:
+          - name: tries
+            host.service.look: {member: "${m}"}
+          - name: between_tries
+            when: 'steps.tries.output.running && !steps.tries.output.hangs'
+            wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 1s}
+          - name: blank_stop
+            when: 'etcd.members[m].quiet && steps.tries.output.running && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+            undo:
+              - host.service.start: {member: "${m}"}
+                when: 'etcd.members[m].data == "present"'
+          - name: blank_stopped
+            when: 'has(steps.blank_stop.output)'
+            record:
+              note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and stays so until it joins, also where this run is taken back."
