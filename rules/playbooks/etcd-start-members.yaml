@@ -16,6 +16,35 @@ spec:
     all: {type: bool, default: false}     # whether each that is started has to follow the leader, not only most of them
   timeout: 10m
   steps:
+    # Without a leader the next election decides what the cluster holds. A voter that has forgotten would elect one that lags,
+    # and stores that were restored on some hosts only would differ for ever. Whoever runs so has to go; whoever is down
+    # may be given up.
+    - name: remember
+      foreach:
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].replaced) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+            && !(has(etcd.members[m].permanence) && etcd.members[m].data == "present"))
+        as: m
+        do:
+          - name: remembers
+            expect:
+              that: '!has(etcd.members[m].replaced)'
+              message: >-
+                Nobody was started, because of ${m}: ${etcd.members[m].replaced}. If people are restoring the cluster, they start it
+                when all hosts are done. Else stop ${m} and move its data away; then start the others by hand, or
+                `quorate run etcd-start-members --cluster ${cluster.name}`.
+    # Not all that was forgotten shows, as on a machine that was rolled back. But while nobody has forgotten, those who
+    # lack something that was acknowledged are fewer than a quorum; see `outvoted`.
+    - name: logs
+      when: 'has(etcd.committed) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])'
+      on_error: continue
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: log
+            etcd.log: {member: "${m}"}
     - name: start
       on_error: continue
       foreach:
@@ -28,6 +57,30 @@ spec:
         as: m
         mode: {parallel: 9}
         do:
+          - name: own_data
+            expect:
+              that: '!has(etcd.members[m].replaced)'
+              message: "${m} is not started: ${etcd.members[m].replaced}. Ask who put it there; without it, ${m} is replaced."
+          # One that has everything is always started. Of the others count those who may run and those who are started now;
+          # one whose log cannot be read gives way to those whose log can.
+          - name: outvoted
+            when: >-
+              has(steps.logs.output) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+              && !(m in steps.logs.output && steps.logs.output[m].log.index >= etcd.committed.index
+                && steps.logs.output[m].log.term >= etcd.committed.term)
+            expect:
+              that: >-
+                etcd.voters.filter(v, !(v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
+                    && steps.logs.output[v].log.term >= etcd.committed.term)
+                  && !(has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
+                  && (etcd.members[v].may_run || (!has(etcd.members[v].permanence)
+                    && (v in steps.logs.output || (v in steps.logs.failed && m in steps.logs.failed))))
+                ).size() < quorum(size(etcd.voters))
+              message: >-
+                ${m} is not started: it is not seen to have all that was acknowledged (revision ${etcd.committed.revision}),
+                nor are so many others that these could elect one of their own, and the rest would be lost. A member
+                may have been emptied or rolled back. Start ${m} by hand only once a member that has it all runs, and no
+                other that lacks it does.
           - name: unit
             host.service.look: {member: "${m}"}
           - name: not_masked         # that is somebody's decision, and theirs to take back
@@ -58,7 +111,7 @@ spec:
         message: No member is known to be down with its data in place, so there is nobody to start.
     - name: any_started
       expect:
-        that: 'size(steps.start.output) > 0'
+        that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
           No member could be started: the steps above say why. Put that right and start them by hand.
     - name: quorum                   # or the proof that those who can come back are too few for one

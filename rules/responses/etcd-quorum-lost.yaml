@@ -47,7 +47,8 @@ spec:
   ladder:
     # Processes that ended, with their data still there, are started again. `mode: auto`: also in a cluster
     # that proposes, since it destroys nothing; leave `mode` out to be asked before that, too. Not beside
-    # a member that answers from an emptied directory: what it took from clients would be overwritten.
+    # a member that answers from an emptied directory: what it took from clients would be overwritten. Nor is an only voter
+    # started beside others that serve: people may have stopped it to go back to those.
     - playbook: etcd-start-members
       mode: auto
       when: >-
@@ -56,6 +57,7 @@ spec:
           && has(etcd.members[m].data) && etcd.members[m].data == "present"
           && !has(etcd.members[m].permanence))
         && !etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)
+        && !(etcd.verdict == "single" && etcd.members.exists(m, !(m in etcd.voters) && !etcd.members[m].learner && etcd.members[m].serving))
     - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"] && etcd.verdict != "single"'}
     - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single"'}
   approval: {role: approver, timeout: 15m}

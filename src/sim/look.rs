@@ -100,7 +100,7 @@ fn voter_set(world: &World, began: Time) -> Option<VoterSet> {
     let revision = world.machines.get(&from)?.data.as_ref()?.revision;
     let index = u64::try_from(revision).unwrap_or(0) + 7;
     let members = Arc::new(listed(world, cluster_id));
-    Some(VoterSet { cluster_id, members, began, revision, index, from })
+    Some(VoterSet { cluster_id, members, began, revision, index, term: 2, from })
 }
 
 fn member(world: &World, name: &MemberName, machine: &Machine, at: Time) -> MemberEvidence {

@@ -27,6 +27,7 @@ mod durable;
 mod failures;
 mod figures;
 mod forced;
+mod forgotten;
 mod gitops;
 mod harness;
 mod healers;

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A member that is silent on its client port makes every look last as long as its limit.
-const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+pub(crate) const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
 
 pub(crate) const PASSWORD: &str = "open-sesame-5c1f";
 

@@ -253,6 +253,9 @@ pub struct VoterSet {
     pub revision: i64,
     /// Raft index at the linearizable read.
     pub index: u64,
+    /// Raft term then; 0 in a row of a quorate that did not keep it.
+    #[serde(default)]
+    pub term: u64,
     /// The member that was read.
     pub from: MemberName,
 }

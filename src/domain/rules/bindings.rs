@@ -135,6 +135,16 @@ pub fn etcd_value(judgement: &Judgement, survivor: Option<&str>, loss: Option<&L
         let kinds = alarms.iter().map(|kind| Value::str(kind.as_str()));
         fields.push(("alarms", Value::list(kinds.collect())));
     }
+    fields.extend(judgement.committed.map(|(revision, index, term)| {
+        (
+            "committed",
+            Value::map([
+                ("revision", Value::Int(revision)),
+                ("index", int(index)),
+                ("term", int(term)),
+            ]),
+        )
+    }));
     fields.extend(survivor.map(|name| ("survivor", Value::str(name))));
     if let Some(loss) = loss {
         let mut bounds = vec![("lower", int(loss.lower))];
@@ -159,6 +169,7 @@ fn member_value(state: &MemberState) -> Value {
         ("held", Value::Bool(state.quiesced)),
         ("earned", Value::Bool(state.earned)),
         ("closed", Value::Bool(state.closed)),
+        ("may_run", Value::Bool(state.may_run)),
     ];
     fields.extend(state.learner.map(|learner| ("learner", Value::Bool(learner))));
     fields.extend(state.started.map(|started| ("started", Value::Bool(started))));
@@ -171,6 +182,7 @@ fn member_value(state: &MemberState) -> Value {
     fields.extend(state.data.map(|data| ("data", Value::str(data.label()))));
     fields.extend(state.unmounted.as_ref().map(|why| ("unmounted", Value::str(why.as_str()))));
     fields.extend(state.taken.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
+    fields.extend(state.replaced.as_ref().map(|why| ("replaced", Value::str(why.as_str()))));
     fields.extend(state.permanence.map(|class| ("permanence", Value::str(class.label()))));
     Value::map(fields)
 }

@@ -125,6 +125,8 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
         ("data", Type::Word(DATA)),
         ("unmounted", Type::Str),
         ("taken", Type::Str),
+        ("replaced", Type::Str),
+        ("may_run", Type::Bool),
         ("closed", Type::Bool),
         ("permanence", Type::Word(PERMANENCE)),
         ("held", Type::Bool),
@@ -135,6 +137,10 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
         ("voters", Type::list(Type::Str)),
         ("members", Type::map(member)),
         ("alarms", Type::list(Type::Str)),
+        (
+            "committed",
+            Type::record([("revision", Type::Int), ("index", Type::Int), ("term", Type::Int)]),
+        ),
         ("survivor", Type::Str),
         (
             "loss",

@@ -327,3 +327,73 @@ async fn the_point_of_no_return_is_not_passed_on_what_the_hosts_showed_before_a_
         assert_eq!(bed.until_rest(900).await.state(), end);
     }
 }
+
+/// Rows: E21, E22.
+#[tokio::test(start_paused = true)]
+async fn a_fenced_host_that_fell_silent_is_not_taken_for_empty_on_anybody_s_word() {
+    for is_attested_anew in [false, true] {
+        let slow = Fault::new(Ask::Act, "etcd.restore", Wrong::Late(Duration::from_mins(1)));
+        let bed = Bed::seen(three().fault(slow), Setup::new(Mode::Propose)).await;
+        bed.stop_majority(3600).await;
+        bed.alert("etcdMembersDown", &[], true).await;
+        bed.approve(&bed.until_asked().await, None).await.unwrap();
+        bed.until(900, "they are fenced", async |bed| {
+            bed.runs().await[0].step("restore").is_some()
+        })
+        .await;
+        bed.patient.set("m3", State::Unreachable);
+        bed.pass(20).await;
+        if is_attested_anew {
+            bed.attest("m3", 3600).await.unwrap();
+        }
+        let run = bed.until_rest(7200).await;
+        assert!(run.past_return.is_none() && run.parked.is_some(), "{}", run.state());
+        assert!(run.unwind.unwrap().failure.message.contains("since m3 was fenced"));
+        // as that says
+        bed.command(Order::Abandon(run.id, said())).await.unwrap();
+        bed.attest("m3", 7200).await.unwrap();
+        let asks_again = async |bed: &Bed| {
+            bed.runs().await.iter().any(|next| next.id != run.id && next.is_asking())
+        };
+        bed.until(3600, "the next one asks", asks_again).await;
+    }
+}
+
+/// Rows: E5, E7.
+#[tokio::test(start_paused = true)]
+async fn an_only_voter_that_was_stopped_beside_an_old_majority_stays_so() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    for member in ["m2", "m3"] {
+        bed.patient.set(member, State::Unreachable);
+    }
+    bed.pass(11).await;
+    for member in ["m2", "m3"] {
+        bed.attest(member, 3600).await.unwrap();
+    }
+    bed.alert("etcdInsufficientMembers", &[], true).await;
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    assert_eq!(bed.until_rest(900).await.state(), "succeeded");
+    bed.pass(60).await;
+    for (member, state) in [("m1", State::Stopped), ("m2", State::Old), ("m3", State::Old)] {
+        bed.patient.set(member, state);
+    }
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.pass(1500).await;
+    bed.show().await;
+    assert!(!bed.patient.runs("m1") && bed.patient.runs("m2") && bed.patient.runs("m3"));
+}
+
+/// Rows: E2.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_lags_is_started_beside_one_that_has_everything_while_the_third_is_off() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.patient.set("m2", State::Stopped);
+    assert!(bed.patient.write(20));
+    bed.pass(30).await;
+    bed.patient.set("m1", State::Stopped);
+    bed.patient.set("m3", State::Unreachable);
+    bed.alert("etcdInsufficientMembers", &[], true).await;
+    let run = bed.until_rest(900).await;
+    assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-start-members", "succeeded"));
+    assert!(run.step("start[m2].outvoted").is_some_and(|step| step.output().is_some()));
+}

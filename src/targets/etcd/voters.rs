@@ -146,6 +146,7 @@ async fn linearized(
         began,
         revision,
         index: status.raft_index,
+        term: status.raft_term,
         from: member.name.clone(),
     })
 }

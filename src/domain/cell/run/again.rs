@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use super::{Draft, Moved, cancel::gives_back};
 use crate::domain::{
-    base::id::RunId,
+    base::id::{MemberName, RunId},
     cell::{effect::Place, variables::missing},
+    inventory::Member,
     rules::{
         action::{Done, ErrorKind, Failure},
         playbook::model::{ActionCall, Step, StepKind},
@@ -57,6 +58,29 @@ impl Draft {
         };
         self.record(id, event);
         None
+    }
+
+    /// A run destroys data only where the host of each member that it has fenced answers: on one that quorate cannot ask
+    /// people may have built a cluster, and no word on its member was about that. `Err`: come again.
+    pub(super) fn may_pass_return(&mut self, run: &Run, at: &At<'_>) -> Result<(), Moved> {
+        if !at.step.irreversible || !gives_back(run) {
+            return Ok(());
+        }
+        let fresh = self.fresh();
+        let Some(look) = self.look_since(run, fresh).ok_or(false)? else { return Ok(()) };
+        let is_unseen = |member: &&Member| {
+            look.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
+        };
+        let fenced = run.quiesced.keys().map(MemberName::as_str);
+        let mut fenced = fenced.filter_map(|name| self.cell.inventory().member(name));
+        let Some(Member { name, host, .. }) = fenced.find(is_unseen) else { return Ok(()) };
+        let why = format!(
+            "{host} does not answer any more since {name} was fenced there, and people may have built a cluster on it. \
+             Bring it back. If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
+             {name}; the next one goes on without it"
+        );
+        self.cancel(run.id, &why);
+        Err(true)
     }
 
     /// Before the first change of a run that was taken up, and before it takes a member down: what it has expected since

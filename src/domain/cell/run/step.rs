@@ -61,7 +61,8 @@ impl Draft {
         }
         match &at.step.kind {
             StepKind::Action(call) => {
-                let may = self.may_go_on(run, at, call);
+                let may =
+                    self.may_go_on(run, at, call).and_then(|()| self.may_pass_return(run, at));
                 let may = may.and_then(|()| self.may_change(run, at, call));
                 match may.and_then(|()| self.may_fence(run, at, call)) {
                     Ok(()) => self.prepare(run, at, call),

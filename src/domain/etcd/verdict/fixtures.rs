@@ -260,6 +260,7 @@ pub(crate) fn voters(names: &[&str], revision: i64) -> VoterSet {
         (MemberName::from(plain), listed)
     };
     VoterSet {
+        term: 2,
         cluster_id: CLUSTER,
         members: Arc::new(names.iter().map(member).collect()),
         began: NOW,

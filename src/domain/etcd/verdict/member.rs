@@ -7,7 +7,9 @@
 use std::collections::BTreeSet;
 
 use super::{
-    MemberState, place,
+    MemberState,
+    memory::Memory,
+    place,
     quiesced::{has_data_back, is_contradicted},
     words::{attested, never_started, unheard},
 };
@@ -18,8 +20,8 @@ use crate::domain::{
     },
     etcd::{
         evidence::{
-            Attestation, Data, DataState, ListedMember, MemberEvidence, Observed, Permanence,
-            Status, VoterSet,
+            Attestation, DataState, ListedMember, MemberEvidence, Observed, Permanence, Status,
+            VoterSet,
         },
         reading::{Answer, Cause, Vantage},
     },
@@ -124,6 +126,8 @@ pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> MemberObs
         data: None,
         unmounted: None,
         taken: None,
+        replaced: None,
+        may_run: false,
         stranded: false,
         closed: false,
         permanence: word.map(|_| Permanence::Attested),
@@ -167,9 +171,9 @@ pub(super) fn see(
     let who = Who { listed, cluster: context.set.map(|set| set.cluster_id) };
 
     let voter = listed.is_some_and(|listed| !listed.learner);
-    let amnesia = (voter && !other_hand && !who.is_other(readings))
-        .then(|| amnesia(name, readings, &context))
-        .flatten();
+    let observed = context.observed.filter(|_| voter && !other_hand && !who.is_other(readings));
+    let memory = observed.map(|row| Memory::of(name, readings, row, context.set, context.is_anew));
+    let amnesia = memory.as_ref().and_then(|it| it.amnesia(revision(readings), answers(readings)));
     let word_counts = amnesia.is_none();
     let (life, mut why) = match (&amnesia, other_hand) {
         (_, true) => (Life::Alive, "this run holds it, yet it runs by another hand".into()),
@@ -215,6 +219,8 @@ pub(super) fn see(
             data,
             unmounted: current.data.unmounted().map(str::to_owned),
             taken: place::taken(readings, listed, context.set, context.observed),
+            replaced: amnesia.or_else(|| memory?.replaced()),
+            may_run: answers(readings) || matches!(readings.process.value(), Some(Some(_))),
             stranded: false,
             closed: place::is_closed(readings),
             permanence: dead.then(|| permanence(data, proves, &context)).flatten(),
@@ -337,39 +343,6 @@ fn own_id(readings: &MemberEvidence) -> Option<EtcdId> {
 fn revision(readings: &MemberEvidence) -> Option<i64> {
     let metrics = || readings.metrics.value().and_then(|metrics| metrics.revision);
     status(readings).map(|status| status.revision).or_else(metrics).filter(|revision| *revision > 0)
-}
-
-/// Whether a voter lives without the memory it voted with (a recreated volume under an old id).
-///
-/// - Its own revision is 1 while the cluster was seen further on: it is empty, whatever it calls
-///   itself.
-/// - It lives on another directory than the one it was last seen healthy on. It is still trusted
-///   if its own revision is at least that of the last linearizable read: then it holds all that
-///   was acknowledged by then, so its directory was moved or copied, not emptied. A lower revision
-///   does not suffice: an emptied member that was written to again has one, too.
-///
-/// Both speak of a member that *runs*. Of a stopped one another directory proves nothing: it may
-/// hold a copy, and only its revision could tell. A mark counts only for the id it was taken with:
-/// a member that was removed and added again rightly stands on a new directory. So does the survivor that a
-/// cluster was built of anew, also where it kept its id.
-fn amnesia(name: &MemberName, readings: &MemberEvidence, context: &Context<'_>) -> Option<String> {
-    let observed = context.observed?;
-    let seen = observed.voters.revision;
-    let revision = revision(readings);
-    if revision == Some(1) && seen > 1 {
-        return Some(format!("its store is empty, the cluster was seen at revision {seen}"));
-    }
-    let runs = matches!(readings.process.value(), Some(Some(_))) || answers(readings);
-    let same_id = observed.voters.members.get(name).map(|listed| listed.id)
-        == context.set.and_then(|set| set.members.get(name)).map(|listed| listed.id);
-    let Data { mark: Some(mark), .. } = readings.data.value()? else { return None };
-    let moved =
-        !context.is_anew && same_id && observed.marks.get(name).is_some_and(|known| known != mark);
-    let caught_up = revision.is_some_and(|revision| revision >= seen && revision > 1);
-    (runs && moved && !caught_up).then(|| {
-        let at = revision.map_or("unknown".into(), |revision| revision.to_string());
-        format!("its data directory was recreated (revision {at}, the cluster was seen at {seen})")
-    })
 }
 
 /// Whether it is proven that a member serves nobody. That it does not answer *us* proves nothing: a

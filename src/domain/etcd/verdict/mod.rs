@@ -21,6 +21,7 @@ use crate::domain::base::{
 #[cfg(test)]
 pub(crate) mod fixtures;
 mod member;
+mod memory;
 mod place;
 mod quiesced;
 mod quorum;
@@ -126,6 +127,12 @@ pub struct MemberState {
     /// Who else serves in its place, where the cluster has no voter there that ever came up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<String>,
+    /// Why the data of a voter is not, or may not be, what it last served with.
+    #[serde(skip)]
+    pub replaced: Option<String>,
+    /// Whether its process is shown, or anything answers in its place, if only the peer port: then it may vote.
+    #[serde(skip)]
+    pub may_run: bool,
     /// Whether nothing listens at its client port and no process of it is shown; that proves no death.
     #[serde(skip)]
     pub closed: bool,
@@ -157,6 +164,8 @@ pub struct Judgement {
     pub voters_current: bool,
     /// Every member of the inventory and of the voter set.
     pub members: SmallMap<MemberName, MemberState>,
+    /// The revision, raft index and raft term of the last linearizable read: a majority of the voters had so much.
+    pub committed: Option<(i64, u64, u64)>,
     /// Why we are blind, if we are.
     pub blind: Option<String>,
     /// The kinds of alarms that stand; `None` where no member answers.

@@ -101,6 +101,7 @@ pub fn judge(
     let leader = leader.and_then(|leader| leader.id);
     let named = |seen: &MemberObservation| leader.is_some() && seen.state.id == leader;
     Judgement {
+        committed: set.map(|set| (set.revision, set.index, set.term)),
         quorum,
         reason,
         leader: seen.iter().find(|(_, seen)| named(seen)).map(|(name, _)| name.clone()),

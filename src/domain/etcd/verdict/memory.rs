@@ -1,0 +1,73 @@
+//! Whether a voter still has the data that it voted with. Raft is safe only while that is so: one that has forgotten gives
+//! its vote to a member that lags, and what the others acknowledged is overwritten.
+
+use crate::domain::{
+    base::id::MemberName,
+    etcd::evidence::{MemberEvidence, Observed, VoterSet},
+};
+
+/// A voter's readings beside what it was last seen healthy with.
+pub(super) struct Memory<'a> {
+    readings: &'a MemberEvidence,
+    /// The revision of the last linearizable read.
+    seen: i64,
+    /// Whether it stands on another directory than then.
+    has_moved: bool,
+}
+
+impl<'a> Memory<'a> {
+    /// `is_anew`: the cluster was built anew since it was observed.
+    pub(super) fn of(
+        name: &MemberName,
+        readings: &'a MemberEvidence,
+        observed: &Observed,
+        set: Option<&VoterSet>,
+        is_anew: bool,
+    ) -> Self {
+        let id = |set: &VoterSet| set.members.get(name).map(|listed| listed.id);
+        let mark = readings.data.value().and_then(|data| data.mark.as_ref());
+        let is_other =
+            observed.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
+        let has_moved = !is_anew && id(&observed.voters) == set.and_then(id) && is_other;
+        Self { readings, seen: observed.voters.revision, has_moved }
+    }
+
+    /// Whether a voter lives without the memory it voted with (a recreated volume under an old id).
+    ///
+    /// - Its own revision is 1 while the cluster was seen further on: it is empty, whatever it calls
+    ///   itself.
+    /// - It lives on another directory than the one it was last seen healthy on. It is still trusted
+    ///   if its own revision is at least that of the last linearizable read: then it holds all that
+    ///   was acknowledged by then, so its directory was moved or copied, not emptied. A lower revision
+    ///   does not suffice: an emptied member that was written to again has one, too.
+    ///
+    /// Both speak of a member that *runs*. Of a stopped one another directory proves nothing: it may
+    /// hold a copy, and only its revision could tell. A mark counts only for the id it was taken with:
+    /// a member that was removed and added again rightly stands on a new directory. So does the survivor that a
+    /// cluster was built of anew, also where it kept its id.
+    pub(super) fn amnesia(&self, revision: Option<i64>, answers: bool) -> Option<String> {
+        let seen = self.seen;
+        if revision == Some(1) && seen > 1 {
+            return Some(format!("its store is empty, the cluster was seen at revision {seen}"));
+        }
+        let runs = matches!(self.readings.process.value(), Some(Some(_))) || answers;
+        let caught_up = revision.is_some_and(|revision| revision >= seen && revision > 1);
+        (runs && self.has_moved && !caught_up)
+            .then(|| self.told("its data directory was recreated", revision))
+    }
+
+    /// Why the data of a voter that does not run may not be what it ran on: it was restored, or made anew. That proves no
+    /// death, and keeps it from being started unseen. A copy that holds all that the cluster was seen with is as good.
+    pub(super) fn replaced(&self) -> Option<String> {
+        let least = self.readings.data.value()?.holds.map(|(least, _)| least);
+        let is_down = matches!(self.readings.process.value(), Some(None));
+        let is_short = least.is_none_or(|least| least < self.seen);
+        (is_down && is_short && self.has_moved)
+            .then(|| self.told("its data is not what it ran on", least))
+    }
+
+    fn told(&self, what: &str, revision: Option<i64>) -> String {
+        let at = revision.map_or("unknown".into(), |revision| revision.to_string());
+        format!("{what} (revision {at}, the cluster was seen at {})", self.seen)
+    }
+}

@@ -1,0 +1,134 @@
+//! Members that are down with their data are not started beside one whose data is not what it voted with.
+
+use std::{fs, path::Path, process::Command, thread};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
+    losses::leader_but,
+    story::{
+        CLUSTER, GRACE, alert, await_member_at, await_revision, await_run, await_seen, cluster,
+        pids, runs, step,
+    },
+    users::PATIENT_GRACE,
+};
+
+/// Nobody is started, and the run says this of `m1`.
+#[track_caller]
+fn assert_refused(etcd: &Etcd, quorate: &Quorate, why: &str) {
+    let running = pids(etcd);
+    alert(quorate);
+    let run = await_run(quorate, &["failed"]);
+    let said = run["failure"]["message"].as_str().unwrap();
+    assert!(said.contains(&format!("Nobody was started, because of m1: {why}")), "{run:#}");
+    assert_eq!(pids(etcd), running);
+}
+
+/// Only the one that has it all is started.
+#[track_caller]
+fn assert_outvoted(etcd: &Etcd, quorate: &Quorate, whole: &str, lacking: [&str; 2]) {
+    alert(quorate);
+    eventually(GENEROUS, "the others are refused", || {
+        let Some(run) = runs(quorate).pop().filter(|_| etcd.pid(whole).is_some()) else {
+            return false;
+        };
+        lacking.iter().all(|name| step(&run, &format!("start[{name}].outvoted")) == "failed")
+    });
+    assert_eq!(lacking.map(|name| etcd.pid(name)), [None, None]);
+}
+
+/// Into the same files and folders, where these are there.
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-rT").arg(from).arg(to).status().unwrap().success());
+}
+
+/// `m2` lags, and only `m3` has the last writes: with the vote of `m1`, `m2` would lead.
+/// Rows: E7, E19.
+#[test]
+fn a_member_that_lags_is_not_started_beside_one_that_runs_on_an_emptied_directory() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate =
+        Setup::of(&etcd, CLUSTER).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m2");
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m2"), "late", 20));
+    etcd.kill9("m3");
+    etcd.destroy("m1");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is seen to be empty", || {
+        cluster(&quorate)["members"][0]["data"] == "empty"
+    });
+    assert_refused(&etcd, &quorate, "its ");
+}
+
+/// As etcd's guide has it, one host after the other; with the old token the ids stay.
+/// Rows: E21, E22.
+#[test]
+fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
+    let etcd = Layout::of(3).start();
+    await_member_at(&etcd, "m1", etcd.put_many("m1", "k", 5));
+    let (m1, old) = (etcd.member("m1"), etcd.dir().join("old.db"));
+    fs::copy(m1.data.join("member/snap/db"), &old).unwrap();
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, etcd.put_many("m1", "late", 20));
+    etcd.names().for_each(|name| etcd.stop(name));
+    let all: Vec<_> =
+        etcd.names().map(|name| format!("{name}={}", etcd.member(name).peer)).collect();
+    let restored = etcd.dir().join("restored");
+    let mut restore = Command::new(&Tools::find().etcdutl);
+    restore.args(["snapshot", "restore", "--skip-hash-check", "--name=m1"]).arg(&old);
+    restore.args(["--initial-cluster", &all.join(","), "--initial-advertise-peer-urls", &m1.peer]);
+    restore.args(["--initial-cluster-token=lab"]).arg("--data-dir").arg(&restored);
+    assert!(restore.output().unwrap().status.success());
+    fs::remove_dir_all(m1.data.join("member")).unwrap();
+    fs::rename(restored.join("member"), m1.data.join("member")).unwrap();
+    assert_refused(&etcd, &quorate, "its data is not what it ran on");
+}
+
+/// Its machine was rolled back to a snapshot: the directory is the same one.
+/// Rows: E7, E19.
+#[test]
+fn members_that_together_lack_what_was_acknowledged_are_not_started() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m2");
+    let (m1, earlier) = (etcd.member("m1").data.join("member"), etcd.dir().join("earlier"));
+    copy(&m1, &earlier);
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m2"), "late", 20));
+    etcd.kill9("m3");
+    etcd.kill9("m1");
+    copy(&earlier, &m1);
+    assert_outvoted(&etcd, &quorate, "m3", ["m1", "m2"]);
+}
+
+/// A leader that was cut off has taken entries that nobody else got: its log is long enough, and of an earlier term.
+/// Rows: E7, E19.
+#[test]
+fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    let old = leader_but(&etcd, "nobody");
+    let others = || etcd.names().filter(|name| *name != old);
+    let [first, second] = [0, 1].map(|nth| others().nth(nth).unwrap());
+    others().for_each(|name| etcd.kill9(name));
+    thread::scope(|scope| {
+        for key in 0..20 {
+            let (etcd, old) = (&etcd, &old);
+            scope.spawn(move || drop(etcd.put(old, &format!("unanswered-{key}"), "v")));
+        }
+    });
+    etcd.kill9(&old);
+    let (own, earlier) = (etcd.member(first).data.join("member"), etcd.dir().join("earlier"));
+    copy(&own, &earlier);
+    others().for_each(|name| etcd.start(name));
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, &old), "late", 1));
+    others().for_each(|name| etcd.kill9(name));
+    copy(&earlier, &own);
+    assert_outvoted(&etcd, &quorate, second, [first, &old]);
+}
