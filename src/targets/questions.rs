@@ -9,8 +9,8 @@ use super::{
     carry::{Act, Before, Probe},
     effect::{self, Deadline},
     etcd::{
-        actions::HashSnapshot, around::LookAround, built::ReadBuilt, capable::ReadTools,
-        claims::AboutClaim, examine::Examine,
+        actions::HashSnapshot, around::LookAround, backups::NewestBackup, built::ReadBuilt,
+        capable::ReadTools, claims::AboutClaim, examine::Examine,
     },
     host::{
         clean::Clean,
@@ -56,6 +56,7 @@ pub async fn answer(
         ReadBuilt,
         ReadTools,
         HashSnapshot,
+        NewestBackup,
         Examine,
         Clean,
         Before,

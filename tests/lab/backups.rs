@@ -7,9 +7,11 @@ use serde_json::{Value, json};
 use crate::{
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually, eventually_some},
     story::{
-        CLUSTER, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
-        await_seen, await_verdict, cli, cluster, identities, output, pids, runs, script, step,
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at,
+        await_revision, await_run, await_seen, await_verdict, cli, cluster, identities, output,
+        pids, runs, script, step,
     },
+    users::PATIENT_GRACE,
 };
 
 const RESTORE: &str = "etcd-restore-backup";
@@ -241,4 +243,36 @@ fn await_gone(quorate: &Quorate, count: usize) {
         let members = view["members"].as_array().unwrap().iter();
         members.filter(|one| one["permanence"].is_string()).count() == count
     });
+}
+
+/// The survivor was down when the last keys were written, and only the backups of the lost members have them.
+/// Rows: E20, E21.
+#[test]
+fn a_backup_that_holds_more_than_the_survivor_is_told_and_outlasts_the_backups_after_the_rebuild() {
+    let etcd = Layout::of(3).start();
+    let setup = automatic(&etcd).set("/clusters/0/etcd/backups/keep", json!(1));
+    let quorate = setup.set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    let revision = etcd.put_many("m1", "k", 10);
+    await_member_at(&etcd, "m3", revision);
+    await_seen(&quorate, revision);
+    etcd.stop("m3");
+    let back_up = |count| {
+        eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-backup", &[])).code == 0);
+        id(await_succeeded(&quorate, count).last().unwrap())
+    };
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    await_revision(&quorate, etcd.put_many("m1", "later", 5));
+    let before = back_up(1);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let asked = cli(&quorate, &["runs", &id(&run)]);
+    assert!(asked.contains(&before) && asked.contains("a backup holds more"), "{asked}");
+    cli(&quorate, &["approve", &id(&run), "--reason", "I will fetch them"]);
+    await_succeeded(&quorate, 2);
+    back_up(3);
+    let last = back_up(4);
+    assert_eq!(kept(&etcd, "m1"), [before, last]);
 }

@@ -36,6 +36,8 @@ pub struct Choice {
     pub kept: Kept,
     /// Whether it is a backup of an earlier cluster, whose revisions say nothing of this one's.
     pub is_earlier: bool,
+    /// Whether a backup holds more: then nothing is decided unasked.
+    pub has_better_backup: bool,
     /// Members whose data could not be chosen, and why.
     pub excluded: BTreeMap<MemberName, String>,
     /// What whoever approves has to know of the choice: who was passed over and why, what is unchecked.
@@ -63,6 +65,7 @@ impl Choice {
             discarded: output.get("discarded").and_then(count),
             kept: Kept { revision: output.get("revision")?.as_int()?, read },
             is_earlier: output.get("behind").is_some(),
+            has_better_backup: output.get("better_backup").is_some(),
             excluded,
             notes: notes.filter_map(|note| note.as_str().map(str::to_owned)).collect(),
         })

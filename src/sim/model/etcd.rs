@@ -117,7 +117,7 @@ pub(super) fn choose_survivor(world: &World, call: &Call) -> Result<Done, Failur
         checked = true;
     }
     let unread = choose::unread(call.args.get("unread"), &all);
-    let found = Found { candidates: &all, unread: &unread, checked };
+    let found = Found { candidates: &all, unread: &unread, checked, better_backup: None };
     Ok(Done { output: choose::output(&found, &world.order, &seen)?, changed: false })
 }
 

@@ -9,6 +9,7 @@ use std::{
     io::Read as _,
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
@@ -17,13 +18,18 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     domain::{
-        base::{id::RunId, time::Time},
+        base::{
+            id::{EtcdId, MemberName, RunId},
+            time::Time,
+        },
         inventory::{Backups, Cluster, Member},
         rules::action::{ErrorKind, Failure},
     },
     targets::host::{
         copy::hex,
-        files::{entries, exists, remove_own, rename, write_atomic},
+        files::{entries, exists, free, looked, remove_own, rename, write_atomic},
+        questions::named,
+        remote::Question,
     },
 };
 
@@ -82,20 +88,57 @@ impl Shelf {
         Ok(notes.filter_map(read).collect())
     }
 
-    /// Removes those beyond the count and the age, but never that of this run; how many went.
-    pub(crate) fn thin(&self, own: RunId, now: Time) -> Result<usize, Failure> {
-        let (mut stay, mut gone) = (1, 0);
-        for note in self.notes()?.iter().filter(|note| note.run != own) {
-            let file = self.file(note.run);
+    /// Removes those beyond the count and the age; whose they were. That of this run stays, and so does the last one before
+    /// each of these rebuilds: it may be the only copy of what that lost.
+    pub(crate) fn thin(
+        &self,
+        own: RunId,
+        rebuilds: &[RunId],
+        now: Time,
+    ) -> Result<Vec<RunId>, Failure> {
+        let (mut stay, mut gone) = (1, Vec::new());
+        for note in self.others(own, rebuilds)? {
             let is_young = self.limits.max_age.is_none_or(|age| now.since(note.at) <= age);
-            if stay < self.limits.keep && is_young && exists(&file)? {
+            if stay < self.limits.keep && is_young && exists(&self.file(note.run))? {
                 stay += 1;
-                continue;
+            } else {
+                gone.extend(self.remove(note.run)?);
             }
-            gone += usize::from(remove_own(&file)?);
-            remove_own(&file.with_extension("json"))?;
         }
         Ok(gone)
+    }
+
+    /// Removes the oldest ones until so many bytes are free, as a repair needs them; whose they were. The same stay.
+    pub(crate) fn make_room(
+        &self,
+        own: RunId,
+        rebuilds: &[RunId],
+        bytes: u64,
+    ) -> Result<Vec<RunId>, Failure> {
+        let (mut notes, mut gone) = (self.others(own, rebuilds)?, Vec::new());
+        while free(&self.dir)? < bytes
+            && let Some(note) = notes.pop()
+        {
+            gone.extend(self.remove(note.run)?);
+        }
+        Ok(gone)
+    }
+
+    /// The notes of those that may go, the newest first.
+    fn others(&self, own: RunId, rebuilds: &[RunId]) -> Result<Vec<Note>, Failure> {
+        let mut notes = self.notes()?;
+        let there = || notes.iter().map(|note| note.run).filter(|run| self.file(*run).exists());
+        let before = rebuilds.iter().filter_map(|rebuild| there().find(|run| run < rebuild));
+        let spared: Vec<RunId> = before.chain([own]).collect();
+        notes.retain(|note| !spared.contains(&note.run));
+        Ok(notes)
+    }
+
+    /// The run, where its snapshot was there.
+    fn remove(&self, run: RunId) -> Result<Option<RunId>, Failure> {
+        let was_there = remove_own(&self.file(run))?;
+        remove_own(&self.file(run).with_extension("json"))?;
+        Ok(was_there.then_some(run))
     }
 
     /// Whether a backup is what it was when it was kept.
@@ -114,10 +157,35 @@ impl Shelf {
     }
 }
 
+/// The note of a member's newest backup of this cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct NewestBackup {
+    pub(crate) member: MemberName,
+    pub(crate) cluster_id: EtcdId,
+}
+
+impl Question for NewestBackup {
+    const NAME: &'static str = "backup";
+    type Answer = Option<Note>;
+
+    fn members(&self) -> Vec<MemberName> {
+        vec![self.member.clone()]
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Option<Note>, Failure> {
+        let kept = Shelf::of(cluster, named(cluster, &self.member)?);
+        let (dir, id) = (kept.dir.clone(), self.cluster_id.to_string());
+        looked(&dir, limit, move |_| {
+            let is_ours =
+                |note: &Note| note.snapshot["cluster_id"] == id && kept.file(note.run).exists();
+            Ok(kept.notes()?.into_iter().find(is_ours))
+        })
+        .await
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::targets::testing::{mk_cluster, no_tools};
 
@@ -133,7 +201,8 @@ mod tests {
             let (from, at) = (dir.path().join("snapshot"), Time(hour * 3_600_000));
             fs::write(&from, "keys").unwrap();
             shelf.put(&from, &Note { run: run(number), at, snapshot: Json::Null }).unwrap();
-            shelf.thin(run(number), at).unwrap();
+            let rebuilds = if (20..30).contains(&number) { vec![run(19)] } else { Vec::new() };
+            shelf.thin(run(number), &rebuilds, at).unwrap();
             shelf.notes().unwrap().iter().map(|note| note.run.0.as_u128()).collect::<Vec<_>>()
         };
         keep(11, 1);
@@ -144,6 +213,11 @@ mod tests {
         assert_eq!(keep(15, 14), [15, 14]);
         assert_eq!(keep(16, 99), [16]);
         assert_eq!(keep(1, 0), [16, 1], "the clock was put back");
+        assert_eq!(keep(20, 200), [20, 16], "a loss is open");
+        assert_eq!(keep(30, 201), [30, 20]);
+        assert_eq!(shelf.make_room(run(30), &[], 1).unwrap(), []);
+        assert_eq!(shelf.make_room(run(30), &[run(25)], u64::MAX).unwrap(), []);
+        assert_eq!(shelf.make_room(run(30), &[], u64::MAX).unwrap(), [run(20)]);
         assert!(shelf.dir.join("by-hand.db").exists());
     }
 }

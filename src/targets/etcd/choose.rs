@@ -232,7 +232,7 @@ pub(crate) fn one_history(
 
 /// The best standing candidate: the revision, then the index among those read the same way.
 /// Equal ones hold the same; then one that serves is preferred, then the inventory's order.
-fn best(candidates: &[Candidate]) -> Option<&Candidate> {
+pub(crate) fn best(candidates: &[Candidate]) -> Option<&Candidate> {
     let mut best: Option<&Candidate> = None;
     for one in standing(candidates) {
         let better = best.is_none_or(|held| {
@@ -255,6 +255,8 @@ pub(crate) struct Found<'a> {
     pub(crate) unread: &'a [(MemberName, String)],
     /// Whether the standing ones were compared and hold the same.
     pub(crate) checked: bool,
+    /// Where a backup holds more than any of them, in words.
+    pub(crate) better_backup: Option<&'a str>,
 }
 
 impl Found<'_> {
@@ -281,6 +283,7 @@ impl Found<'_> {
                 best.member
             ));
         }
+        notes.extend(self.better_backup.map(str::to_owned));
         let in_company = self.candidates.iter().filter(|one| one.in_company);
         notes.extend(in_company.map(|one| {
             format!(
@@ -332,7 +335,8 @@ pub(crate) fn output(
         ("checked", Value::Bool(found.checked)),
         ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
     ];
-    Ok(Value::map(fields.into_iter().chain(behind)))
+    let backup = found.better_backup.map(|text| ("better_backup", Value::str(text)));
+    Ok(Value::map(fields.into_iter().chain(behind).chain(backup)))
 }
 
 fn shown(one: &Candidate) -> Value {

@@ -2,7 +2,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod around;
-mod backups;
+pub(crate) mod backups;
 pub(crate) mod built;
 pub(crate) mod capable;
 mod channel;

@@ -125,7 +125,10 @@ impl Draft {
         }
         self.guards(run, look, chosen, true)?;
         let decision = self.decision_of(run, look, chosen, false);
-        let Some(reason) = decision.reason else { return Ok(None) };
+        let Some(reason) = decision.reason else {
+            let why = Some("a backup holds more than the survivor".to_owned());
+            return Ok(chosen.filter(|chosen| chosen.has_better_backup).map(|_| Person { why }));
+        };
         let response = self.cell.answered(run).map(|(response, _)| response.name.clone());
         self.notes.extend(response.map(|response| Note::Skipped { response, reason }));
         Ok(Some(Person { why: Some(format!("{reason}: {}", decision.text)) }))

@@ -3,6 +3,7 @@
 use super::Draft;
 use crate::domain::{
     base::id::MemberName,
+    journal::record::FollowUpKind,
     rules::{action::Call, expr::Value, output::Choice, playbook::model::StepKind},
     run::state::Run,
 };
@@ -21,6 +22,16 @@ impl Draft {
             fields.push(("peers", Value::map(peers)));
         }
         call.args.insert("observed".into(), Value::map(fields));
+    }
+
+    /// What the cell knows and a backup needs: the rebuilds after which somebody may still look for what was lost.
+    pub(super) fn add_rebuilds(&self, call: &mut Call) {
+        let state = &self.cell.state;
+        let lost = state.losses.values().filter(|loss| loss.is_open()).map(|loss| loss.run);
+        let watched = state.follow_ups.iter().filter(|one| one.kind != FollowUpKind::Marks);
+        let all = lost.chain(watched.map(|one| one.run)).map(|run| Value::str(run.to_string()));
+        let all: Vec<_> = all.collect();
+        call.args.extend((!all.is_empty()).then(|| ("rebuilds".to_owned(), Value::list(all))));
     }
 
     /// What the cell knows and a start needs, and who asks whether there may be one: whether the member is told to go on alone, and as whom.

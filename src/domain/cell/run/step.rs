@@ -142,6 +142,8 @@ impl Draft {
         let mut call = self.make_call(run, action, args, row);
         if action.traits.chooses {
             self.add_observed(&mut call);
+        } else if action.traits.measures {
+            self.add_rebuilds(&mut call);
         }
         let place = Place::Step(at.path.clone());
         // a later try sees its own traces: the first reading counts

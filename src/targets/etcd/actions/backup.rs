@@ -4,9 +4,12 @@ use std::fs;
 
 use super::{rehearse::tidy, snapshot};
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
-        expr::{Type, Value},
+    domain::{
+        base::id::RunId,
+        rules::{
+            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
+            expr::{Type, Value},
+        },
     },
     targets::{
         action::{Action, Doing, On, arg, member, optional},
@@ -30,13 +33,14 @@ impl Keep {
                 ("path", Type::Str),
                 ("backup_bytes", Type::Int),
                 ("removed", Type::Int),
+                ("removed_runs", Type::list(Type::Str)),
             ]),
             measures: true,
             ..ActionSpec::new(
                 "etcd.keep_backup",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Keeps this run's snapshot as a backup, and removes those beyond etcd.backups.keep and max_age.",
+                "Keeps this run's snapshot as a backup, and removes those beyond etcd.backups.keep and max_age, and the oldest ones that take the room of a repair (1.5 times min_free); not the last one before a rebuild whose loss is open or that is still watched.",
             )
         })
     }
@@ -57,14 +61,32 @@ impl Action for Keep {
             })?;
             let (run, at) = (on.call.run, on.call.started_at);
             let note = Note { run, at, snapshot: snapshot.to_json() };
+            // by half more: the data grows, and without room there is no next backup to make any
+            let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
+            // whoever calls may add those whose loss is open, or that are still watched
+            let rebuilds =
+                on.call.args.get("rebuilds").and_then(Value::as_list).unwrap_or_default();
+            let rebuilds: Vec<_> =
+                rebuilds.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect();
             blocking(move |_| {
                 backups.put(&places.snapshot(), &note)?;
                 tidy(&places)?;
-                let removed = i64::try_from(backups.thin(run, at)?).unwrap_or(i64::MAX);
+                let mut gone = backups.thin(run, &rebuilds, at)?;
+                #[expect(
+                    clippy::cast_precision_loss,
+                    clippy::cast_possible_truncation,
+                    clippy::cast_sign_loss,
+                    reason = "a rough size"
+                )]
+                let needed = (files::size(&places.data_dir)? as f64 * factor) as u64;
+                gone.extend(backups.make_room(run, &rebuilds, needed)?);
+                let removed = i64::try_from(gone.len()).unwrap_or(i64::MAX);
+                let gone = gone.iter().map(|run| Value::str(run.to_string()));
                 let output = Value::map([
                     ("path", Value::str(backups.file(run).to_string_lossy())),
                     ("backup_bytes", bytes),
                     ("removed", Value::Int(removed)),
+                    ("removed_runs", Value::list(gone.collect())),
                 ]);
                 Ok(Done { output, changed: true })
             })

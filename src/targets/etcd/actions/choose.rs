@@ -13,7 +13,9 @@ use std::{
 };
 
 use etcd_client::CompactionOptions;
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
 
 use super::restore;
 use crate::{
@@ -29,6 +31,7 @@ use crate::{
         action::{Action, Doing, ID, On, arg, optional},
         effect,
         etcd::{
+            backups::NewestBackup,
             choose::{self, Candidate, Found, Ground},
             client::{Api, RAFT, Trouble, within},
             scratch::{self, Copy},
@@ -111,6 +114,7 @@ fn output() -> Type {
         ),
         ("checked", Type::Bool),
         ("behind", Type::Int),
+        ("better_backup", Type::Str),
         ("notes", Type::list(Type::Str)),
     ])
 }
@@ -135,8 +139,35 @@ async fn choose(on: On<'_>) -> Result<Done, Failure> {
         }
     }
     let unread = choose::unread(call.args.get("unread"), &all);
-    let found = Found { candidates: &all, unread: &unread, checked };
+    let better_backup = Box::pin(better_backup(cluster, &all)).await;
+    let found = Found {
+        candidates: &all,
+        unread: &unread,
+        checked,
+        better_backup: better_backup.as_deref(),
+    };
     Ok(Done { output: choose::output(&found, &order, &seen)?, changed: false })
+}
+
+/// Where a host that answers keeps a backup that holds more than the best survivor, in words.
+async fn better_backup(cluster: &Cluster, all: &[Candidate]) -> Option<String> {
+    let is_on_hosts = cluster.etcd.stateful_set().is_none();
+    let best = choose::best(all).filter(|best| best.backup_of.is_none() && is_on_hosts)?;
+    let asked = cluster.etcd.members.iter().map(async |member| {
+        let question = NewestBackup { member: member.name.clone(), cluster_id: best.cluster_id };
+        let limit = cluster.probe_timeout;
+        let note =
+            timeout(limit, ask(cluster, &member.host, question, limit)).await.ok()?.ok()??;
+        Some((note.snapshot["revision"].as_i64()?, note.run, &member.host))
+    });
+    let found = join_all(asked).await.into_iter().flatten();
+    let (revision, run, host) = found.max().filter(|(revision, ..)| *revision > best.revision)?;
+    let (name, own, cluster) = (&best.member, best.revision, &cluster.name);
+    Some(format!(
+        "a backup on {host} ({run}) has revision {revision}, and {name} only {own}. To lose less: `quorate pause {cluster}`, \
+         say no, and when this run has ended stop the members that run, `quorate attest {cluster} MEMBER --gone \
+         --despite-data` each that has data, and `quorate run etcd-restore-backup --cluster {cluster} --override paused`"
+    ))
 }
 
 /// The hash of each standing candidate, or who has none and why.

@@ -28,7 +28,7 @@ fn order() -> Vec<MemberName> {
 }
 
 fn of(candidates: &[Candidate]) -> Found<'_> {
-    Found { candidates, unread: &[], checked: true }
+    Found { candidates, unread: &[], checked: true, better_backup: None }
 }
 
 fn chosen(candidates: &[Candidate]) -> String {
@@ -113,7 +113,8 @@ fn who_cannot_be_compared_is_passed_over_but_the_best_one_only_for_its_data() {
 fn whoever_approves_reads_who_is_passed_over_and_what_nobody_checked() {
     let unread = [(MemberName::from("m3"), "it hangs".to_owned())];
     let candidates = [Candidate { in_company: true, ..mk_candidate("m1", 5) }];
-    let found = Found { candidates: &candidates, unread: &unread, checked: false };
+    let found =
+        Found { candidates: &candidates, unread: &unread, checked: false, better_backup: None };
     let output = output(&found, &order(), &Past::default()).unwrap();
     let notes: Vec<&str> = output
         .get("notes")
