@@ -6,20 +6,20 @@ use super::{
     etcd,
     field::{Folder, host_of, url},
     hosts::{self, Ssh},
-    kubernetes, maintenance, schedule, services,
+    kubernetes, listener, maintenance, schedule, services,
     shared::Shared,
 };
 use crate::domain::{
     alert::labels::Matchers,
     base::id::{ClusterName, HostName},
-    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
+    inventory::{Cluster, Credentials, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
     rules::{
         codes,
         entry::{labels, loss_budget},
         response::parse::matchers,
         yaml::{
             Node,
-            read::{Fields, Names, Sink, head, word},
+            read::{Fields, Names, Sink, head, text, word},
         },
     },
 };
@@ -152,13 +152,39 @@ fn has_control_target(cluster: &Cluster) -> bool {
 fn endpoint(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Endpoint> {
     let mut fields = Fields::of(node, sink)?;
     let url = fields.need("url", sink).and_then(|node| url(node, false, sink));
-    let auth = fields.get("auth").and_then(|node| Fields::of(node, sink));
+    let auth = fields.get("auth").and_then(|node| credentials(node, folder, sink));
+    let tenant_id = fields.get("tenant_id").and_then(|node| tenant(node, sink));
     fields.finish(sink);
-    let bearer_file = auth.and_then(|mut fields| {
-        fields.unsupported(&["basic"], sink);
-        let file = fields.need("bearer_file", sink).and_then(|node| folder.file(node, sink));
-        fields.finish(sink);
-        file
-    });
-    Some(Endpoint { url: url?, bearer_file })
+    Some(Endpoint { url: url?, auth, tenant_id })
+}
+
+fn credentials(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Credentials> {
+    let (mut fields, errors) = (Fields::of(node, sink)?, sink.errors());
+    let ways = ["bearer_file", "basic"].map(|name| fields.get(name));
+    fields.finish(sink);
+    match ways {
+        [Some(file), None] => folder.file(file, sink).map(Credentials::Bearer),
+        [None, Some(node)] => {
+            listener::basic(node, folder, sink).map(|(user, file)| Credentials::Basic(user, file))
+        }
+        _ if sink.errors() > errors => None,
+        _ => {
+            let message = "exactly one of `bearer_file` and `basic` was expected here";
+            sink.add(&codes::MISSING_KEY, &head(sink.text(), &node.span), message);
+            None
+        }
+    }
+}
+
+/// As Cortex and Mimir take them.
+fn tenant(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let got = text(node, sink)?;
+    let is_safe = |it: char| it.is_ascii_alphanumeric() || "!-_.*'()".contains(it);
+    if got.is_empty() || !got.chars().all(is_safe) {
+        let message = format!("{got:?} is not the id of a tenant");
+        let help = "write letters, digits and !-_.*'() only";
+        sink.add_help(&codes::BAD_URL, &node.span, message, help);
+        return None;
+    }
+    Some(got.to_owned())
 }

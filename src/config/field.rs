@@ -104,7 +104,12 @@ pub(super) fn url(node: &Node, bare: bool, sink: &mut Sink<'_>) -> Option<String
         web && plain && port
     });
     if parsed.is_none() {
-        let message = format!("{got:?} is not a URL that can be used here");
+        // not repeated: it may hold a password, and this is logged
+        let message = if got.contains(['@', '?']) {
+            "a URL cannot have a user, a password or a query here".to_owned()
+        } else {
+            format!("{got:?} is not a URL that can be used here")
+        };
         let help = if bare {
             "write scheme, host and port only, as https://10.0.0.1:2379"
         } else {

@@ -51,14 +51,19 @@ fn tls() -> Vec<Key> {
 }
 
 #[rustfmt::skip]
-fn webhook(usual: &Config) -> Vec<Key> {
-    let basic = vec![
+fn basic() -> Key {
+    let keys = vec![
         need("username", Form::TEXT, "The user's name."),
         need("password_file", FILE, "Holds the password."),
     ];
+    one_of("basic", Form::Keys(keys), "A name and a password.")
+}
+
+#[rustfmt::skip]
+fn webhook(usual: &Config) -> Vec<Key> {
     let secrets = Form::Keys(vec![
         one_of("bearer_file", FILE, "Holds a bearer token; two lines while one takes the other's place."),
-        one_of("basic", Form::Keys(basic), "A name and a password."),
+        basic(),
         one_of("hmac", Form::Keys(vec![need("secret_file", FILE, "Holds the secret.")]), "The time and the body, signed as Grafana does."),
     ]);
     vec![

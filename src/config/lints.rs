@@ -59,6 +59,7 @@ pub(super) fn check(
                 for entry in items(root.get("clusters")).iter().chain([root]) {
                     cluster(entry, &mut sink);
                     entry.get("etcd").inspect(|etcd| doors::check_etcd(etcd, folder, &mut sink));
+                    doors::check_endpoints(entry, folder, &mut sink);
                     inventory.inspect(|it| it.check_programs(entry, &mut sink));
                 }
             }

@@ -1,5 +1,7 @@
 //! `tls` and `webhook.auth`: how one comes in.
 
+use std::path::PathBuf;
+
 use super::{
     WebhookAuth,
     field::{Folder, only},
@@ -35,7 +37,9 @@ pub(super) fn auth(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opt
     fields.finish(sink);
     match ways {
         [Some(file), None, None] => folder.file(file, sink).map(WebhookAuth::Bearer),
-        [None, Some(node), None] => basic(node, folder, sink),
+        [None, Some(node), None] => {
+            basic(node, folder, sink).map(|(user, file)| WebhookAuth::Basic(user, file))
+        }
         [None, None, Some(node)] => {
             folder.file(only(node, "secret_file", sink)?, sink).map(WebhookAuth::Hmac)
         }
@@ -49,12 +53,17 @@ pub(super) fn auth(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opt
     }
 }
 
-fn basic(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<WebhookAuth> {
+/// A user's name, and the file with the password.
+pub(super) fn basic(
+    node: &Node,
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<(String, PathBuf)> {
     let mut fields = Fields::of(node, sink)?;
     let user = fields.need("username", sink).and_then(|node| text(node, sink));
     let file = fields.need("password_file", sink).and_then(|node| folder.file(node, sink));
     fields.finish(sink);
-    Some(WebhookAuth::Basic(user?.to_owned(), file?))
+    Some((user?.to_owned(), file?))
 }
 
 /// Certificates of clients need both keys, and each is of no use without the other.

@@ -116,8 +116,26 @@ pub enum Kubernetes {
 pub struct Endpoint {
     /// Base URL, without a trailing slash.
     pub url: String,
-    /// A file that holds a bearer token.
-    pub bearer_file: Option<PathBuf>,
+    /// What quorate shows there.
+    pub auth: Option<Credentials>,
+    /// Whose it is, where one server has many tenants: the header `X-Scope-OrgID`.
+    pub tenant_id: Option<String>,
+}
+
+impl Endpoint {
+    /// One that asks for nothing.
+    pub fn open(url: impl Into<String>) -> Self {
+        Self { url: url.into(), auth: None, tenant_id: None }
+    }
+}
+
+/// What is shown to an [`Endpoint`]. The files are read at each request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Credentials {
+    /// The token in this file.
+    Bearer(PathBuf),
+    /// This user, with the password in this file.
+    Basic(String, PathBuf),
 }
 
 /// The etcd of a cluster on hosts.

@@ -7,6 +7,7 @@
 use std::{
     error::Error,
     io,
+    path::Path,
     sync::{Mutex, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
@@ -16,7 +17,7 @@ use reqwest::{ClientBuilder, Method, RequestBuilder, Url, redirect};
 use super::papers::{self, Papers};
 use crate::domain::{
     etcd::reading::Cause,
-    inventory::{Endpoint, Tls},
+    inventory::{Credentials, Endpoint, Tls},
     rules::action::{ErrorKind, Failure},
 };
 
@@ -190,19 +191,45 @@ pub(crate) async fn tls_of(files: Option<&Tls>) -> Result<rustls::ClientConfig, 
     config.map_err(|why| Silence::new(Cause::Tls, why))
 }
 
-/// Like [`get`], with the endpoint's bearer token, read now.
+/// Of the old one and the new one, the new one.
+pub(crate) fn last_secret(text: &str) -> &str {
+    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
+    last.unwrap_or_default()
+}
+
+/// What a file of secrets holds now.
+pub(super) async fn secret(file: &Path) -> Result<String, String> {
+    Ok(last_secret(&String::from_utf8_lossy(&papers::read(file).await?)).to_owned())
+}
+
+/// A request with all that the endpoint asks for.
+pub(super) async fn admitted(
+    mut request: RequestBuilder,
+    endpoint: &Endpoint,
+) -> Result<RequestBuilder, String> {
+    if let Some(tenant) = &endpoint.tenant_id {
+        request = request.header("X-Scope-OrgID", tenant);
+    }
+    Ok(match &endpoint.auth {
+        None => request,
+        Some(Credentials::Bearer(file)) => request.bearer_auth(secret(file).await?),
+        // no comment: a password may begin with anything
+        Some(Credentials::Basic(user, file)) => {
+            let text = papers::read(file).await?;
+            request.basic_auth(user, String::from_utf8_lossy(&text).trim().lines().next_back())
+        }
+    })
+}
+
+/// Like [`get`], with all that the endpoint asks for.
 pub(crate) async fn get_api(
     client: &Client,
     endpoint: &Endpoint,
     path: &str,
     query: &[(&str, String)],
 ) -> Result<Vec<u8>, Silence> {
-    let mut request = client.get(&format!("{}{path}", endpoint.url)).query(query);
-    if let Some(file) = &endpoint.bearer_file {
-        let token = papers::read(file).await.map_err(|why| Silence::new(Cause::Auth, why))?;
-        request = request.bearer_auth(String::from_utf8_lossy(&token).trim());
-    }
-    answer(request).await
+    let request = client.get(&format!("{}{path}", endpoint.url)).query(query);
+    answer(admitted(request, endpoint).await.map_err(|why| Silence::new(Cause::Auth, why))?).await
 }
 
 async fn answer(request: RequestBuilder) -> Result<Vec<u8>, Silence> {

@@ -14,7 +14,7 @@ pub(crate) mod effect;
 pub(crate) mod etcd;
 pub(crate) mod expiry;
 mod host;
-mod http;
+pub(crate) mod http;
 mod knock;
 mod kubernetes;
 pub mod notice;

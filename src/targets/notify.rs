@@ -2,18 +2,12 @@
 //!
 //! It sends one notification once, and keeps nothing. A chat's URL is a secret, so no error repeats one.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
-use super::{
-    http::{self, Trust},
-    papers,
-};
+use super::http::{self, Trust, secret};
 use crate::domain::{
     base::{id::ClusterName, time::Time},
     inventory::Endpoint,
@@ -80,16 +74,6 @@ pub enum Channel {
     },
 }
 
-/// Of the old one and the new one, the new one.
-pub(crate) fn last_secret(text: &str) -> &str {
-    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
-    last.unwrap_or_default()
-}
-
-async fn secret(file: &Path) -> Result<String, String> {
-    Ok(last_secret(&String::from_utf8_lossy(&papers::read(file).await?)).to_owned())
-}
-
 impl Channel {
     /// Its key in the configuration.
     pub fn label(&self) -> &'static str {
@@ -107,12 +91,12 @@ impl Channel {
 
     /// Tells that it stands, or that it is over.
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
-        let (url, token, body) = match self {
+        let (url, endpoint, body) = match self {
             Self::Alertmanager => {
-                let Some(Endpoint { url, bearer_file }) = &told.alertmanager else {
+                let Some(at) = &told.alertmanager else {
                     return if stands { Err(told.has_nowhere_to_go()) } else { Ok(()) };
                 };
-                (format!("{url}/api/v2/alerts"), bearer_file.as_deref(), told.alert(stands, now))
+                (format!("{}/api/v2/alerts", at.url), Some(at), told.alert(stands, now))
             }
             Self::Webhook(_) | Self::PagerDuty { .. } if told.kind == NOTE && !stands => {
                 return Ok(());
@@ -129,8 +113,8 @@ impl Channel {
             Self::Webhook(_) | Self::PagerDuty { .. } => http::outward(&url, LIMIT).await,
         };
         let mut request = client.map_err(|it| it.detail)?.request(Method::POST, url).json(&body);
-        if let Some(file) = token {
-            request = request.bearer_auth(secret(file).await?);
+        if let Some(endpoint) = endpoint {
+            request = http::admitted(request, endpoint).await?;
         }
         match http::answered(request, 0).await.map_err(|it| it.detail)? {
             (200..300, _) => Ok(()),
@@ -191,6 +175,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, BufReader};
 
     use super::*;
+    use crate::domain::inventory::Credentials;
 
     #[tokio::test]
     async fn what_has_no_alertmanager_to_go_to_is_not_taken_for_told() {
@@ -206,6 +191,38 @@ mod tests {
         let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
         assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
         assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_alertmanager_with_tenants_is_told_whose_it_is_and_who_calls() {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let password = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&password, "the old one\n#open sesame\n").unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let alertmanager = Some(Endpoint {
+            url: format!("http://{}/alertmanager", listener.local_addr().unwrap()),
+            auth: Some(Credentials::Basic("ann".into(), password.path().into())),
+            tenant_id: Some("team-a".into()),
+        });
+        let (key, text, command) = ("k".into(), String::new(), String::new());
+        let (kind, is_critical, cluster) = ("ask", true, "c1".into());
+        let told = Notification { key, kind, is_critical, cluster, alertmanager, text, command };
+        let listening = async {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            let mut head = Vec::new();
+            while let Some(line) = lines.next_line().await.unwrap().filter(|it| !it.is_empty()) {
+                head.push(line);
+            }
+            head
+        };
+        let (_, head) = tokio::join!(Channel::Alertmanager.send(&told, true, Time(0)), listening);
+        for line in [
+            "POST /alertmanager/api/v2/alerts HTTP/1.1",
+            "x-scope-orgid: team-a",
+            "authorization: Basic YW5uOiNvcGVuIHNlc2FtZQ==",
+        ] {
+            assert!(head.iter().any(|it| it == line), "no {line} in {head:?}");
+        }
     }
 
     /// It starts itself once more, with the variables: no process may change its own.
@@ -241,7 +258,7 @@ mod tests {
             kind: "ask",
             is_critical: true,
             cluster: "c1".into(),
-            alertmanager: Some(Endpoint { url: "https://127.0.0.4:1".into(), bearer_file: None }),
+            alertmanager: Some(Endpoint::open("https://127.0.0.4:1")),
             text: String::new(),
             command: String::new(),
         };

@@ -198,7 +198,7 @@ mod tests {
             }
         });
         let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], no_tools());
-        let endpoint = Endpoint { url, bearer_file: None };
+        let endpoint = Endpoint::open(url);
         let client = http::client(Trust::Nobody, Duration::from_secs(20)).await.unwrap();
         let up = up(&client, &endpoint, &cluster).await.unwrap();
         assert_eq!(up["m1"], Ok(true));

@@ -212,6 +212,7 @@ fn args() -> Form {
 fn endpoint() -> Vec<Key> {
     vec![
         need("url", URL, "Where its API begins."),
-        key("auth", Form::Keys(vec![need("bearer_file", FILE, "Holds a bearer token.")]), "What quorate shows there."),
+        key("auth", Form::Keys(vec![one_of("bearer_file", FILE, "Holds a bearer token."), super::basic()]), "What quorate shows there."),
+        key("tenant_id", Form::TEXT, "The tenant in Mimir or Cortex; sent as `X-Scope-OrgID`."),
     ]
 }

@@ -24,7 +24,7 @@ use crate::{
         secret::{Secret, is_open_to_all, read_regular},
         tls::{Files, Tls},
     },
-    targets::{notify::last_secret, papers},
+    targets::{http::last_secret, papers},
 };
 
 /// More than any URL or key.
@@ -69,7 +69,9 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
 pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
     let mut read = |section: &str, key: &str| {
         let node = etcd.get(section)?.get(key)?;
-        let path = readable(node, folder, sink)?;
+        let is_secret = matches!(key, "key_file" | "password_file");
+        let path =
+            if is_secret { secret(node, folder, sink) } else { readable(node, folder, sink) }?;
         Some((fs::read(&path).ok()?, path, node))
     };
     let [ca, cert, key] = ["ca_file", "cert_file", "key_file"].map(|key| read("tls", key));
@@ -90,6 +92,20 @@ pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
     }
 }
 
+/// Of what is shown to the Prometheus and the Alertmanager of a cluster's entry.
+pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Sink<'_>) {
+    let auths = ["prometheus", "alertmanager"].map(|key| cluster.get(key)?.get("auth"));
+    for auth in auths.into_iter().flatten() {
+        if let Some(node) =
+            auth.get("bearer_file").or_else(|| auth.get("basic")?.get("password_file"))
+            && let Some(path) = secret(node, folder, sink)
+            && fs::read(&path).is_ok_and(|text| text.trim_ascii().is_empty())
+        {
+            useless(&path, "it is empty", node, sink);
+        }
+    }
+}
+
 fn useless(path: &Path, why: &str, node: &Node, sink: &mut Sink<'_>) {
     sink.add(&codes::UNUSABLE, &node.span, format!("{} is of no use: {why}", path.display()));
 }
@@ -97,11 +113,15 @@ fn useless(path: &Path, why: &str, node: &Node, sink: &mut Sink<'_>) {
 /// [`readable`], of a file that is not for everybody.
 fn secret(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> {
     let path = readable(node, folder, sink)?;
-    if is_open_to_all(&path) {
-        let message = format!("every user of this machine can read {}", path.display());
+    warn_if_open(&path, node, sink);
+    Some(path)
+}
+
+fn warn_if_open(path: &Path, node: &Node, sink: &mut Sink<'_>) {
+    if is_open_to_all(path) {
+        let message = format!("the mode of {} lets every user read it", path.display());
         sink.add_help(&codes::OPEN_SECRET, &node.span, message, "`chmod o-r` it");
     }
-    Some(path)
 }
 
 /// The file that is named there, where it is on this machine and may be read.
@@ -132,6 +152,9 @@ fn tls(nodes: [Option<&Node>; 3], folder: &Path, sink: &mut Sink<'_>) {
     let found = nodes.map(|node| Some((readable(node?, folder, sink)?, node?)));
     if let Some((path, node)) = &found[0] {
         here::lives(path, &Known::default(), "no sender delivers an alert", node, sink);
+    }
+    if let Some((path, node)) = &found[1] {
+        warn_if_open(path, node, sink);
     }
     let [Some(cert), Some(key), client_ca] = found.clone().map(|one| Some(one?.0)) else { return };
     if let Err(error) = Tls::open(Files { cert, key, client_ca })

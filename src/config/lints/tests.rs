@@ -305,6 +305,7 @@ clusters:
         ca_file: ca
         cert_file: cert
         key_file: key
+    alertmanager: {auth: {basic: {username: u, password_file: password}}}
 ";
     let told = || {
         let file = dir.path().join("quorate.yaml").display().to_string();
@@ -318,9 +319,10 @@ clusters:
         write(name, text, 0o600);
     }
     write("cert", &cert, 0o644);
-    write("key", &other.serialize_pem(), 0o600);
-    let all = [(1, "Q422"), (2, "Q422"), (3, "Q408"), (6, "Q421"), (8, "Q421"), (10, "Q421")];
-    assert_eq!(told(), all);
+    write("key", &other.serialize_pem(), 0o644);
+    let own = [(1, "Q422"), (2, "Q422"), (3, "Q408")];
+    let shown = [(6, "Q421"), (8, "Q421"), (10, "Q421"), (10, "Q422"), (11, "Q421")];
+    assert_eq!(told(), [&own[..], &shown].concat());
     fs::remove_file(dir.path().join("store")).unwrap();
     for (name, text) in
         [("a", "own"), ("password", "p"), ("ca", &cert), ("key", &key.serialize_pem())]

@@ -117,7 +117,7 @@ impl Setup {
 }
 
 fn cluster(setup: &Setup) -> Cluster {
-    let endpoint = |url: &str| Endpoint { url: url.into(), bearer_file: None };
+    let endpoint = |url: &str| Endpoint::open(url);
     Cluster {
         alertmanager: setup.alertmanager.then(|| endpoint("http://alertmanager:9093")),
         control_targets: Vec::new(),

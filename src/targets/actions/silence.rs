@@ -20,7 +20,6 @@ use crate::{
     targets::{
         action::{Action, Doing, On, arg, done, optional},
         http::{self, Trust},
-        papers,
     },
 };
 
@@ -194,9 +193,7 @@ async fn ask(
     if let Some(body) = body {
         request = request.json(body);
     }
-    if let Some(file) = &at.bearer_file {
-        request = request.bearer_auth(String::from_utf8_lossy(&papers::read(file).await?).trim());
-    }
+    let request = http::admitted(request, at).await?;
     match http::answered(request, ANSWER_MAX).await.map_err(|it| it.detail)? {
         (200..300, body) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
         (status, _) => Err(format!("it answers {status}")),
@@ -243,8 +240,7 @@ mod tests {
     async fn a_cluster_without_a_match_silences_nothing() {
         let mut cluster = sample::cluster(["m1"]);
         cluster.matches = Matchers::parse("{}").unwrap();
-        cluster.alertmanager =
-            Some(Endpoint { url: "http://127.0.0.1:1".into(), bearer_file: None });
+        cluster.alertmanager = Some(Endpoint::open("http://127.0.0.1:1"));
         let call =
             mk_call("alertmanager.silence", &[("alerts", Value::list(vec![Value::str("Slow")]))]);
         let done = act(&cluster, &call).await.unwrap();

@@ -403,7 +403,7 @@ mod tests {
     #[test]
     fn what_runs_on_the_hosts_of_the_cluster_is_no_control_target() {
         let mut cluster = mk_cluster(std::path::Path::new("/x"), &[1, 2, 3], no_tools());
-        let api = |url: &str| Some(Endpoint { url: url.into(), bearer_file: None });
+        let api = |url: &str| Some(Endpoint::open(url));
         cluster.prometheus = api("http://10.0.0.1:9090");
         cluster.alertmanager = api("http://u:secret@10.0.0.9:9093/base");
         cluster.control_targets = vec!["10.0.0.1:22".into(), "gateway:22".into()];
