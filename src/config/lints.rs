@@ -5,10 +5,11 @@ use std::{collections::BTreeSet, path::Path};
 use crate::{
     domain::rules::{
         Rules,
+        action::Changes,
         bindings::is_never,
         codes,
         diagnostic::Diagnostic,
-        playbook::model::{Playbook, calls},
+        playbook::model::{Playbook, Step, StepKind, calls},
         response::Response,
         yaml::{Node, documents, read::Sink},
     },
@@ -45,6 +46,7 @@ pub(super) fn check(
                 let Some(playbook) = rules.playbooks.get(name) else { continue };
                 params(playbook, spec, &mut sink);
                 silences(playbook, spec, &mut sink);
+                never_armed(playbook, spec, &mut sink);
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
             (Some("Response"), Some(spec)) => {
@@ -71,10 +73,9 @@ pub(super) fn check(
 /// The documents of playbooks of which only an inventory could make us say anything: reading them again would be a
 /// third of a check.
 pub(super) fn plain(rules: &Rules) -> BTreeSet<&str> {
-    let plain = rules
-        .playbooks
-        .values()
-        .filter(|playbook| unused(playbook).is_empty() && !may_silence(playbook));
+    let plain = rules.playbooks.values().filter(|playbook| {
+        unused(playbook).is_empty() && !may_silence(playbook) && unarmed(&playbook.steps).is_empty()
+    });
     plain.map(|playbook| &*playbook.outline.document).collect()
 }
 
@@ -111,17 +112,53 @@ fn may_silence(playbook: &Playbook) -> bool {
     calls(&playbook.steps).iter().any(|call| call.traits.is_incidental)
 }
 
-/// One finalizer ends all silences of a run, at whatever step it stands.
-fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
-    if !may_silence(playbook) {
-        return;
-    }
+/// All steps that are written there, also inside loops.
+fn steps(spec: &Node) -> Vec<&Node> {
     let (mut steps, mut left) = (Vec::new(), vec![spec.get("steps")]);
     while let Some(list) = left.pop() {
         steps.extend(items(list));
         left.extend(items(list).iter().filter_map(|step| Some(step.get("foreach")?.get("do"))));
     }
-    let catalogue = catalogue();
+    steps
+}
+
+/// The steps that have `undo` or `finally`, and change nothing.
+fn unarmed(steps: &[Step]) -> Vec<&str> {
+    let mut found = Vec::new();
+    for step in steps {
+        if let StepKind::Foreach { steps, .. } = &step.kind {
+            found.extend(unarmed(steps));
+        } else if let StepKind::Action(call) = &step.kind
+            && call.traits.changes == Changes::Nothing
+            && !(step.undo.is_empty() && step.finally.is_empty())
+        {
+            found.push(step.name.as_str());
+        }
+    }
+    found
+}
+
+fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    let unarmed = unarmed(&playbook.steps);
+    let is_one = |step: &&Node| {
+        step.get("name").and_then(Node::as_str).is_some_and(|name| unarmed.contains(&name))
+    };
+    for (key, _) in steps(spec).into_iter().filter(is_one).flat_map(|step| pairs(Some(step))) {
+        if ["undo", "finally"].contains(&key.name.as_str()) {
+            let message = "this does not run after the step has succeeded: it changes nothing";
+            let help =
+                "put it beside the step that makes the change; or say what this one `changes`";
+            sink.add_help(&codes::NEVER_ARMED, &key.span, message, help);
+        }
+    }
+}
+
+/// One finalizer ends all silences of a run, at whatever step it stands.
+fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    if !may_silence(playbook) {
+        return;
+    }
+    let (steps, catalogue) = (steps(spec), catalogue());
     for (key, _) in steps.iter().flat_map(|step| pairs(Some(step))) {
         let row = catalogue.get(key.name.as_str()).filter(|row| row.silences);
         let Some(expire) = row.and_then(|row| row.undo) else { continue };

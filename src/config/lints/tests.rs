@@ -59,7 +59,12 @@ fn a_silence_that_no_finalizer_expires_is_told() {
         format!("{PLAYBOOK}    - name: quiet\n      alertmanager.silence: {{alerts: [Slow]}}\n");
     let folder = tempfile::tempdir().unwrap();
     let expires = format!("{silences}      finally: [{{alertmanager.expire: {{}}}}]\n");
-    for (text, wanted) in [(silences, &[("Q223", 9)][..]), (expires, &[])] {
+    let astray = format!(
+        "{silences}    - name: look\n      etcd.assess: {{}}\n      finally: [{{alertmanager.expire: {{}}}}]\n"
+    );
+    for (text, wanted) in
+        [(silences, &[("Q223", 9)][..]), (expires, &[]), (astray, &[("Q225", 12)])]
+    {
         fs::write(folder.path().join("look.yaml"), text).unwrap();
         let mut checked = check_paths(&[folder.path().into()], folder.path(), &catalogue());
         checked.lint(&[], &catalogue());
@@ -177,7 +182,8 @@ spec:
   params: {at: {type: host, default: h1}}
   steps:
     - {name: a, etcd.log: {member: m1}, when: 'hosts.h1.reachable && hosts[params.at].reachable'}
-    - {name: b, etcd.compare: {members: [m1]}, undo: [{host.run: {host: h1, argv: [/a], changes: nothing}}]}
+    - {name: b, etcd.compare: {members: [m1]}}
+    - {name: e, etcd.claim: {}, undo: [{host.run: {host: h1, argv: [/a], changes: nothing}}]}
     - {name: c, call: {playbook: look, with: {note: m1}}}
     - {name: d, record: {note: 'm1 ${hosts.of_member("m1")} ${cluster.hosts["h1"].zone}'}}
   verify: 'etcd.members["m1"].alive || etcd.members["http://a:1"].alive'

@@ -62,7 +62,7 @@ codes! {
     LOSS_NOT_RECORDED "Q213" Warning "A playbook destroys data but does not choose a survivor or record the loss.";
     NO_MEMBER_PARAM "Q214" Warning "A playbook destroys a member but no parameter names one.";
     CALL_CIRCLE "Q215" Error "Playbooks that call each other in a circle.";
-    DESTROYS_LESS "Q216" Error "A playbook destroys less than one that it calls.";
+    DESTROYS_LESS "Q216" Error "A playbook says that it destroys less than an action or a playbook that it calls.";
     FENCE_WITHOUT_UNDO "Q217" Error "A member is stopped or moved before the point of no return, and nothing takes it back.";
     NO_IRREVERSIBLE "Q218" Error "A playbook destroys data without a point of no return.";
     VERIFY_MISSING "Q219" Error "A playbook destroys something and does not verify its end.";
@@ -70,6 +70,8 @@ codes! {
     NOT_IN_PARALLEL "Q221" Error "A question inside a parallel loop.";
     UNUSED_PARAM "Q222" Warning "A parameter that no step reads.";
     NEVER_EXPIRED "Q223" Warning "A silence that no finalizer expires: it outlasts its run.";
+    NOT_THE_INVERSE "Q224" Warning "The undo of a step that takes a member down does not bring that member back.";
+    NEVER_ARMED "Q225" Warning "`undo` or `finally` beside a step that changes nothing.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";

@@ -42,6 +42,12 @@ pub(crate) fn catalogue() -> Catalogue {
             is_final: true,
             ..base("etcd.remove", Changes::Membership, &[("id", ArgType::Id, true)])
         },
+        ActionSpec { builds: true, ..base("etcd.build", Changes::OwnFiles, &[]) },
+        ActionSpec {
+            fences: true,
+            undo: Some("etcd.add"),
+            ..base("etcd.drop", Changes::Membership, std::slice::from_ref(&member))
+        },
         ActionSpec {
             chooses: true,
             ..base("etcd.choose_survivor", Changes::Nothing, &[("among", ArgType::Any, true)])

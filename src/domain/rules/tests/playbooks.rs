@@ -216,6 +216,20 @@ fn what_is_taken_down_can_be_taken_back() {
     steps(&format!("{ask}{gone}{stop}"), &[]);
     let itself = stop.replace("{name: a,", "{name: a, irreversible: true,");
     steps(&format!("{ask}{itself}"), &[]);
+    let undone_by = |entry: &str| {
+        format!("{ask}    - {{name: a, undo: [{{{entry}}}], etcd.drop: {{member: m1}}}}\n")
+    };
+    steps(&undone_by("etcd.add: {member: m1}"), &[]);
+    for entry in ["etcd.look: {}", "etcd.add: {member: m2}", "etcd.add: {member: m1}, when: false"]
+    {
+        steps(&undone_by(entry), &[("Q224", 9, 17)]);
+    }
+}
+
+#[test]
+fn a_playbook_that_builds_a_cluster_cannot_say_that_it_destroys_nothing() {
+    steps("    - {name: a, etcd.build: {}}\n", &[("Q216", 8, 17)]);
+    steps("    - {name: a, finally: [{etcd.build: {}}], etcd.look: {}}\n", &[("Q216", 8, 28)]);
 }
 
 #[test]

@@ -61,7 +61,7 @@ fn beside() -> Vec<Key> {
         key("retry", Form::Part("retry"), "Further tries of an action that failed."),
         key("register", Form::name(Names::Snake), "A second name for the output of an action, a loop or a call."),
         key("undo", entries(), "What takes an action back where the run fails before its point of no return: the last step first, the entries of one in their order."),
-        key("finally", entries(), "Armed when an action starts; runs when the item of its loop, its call or else the run ends, however that ends."),
+        key("finally", entries(), "Armed when an action starts; runs when the item of its loop, its call or else the run ends, however that ends. Not where the action succeeded and had changed nothing."),
         key("irreversible", Form::Bool, "Whether this action is the point of no return: guards are checked again before it, and nothing is undone after it.").or(false),
         key("on_error", Form::words(&["fail", "continue"]), "Whether the run goes on after a failure; of a loop, after that of an item.").or("fail"),
     ]

@@ -10,11 +10,11 @@ use crate::domain::rules::{
     expr::{Schema, Type, near},
     playbook::{
         arguments,
-        model::{ActionCall, Arg, Entry, OnError, Retry, Step, StepKind},
+        model::{ActionCall, Arg, Destroys, Entry, OnError, Retry, Step, StepKind},
         traits::ActionTraits,
     },
     yaml::{
-        Key, Node,
+        Key, Kind, Node,
         read::{
             Bounds, Fields, Names, Sink, boolean, count, duration, head, list, suggest, text,
             unknown_key, word,
@@ -169,6 +169,7 @@ impl Parser<'_, '_> {
     ) -> Option<Step> {
         let spec = self.catalogue.get(key.name.as_str())?;
         let schema = scope.schema();
+        self.may_build(key, spec);
         let args = arguments::read(value, key, spec, &schema, self.sink);
         let when = beside.when.map(|node| condition(node, &schema, self.sink));
         let timeout = self.timeout(beside.timeout);
@@ -227,6 +228,15 @@ impl Parser<'_, '_> {
             self.sink.add_help(&codes::FENCE_WITHOUT_UNDO, &key.span, message, help);
         }
         let member = value.get("member").and_then(Node::as_str);
+        if let Some((undo, entries)) = beside.undo.filter(|_| fences)
+            && let Some(inverse) = spec.undo.filter(|inverse| !calls(entries, inverse, member))
+            // whoever takes it down there means it to stay so
+            && !self.catalogue.values().any(|row| row.fences && calls(entries, row.name, member))
+        {
+            let message = format!("no entry takes back what {} does", spec.name);
+            let help = format!("add {inverse}, for the same `member`");
+            self.sink.add_help(&codes::NOT_THE_INVERSE, &undo.span, message, help);
+        }
         if let Some(member) = member.filter(|_| fences && !self.laws.approved)
             && !guarded(beside.when, member)
         {
@@ -237,6 +247,16 @@ impl Parser<'_, '_> {
                 "put an `approve` step before it, or `when: 'etcd.members[{variable}].quiet'`"
             );
             self.sink.add_help(&codes::FENCE_BEFORE_APPROVE, &key.span, message, help);
+        }
+    }
+
+    /// The guards of data go by what a playbook says that it destroys.
+    fn may_build(&mut self, key: &Key, spec: &ActionSpec) {
+        if spec.builds && self.destroys != Destroys::Data {
+            let message =
+                format!("{} builds a cluster that lacks what was written since", spec.name);
+            let help = "write `destroys: data` in the spec";
+            self.sink.add_help(&codes::DESTROYS_LESS, &key.span, message, help);
         }
     }
 
@@ -367,6 +387,7 @@ impl Parser<'_, '_> {
         let retries = fields.get("retry");
         let (key, value) = self.kind_key(&mut fields, &[])?;
         let spec = self.catalogue.get(key.name.as_str())?;
+        self.may_build(key, spec);
         let args = arguments::read(value, key, spec, schema, self.sink);
         let when = when.map(|node| condition(node, schema, self.sink));
         let timeout = self.timeout(timeout);
@@ -404,6 +425,19 @@ fn guarded(when: Option<&Node>, member: &str) -> bool {
     }
     let mut before = condition.split("&&").take_while(|part| !part.contains('('));
     before.any(|part| part.trim() == guard)
+}
+
+/// Whether one of these entries may call the action for this member, as it is written.
+fn calls(entries: &Node, action: &str, member: Option<&str>) -> bool {
+    let Kind::Seq(entries) = &entries.kind else { return true }; // that is told where they are read
+    let is_never = |when: &Node| {
+        when.as_str() == Some("false")
+            || super::literal(when).and_then(|it| it.as_bool()) == Some(false)
+    };
+    let mut run = entries.iter().filter(|entry| !entry.get("when").is_some_and(is_never));
+    run.any(|entry| {
+        entry.get(action).is_some_and(|args| args.get("member").and_then(Node::as_str) == member)
+    })
 }
 
 fn action_call(spec: &ActionSpec, args: BTreeMap<String, Arg>) -> ActionCall {
