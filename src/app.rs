@@ -153,6 +153,7 @@ impl App {
                 channels,
             },
             sources: Some(sources),
+            refused_at: None,
             is_changing: false,
         };
         let reloading = tokio::spawn(reloader.run(asked, intake.clone()));

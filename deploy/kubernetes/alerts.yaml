@@ -228,6 +228,19 @@ spec:
               {{ $labels.cluster }}: a fault of quorate's own stopped its work on this cluster alone. Restart quorate: it
               goes on from its journal. `quorate clusters {{ $labels.cluster }}` says why it stopped; please report that.
 
+        - alert: QuorateReloadRefused
+          expr: |
+            group by (cluster, job, instance) (quorate_cluster_verdict) and on (job, instance) quorate_config_last_reload_successful == 0
+            or on (job, instance)
+            quorate_config_last_reload_successful == 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratereloadrefused
+            summary: quorate works by an older configuration than its files have, and would not start again.
+            description: >-
+              No change since is in force: no mode, no maintenance window, no token. `quorate check` says what is wrong.
+
         # Once for each cluster that this quorate watches, so that whoever counts on it is told; without a cluster where it has none.
         - alert: QuorateStoreFails
           expr: |
@@ -254,6 +267,16 @@ spec:
             description: >-
               {{ $labels.cluster }}, {{ $labels.what }}: `quorate doctor {{ $labels.cluster }}` tries everything again now
               and says for each thing that is not well what to do.
+
+        - alert: QuorateSplit
+          expr: quorate_cluster_warnings{about="split"} > 0
+          labels: {severity: critical}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratesplit
+            summary: Members of two etcd clusters have a leader each, and clients may write to both.
+            description: >-
+              {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who leads whom. Stop the members of the
+              one that is not to live, and keep their data.
 
         - alert: QuorateCannotRead
           expr: quorate_cluster_warnings{about=~"unread|refused"} > 0

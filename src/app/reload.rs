@@ -14,6 +14,7 @@ use std::{
 use tokio::{
     sync::{mpsc, watch},
     task::spawn_blocking,
+    time::Instant,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -38,6 +39,9 @@ use crate::{
 /// is half written may be valid, and lack clusters. So it is in force after 5 to 10 s; a look costs a
 /// `stat` of each file.
 const FILES_EVERY: Duration = Duration::from_secs(5);
+
+/// Between two tries of a reload that was refused.
+const AGAIN: Duration = Duration::from_mins(1);
 
 /// Problems that a log and an answer tell one by one; `quorate check` tells all.
 const PROBLEMS_MAX: usize = 20;
@@ -83,6 +87,8 @@ pub(super) struct Reloader {
     pub(super) sources: Option<Sources>,
     /// The files changed at the last look.
     pub(super) is_changing: bool,
+    /// When the last reload was refused, if it was.
+    pub(super) refused_at: Option<Instant>,
 }
 
 /// What was read and may be put in force.
@@ -144,6 +150,9 @@ impl Reloader {
         } else if self.is_changing {
             tracing::info!("the files of the configuration changed");
             drop(self.reload().await);
+        } else if self.refused_at.is_some_and(|at| at.elapsed() >= AGAIN) {
+            // what was in the way may be in a file that is not watched, as a secret is
+            drop(self.reload().await);
         }
     }
 
@@ -166,10 +175,13 @@ impl Reloader {
         // what changes from here on is seen by the next look
         self.is_changed().await;
         self.is_changing = false;
-        match self.take().await {
+        let taken = self.take().await;
+        self.refused_at = taken.is_err().then(Instant::now);
+        match taken {
             Ok(lines) => {
                 let at = self.reach.clock.now();
                 self.reach.metrics.config_loaded(Some(at));
+                self.reach.api.note_refusal(None);
                 for line in &lines {
                     tracing::info!("reload: {line}");
                 }
@@ -178,6 +190,7 @@ impl Reloader {
             }
             Err(Refused { lines, paths }) => {
                 self.reach.metrics.config_loaded(None);
+                self.reach.api.note_refusal(lines.first().cloned());
                 for line in &lines {
                     tracing::error!("reload: {line}");
                 }
@@ -265,7 +278,7 @@ fn read(
     let reloaded = reloaded.map_err(|checked| problems(&checked))?;
     let Reloaded { mut config, rules, changes, warnings } = reloaded;
     let mut lines = config::told(&changes);
-    lines.extend(pin(&mut config, &in_force.config));
+    lines.extend(pin(&mut config, &in_force.config)?);
     let api = api_settings(&config, port).map_err(|error| refused(format!("{error:#}")))?;
     let changed = changes.into_iter().filter_map(|change| match change {
         Change::Cluster(name, Kind::Added | Kind::Changed(_)) => Some(name),
@@ -281,20 +294,20 @@ fn read(
 
 /// Leaves in force what only a restart can change. Who may come in was decided on for the address in
 /// the files: elsewhere the same would let everybody in. Says what else waits.
-fn pin(config: &mut Config, in_force: &Config) -> Option<String> {
+fn pin(config: &mut Config, in_force: &Config) -> Result<Option<String>, Refused> {
     config.store.clone_from(&in_force.store);
     if config.listen == in_force.listen {
-        return None;
+        return Ok(None);
     }
     config.listen = in_force.listen;
     config.tls.clone_from(&in_force.tls);
     config.webhook.auth.clone_from(&in_force.webhook.auth);
-    config.tokens.clone_from(&in_force.tokens);
-    Some(
-        "tls, webhook.auth and api.tokens stay as they are until the restart: they belong to the new \
-          `listen`"
-            .into(),
-    )
+    // nobody is let in anew, and whoever was taken out is out
+    config.tokens.retain(|token| in_force.tokens.contains(token));
+    if config.tokens.is_empty() && !in_force.tokens.is_empty() {
+        return Err(refused("`listen` waits for a restart, and no API token would be left until then: restart quorate".into()));
+    }
+    Ok(Some("tls, webhook.auth and new api.tokens stay as they are until the restart: they belong to the new `listen`".into()))
 }
 
 fn refused(line: String) -> Refused {

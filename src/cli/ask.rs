@@ -16,7 +16,10 @@ use super::{
     out::{Out, clean, complain},
     story,
 };
-use crate::http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView};
+use crate::{
+    domain::incident::reason::Reason,
+    http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView},
+};
 
 /// Between two questions of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
@@ -132,7 +135,7 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
     }
 }
 
-/// Of a cluster: its newest incident that is open, else its last one, else how it stands.
+/// Of a cluster: the open incident that tells most, else its last one, else how it stands.
 fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Failed> {
     let mut id = whole(asker, id)?;
     if Question::parse(&id).is_none() {
@@ -151,10 +154,11 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         let page = asker.get(&["incidents"], &[("cluster", &id), ("limit", "1000")])?;
         let all = || page["items"].as_array().into_iter().flatten();
         let open = all().filter(|one| one["outcome"].is_null());
-        // one that is held back by another tells less than that one
-        let first = open
-            .min_by_key(|one| one["decision"]["reason"] == "inhibited")
-            .or_else(|| all().next());
+        let first = open.min_by_key(|one| {
+            let reason = one["decision"]["reason"].as_str().and_then(Reason::parse);
+            Reason::rank(reason, one["phase"] == "repairing")
+        });
+        let first = first.or_else(|| all().next());
         match first.and_then(|one| one["id"].as_str()) {
             Some(incident) => incident.clone_into(&mut id),
             None => {
@@ -197,6 +201,13 @@ fn list<T: DeserializeOwned>(
     let rest = [("after", &paging.after), ("cluster", &paging.cluster), ("state", &paging.state)];
     query.extend(rest.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     let json = asker.get(&[kind], &query)?;
+    let is_empty = json["items"].as_array().is_some_and(Vec::is_empty);
+    // a name that is mistyped must not read as "nothing has happened there"
+    if let Some(name) =
+        paging.cluster.as_deref().filter(|name| is_empty && !["", "-", "none"].contains(name))
+    {
+        asker.get(&["clusters", name], &[])?;
+    }
     let next = json.get("next").and_then(Json::as_str).map(str::to_owned);
     let is_new = print::<Page<T>>(json, shown, out, |page| {
         if page.items.is_empty() { format!("no {kind}\n") } else { table(&page.items) }

@@ -133,8 +133,16 @@ impl Asker {
             Ok::<_, reqwest::Error>((response.status(), response.text().await?))
         });
         answer.map_err(|error| {
+            let is_there = !error.is_connect() && !error.is_timeout();
             let why = crate::engine::chain(&error.without_url());
-            Failed::Unreachable(format!("{} cannot be reached: {why}\nStart it (`quorate serve`), or give --server or --context.", self.base))
+            let advice = if why.contains("certificate") {
+                "Give --ca-file with the authority of its certificate, and a name that the certificate has."
+            } else if is_there && self.base.scheme() == "http" {
+                "Something listens there: if that has `tls`, write https:// in --server."
+            } else {
+                "Start it (`quorate serve`), or give --server or --context."
+            };
+            Failed::Unreachable(format!("{} cannot be reached: {why}\n{advice}", self.base))
         })
     }
 }

@@ -3,7 +3,10 @@
 use super::out::table;
 use crate::{
     domain::base::time::{Time, format_duration},
-    http::views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
+    http::{
+        HEARTBEAT,
+        views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
+    },
 };
 
 /// What stands for nothing.
@@ -58,8 +61,8 @@ pub(super) fn alerts(items: &[AlertView]) -> String {
         let several = !one.ambiguous.is_empty();
         let cluster = if several { "several".into() } else { or_none(one.cluster.as_ref()) };
         let changed = time(one.changed_at);
-        let heard =
-            if one.responses.is_empty() { "nobody".into() } else { one.responses.join(",") };
+        let unheard = if name == HEARTBEAT { "quorate" } else { "nobody" };
+        let heard = if one.responses.is_empty() { unheard.into() } else { one.responses.join(",") };
         vec![one.fingerprint.clone(), state, cluster, changed, name, heard, rest.join(" ")]
     };
     let rows: Vec<_> = items.iter().map(row).collect();

@@ -119,7 +119,7 @@ pub enum WebhookAuth {
 pub(crate) const BODIES_MAX: u64 = 64 << 20;
 
 /// A token of the API.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// Whose it is; stands in the journal.
     pub name: String,

@@ -60,7 +60,7 @@ impl State {
             if left > 0 {
                 scrape.repair_leftovers.push((name.clone(), left as u64));
             }
-            if let Some((_, found)) = &cell.sight.examination.last {
+            if let Some((_, found)) = cell.findings() {
                 for what in Capability::ALL {
                     let mut tried = found.iter().filter(|one| one.what == what).peekable();
                     if tried.peek().is_some() {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Fires always, and is routed here every five minutes. Another's `Watchdog` may repeat twice a day.
-const HEARTBEAT: &str = "QuorateHeartbeat";
+pub const HEARTBEAT: &str = "QuorateHeartbeat";
 
 /// Names that the log tells of: whoever routes all alerts here has a few hundred.
 const TOLD_MAX: usize = 256;

@@ -26,5 +26,6 @@ pub(super) async fn doctor(
     };
     let found = move |state: &Engine| DoctorView::of(state, &cluster);
     let found = state.look(found).await?;
-    found.map(Json).ok_or_else(|| Refusal::NotFound("the cluster is gone".into()))
+    let found = found.ok_or_else(|| Refusal::NotFound("the cluster is gone".into()))?;
+    Ok(Json(found.beside_refusal(state.refusal())))
 }

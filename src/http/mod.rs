@@ -50,6 +50,7 @@ use axum::{
 };
 
 pub use self::{
+    arrivals::HEARTBEAT,
     bounds::{ANSWER_WITHIN, API_BODY_MAX},
     payload::recorded,
     plans::LOOK_WITHIN,

@@ -1,7 +1,11 @@
 //! `POST /api/v1/plans`: what a playbook would do to a cluster now. Nothing is changed by it, so a
 //! viewer may ask. And `POST /api/v1/runs`, which has it done: for operators, who give a reason.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{Json, extract::State};
 use serde::Deserialize;
@@ -74,7 +78,11 @@ pub(super) async fn run(
         Reason::parse(word)
             .ok_or_else(|| Refusal::Usage(format!("{word:?} is not the name of a guard")))
     };
-    let overrides = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
+    let overrides: Vec<_> = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
+    // the audit log keeps so much of an order: none is padded until the rest falls out
+    if overrides.iter().collect::<BTreeSet<_>>().len() < overrides.len() {
+        return Err(Refusal::Usage("a guard is named twice".into()));
+    }
     let (cluster, playbook) = (ClusterName::from(order.cluster), order.playbook);
     let _place = api.places.take(Class::Plan)?; // a look takes longer than an order
     // the guards judge by what is there now

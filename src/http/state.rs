@@ -70,6 +70,8 @@ pub struct ApiState {
     pub(super) clock: Clock,
     pub(super) settings: RwLock<Arc<Settings>>,
     pub(super) reload: Asking,
+    /// Why the last reload was refused.
+    refusal: Mutex<Option<String>>,
     pub(super) store_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     pub(super) scraped: Arc<Mutex<Scrape>>,
     pub(super) places: Places,
@@ -116,6 +118,7 @@ impl ApiState {
             bodies: Bodies::new(settings.webhook_bodies_max),
             settings: RwLock::new(Arc::new(settings)),
             reload,
+            refusal: Mutex::default(),
             store_bytes,
             scraped,
             places: Places::default(),
@@ -134,6 +137,16 @@ impl ApiState {
     /// When the last heartbeat came, of each cluster that had one since the start.
     pub fn heartbeats(&self) -> BTreeMap<ClusterName, Time> {
         self.arrivals.heartbeats(self.handle.state())
+    }
+
+    /// Why the last reload was refused, if it was.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Notes what a reload came to.
+    pub fn note_refusal(&self, why: Option<String>) {
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
     /// These settings are in force from now on; requests under way end as they began.

@@ -27,12 +27,13 @@ const RUNBOOK: &str =
 pub const NOTE: &str = "note";
 
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 9] = [
+pub const KINDS: [(&str, &str); 10] = [
     ("ask", "A run waits for a yes or a no."),
     ("park", "A run can neither go on nor back until a person has looked."),
     ("loss", "Writes may be missing, and nobody has acknowledged that."),
     ("escalate", "quorate has given an incident up."),
     ("down", "No quorum for five minutes; for 30 beside a rebuild that goes well."),
+    ("split", "Members of two clusters have a leader each, and clients may write to both."),
     ("capability", "Something is missing that a repair needs: `quorate doctor` says what."),
     ("blind", "quorate reaches no control target, and judges nothing."),
     ("deaf", "No heartbeat of a cluster has come for 15 minutes: its alerts may not get here."),

@@ -144,6 +144,10 @@ async fn the_story_of_a_question_tells_what_to_do() {
         app.cli(&["plan", "etcd-rebuild-hosts", "--cluster", "c1", "--set", "max_lag=5"]).await;
     assert_eq!(plan.code, 0, "{}", plan.stderr);
     insta::assert_snapshot!("plan", settled(&plan.stdout));
+    // a later incident, which has nothing to repair, does not hide the question
+    app.alerts(&json!([alert(&json!({"alertname": "etcdNoLeader", "cluster": "c1"}))])).await;
+    app.eventually("/api/v1/incidents", |page| page.to_string().contains("not_confirmed")).await;
+    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&run));
     let deny = app.cli(&["deny", &run[..12], "--reason", "not today"]).await;
     assert_eq!(deny.code, 0, "{}", deny.stderr);
     let path = format!("/api/v1/runs/{run}");

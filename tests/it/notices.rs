@@ -280,3 +280,53 @@ async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_sil
     app.eventually(&why, |why| why["next"].to_string().contains(way)).await;
     app.stop().await;
 }
+
+#[tokio::test]
+async fn a_window_that_begins_during_an_outage_does_not_keep_people_from_being_called() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::from_files().await;
+    fs::write(app.path("chat"), &chat).unwrap();
+    app.edit("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Gone);
+    app.alerts(&json!([quorum_alert()])).await;
+    let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    let asked: jiff::Timestamp = runs["items"][0]["started_at"].as_str().unwrap().parse().unwrap();
+    let at = |minutes: u64| asked + Duration::from_mins(minutes);
+    let window = format!("maintenance: [{{from: '{}', to: '{}'}}]\netcd:\n", at(2), at(600));
+    app.edit("clusters.d/c1.yaml", "etcd:\n", &window);
+    assert_eq!(app.reload().await.code, 200);
+    let (_, text) = told_down(&mut messages).await;
+    assert!(text.contains("--override maintenance"), "{text}");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_lost_quorum_of_which_no_alert_comes_is_told_all_the_same() {
+    let (chat, mut messages) = receiver().await;
+    let app = TestApp::from_files().await;
+    fs::write(app.path("chat"), &chat).unwrap();
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    // that these are silenced is nobody's word about the quorum
+    let listed = ["KubeNodeNotReady", "etcdDatabaseQuotaLowSpace"].map(|name| AlertState {
+        labels: Labels::new([("alertname", name), ("cluster", "c1"), ("node", "n1")]),
+        starts_at: Time(0),
+        silenced: true,
+    });
+    app.patient.set_alerts(Some(listed.into()));
+    app.edit("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    app.edit(
+        "clusters.d/c1.yaml",
+        "etcd:\n",
+        "alertmanager: {url: \"http://127.0.0.1:1\"}\netcd:\n",
+    );
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/alerts", |all| all["items"][0]["silenced"] == true).await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Gone);
+    let (_, text) = told_down(&mut messages).await;
+    assert!(text.contains("no alert about it has come"), "{text}");
+    app.stop().await;
+}

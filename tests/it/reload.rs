@@ -140,10 +140,49 @@ async fn settings_of_the_api_change_and_what_needs_a_restart_stays_and_is_told()
 }
 
 #[tokio::test]
+async fn a_token_that_is_taken_out_is_out_also_while_a_restart_is_waited_for() {
+    let app = TestApp::from_files().await;
+    let leaver = ", {name: b, role: approver, file: b}";
+    for name in ["a", "b"] {
+        fs::write(app.path(name), format!("secret-of-{name}")).unwrap();
+    }
+    let tokens = format!("api: {{tokens: [{{name: a, role: approver, file: a}}{leaver}]}}\nwatch:");
+    app.edit("quorate.yaml", "watch:", &tokens);
+    assert_eq!(app.reload().await.code, 200);
+    app.edit("quorate.yaml", "listen: 127.0.0.1:0", "listen: 127.0.0.1:1");
+    app.edit("quorate.yaml", leaver, "");
+    for (secret, code) in [("secret-of-a", 200), ("secret-of-b", 401)] {
+        let reload = app.request(Method::POST, "/-/reload").bearer_auth(secret);
+        assert_eq!(send(reload).await.code, code);
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn who_may_not_order_may_not_reload() {
     let app = TestApp::from_files().await;
     assert_eq!(send(app.request(Method::POST, "/-/reload")).await.code, 401);
     let page = app.request(Method::POST, "/-/reload").header("origin", "http://elsewhere");
     assert_eq!(send(page.bearer_auth(app.token.clone().unwrap())).await.code, 403);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_reload_that_an_empty_secret_refuses_is_tried_again() {
+    let app = TestApp::from_files().await;
+    fs::write(app.path("secret"), "").unwrap();
+    app.edit("quorate.yaml", "watch:", "webhook: {auth: {bearer_file: secret}}\nwatch:");
+    assert_ne!(app.reload().await.code, 200);
+    fs::write(app.path("secret"), "a-secret-of-those-who-post").unwrap();
+    tokio::time::pause();
+    tokio::time::advance(std::time::Duration::from_secs(61)).await;
+    tokio::time::resume();
+    let taken = async {
+        while !has_metric(&app, "quorate_config_last_reload_successful 1").await {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_mins(1), taken).await.unwrap();
+    assert_eq!(app.cli(&["runs", "--cluster", "c2"]).await.code, 1, "there is no such cluster");
     app.stop().await;
 }

@@ -6,12 +6,14 @@ use std::{
     process::Command,
 };
 
+use serde_json::json;
+
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, eventually},
+    harness::{Alertmanager, Etcd, GENEROUS, Layout, eventually},
     losses::assert_losses_are_true,
     story::{
-        alert, assert_new_cluster, assert_rebuilt, automatic, await_reached, await_run, await_seen,
-        await_verdict, cluster, held_at, identities, pids, runs,
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_reached, await_run,
+        await_seen, await_verdict, cli, cluster, held_at, identities, pids, runs,
     },
 };
 
@@ -94,7 +96,9 @@ fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
     let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m1");
-    let quorate = setup.start();
+    let manager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
+    let quorate =
+        setup.alertmanager(&manager).set("/notify", json!({"alertmanager": true})).start();
     await_seen(&quorate, revision);
     let before = identities(&etcd);
     let old = ["m2", "m3"].map(|name| {
@@ -129,6 +133,11 @@ fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named
     for name in ["m2", "m3"] {
         assert_eq!(pids(&etcd)[name], running[name], "{name} was touched");
     }
+    eventually(GENEROUS, "people are called, and told that before all else", || {
+        manager.alerts().to_string().contains(r#""kind":"split""#)
+            && cli(&quorate, &["why", CLUSTER])
+                .contains("what to do next\n  members of two clusters")
+    });
     assert_losses_are_true(&etcd, &quorate);
 }
 

@@ -66,6 +66,10 @@ fn a_cluster_that_is_taken_out_while_it_is_repaired_is_let_alone_until_it_is_bac
     // the files are looked at too: what was taken over by SIGHUP is no news to that
     let reloads = quorate.log().matches("the configuration was reloaded").count();
     assert_eq!(reloads, 3, "{}", quorate.log());
+    quorate.edit(|config| config["clusters"][0]["mode"] = json!("observes"));
+    quorate.hang_up("the reload is refused");
+    let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+    assert!(told.contains("their reload is refused"), "{told}");
 }
 
 /// No effect began between the parking and the word of the person who let it go on.

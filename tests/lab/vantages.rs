@@ -44,6 +44,8 @@ fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
     await_warning(&quorate, told);
     let labels = [("cluster", CLUSTER), ("about", "vantage")];
     assert_eq!(quorate.metric("quorate_cluster_warnings", &labels), Some(4.0));
+    let doctor = quorate.cli(&["doctor", CLUSTER]);
+    assert!(doctor.code == 1 && doctor.stdout.contains("counts for nothing"), "{}", doctor.stdout);
     for name in ["m2", "m3"] {
         etcd.pause(name);
     }

@@ -221,6 +221,24 @@ tests:
           - labels: 'ALERTS{alertname="QuorateClusterStopped", alertstate="firing", cluster="prod", instance="q", severity="critical"}'
             value: 1
 
+  - name: files that are not in force are told after five minutes, until they are
+    interval: 1m
+    input_series:
+      - {series: 'quorate_config_last_reload_successful{instance="q"}', values: '1 0x9 1x10'}
+      - {series: 'quorate_cluster_verdict{cluster="prod", instance="q", subject="etcd", verdict="healthy"}', values: '1x20'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="QuorateReloadRefused", alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertname="QuorateReloadRefused", alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateReloadRefused", alertstate="firing", cluster="prod", instance="q", severity="warning"}'
+            value: 1
+      - expr: ALERTS{alertname="QuorateReloadRefused", alertstate="firing"}
+        eval_time: 15m
+        exp_samples: []
+
   - name: a journal that takes nothing is told after a minute, until it does
     interval: 30s
     input_series:
@@ -263,7 +281,16 @@ tests:
       - {series: 'quorate_cluster_warnings{cluster="prod", instance="q", about="certificate"}', values: '0x4 1x60'}
       - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="certificate"}', values: '0x64'}
       - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="refused"}', values: '0x4 1x60'}
+      - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="split"}', values: '0x4 1x2 0x58'}
     promql_expr_test:
+      - expr: ALERTS{alertname="QuorateSplit", alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateSplit", alertstate="firing", cluster="test", instance="q", about="split", severity="critical"}'
+            value: 1
+      - expr: ALERTS{alertname="QuorateSplit"}
+        eval_time: 5m
+        exp_samples: []
       - expr: ALERTS{alertname=~"Quorate(Vantage|Force|Cert).*", alertstate="firing"}
         eval_time: 3m
         exp_samples:

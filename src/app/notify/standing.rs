@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     domain::{
+        alert::Alert,
         base::{id::ClusterName, time::Time},
         cell::Cell,
         etcd::capability::Capability,
-        incident::{Incident, reason::Reason},
+        incident::{Incident, ledger::Subject, reason::Reason},
         inventory::Mode,
         rules::{
             playbook::model::{ActionCall, Destroys, StepKind},
@@ -61,6 +62,7 @@ pub(super) fn all(
             of_quorate(cell, silent, state.started_at).into_iter().map(|one| (one, PASSING)),
         );
         all.extend(down(state, cell));
+        all.extend(split(state, cell).map(|one| (one, Duration::ZERO)));
     }
     all
 }
@@ -109,21 +111,25 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
 /// Not where people have said that quorate is to keep out.
 fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
     let judgement = &cell.look().filter(|look| look.judgement.may_be_down())?.judgement;
-    let is_of_etcd = |incident: &&Incident| {
-        cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
+    let is_ours = |incident: &&Incident| match reason(incident) {
+        // a window that was written months ago is nobody's word about an outage that began before it
+        Some(Reason::Maintenance) => !began_in_window(cell),
+        reason => !matches!(reason, Some(Reason::Paused | Reason::Silenced)),
     };
-    let is_ours = |incident: &&Incident| {
-        !matches!(reason(incident), Some(Reason::Paused | Reason::Maintenance | Reason::Silenced))
-    };
-    let incidents = || cell.state.open_incidents().filter(is_of_etcd).filter(is_ours);
+    let incidents =
+        || cell.state.open_incidents().filter(|one| is_about_etcd(cell, one)).filter(is_ours);
     if cell.inventory().mode == Mode::Observe {
         return None;
     }
-    // one that is held back by another tells less than that one
-    let telling = incidents().min_by_key(|one| (reason(one) == Some(Reason::Inhibited), one.id))?;
-    let question = Question::Incident(telling.id);
-    let why = WhyView::new(state, "", &question, &question.about(state));
-    let next = why.and_then(|why| advice::next(&why).into_iter().next());
+    let repaired = cell.state.open_run().and_then(|run| run.incident);
+    let rank = |one: &&Incident| (Reason::rank(reason(one), repaired == Some(one.id)), one.id);
+    let next = if let Some(telling) = incidents().min_by_key(rank) {
+        let question = Question::Incident(telling.id);
+        let why = WhyView::new(state, "", &question, &question.about(state));
+        why.and_then(|why| advice::next(&why).into_iter().next())
+    } else {
+        Some(unreported(cell, state.now())?)
+    };
     let next = next.map(|next| format!(". Next: {next}"));
     let text = format!(
         "etcd is not repaired yet; its verdict is {}: {}{}",
@@ -140,6 +146,56 @@ fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
     // by the cluster, for incidents come, go and are silenced during one outage; by the process, as `of_quorate` says
     let id = format!("{}/{}", cell.name(), state.started_at.0);
     Some((one(cell, "down", &id, text, command), wait))
+}
+
+/// Where quorate sees a lost quorum of which no alert says anything, and nobody has said that it is to keep out.
+fn unreported(cell: &Cell, now: Time) -> Option<String> {
+    let is_lost = cell.look()?.judgement.is_lost() == Some(true);
+    let responses = || cell.setup.rules.responses.values();
+    // those about etcd also listen to what is said of nodes
+    let is_of_etcd = |alert: &Alert| {
+        responses()
+            .all(|it| it.about == About::Etcd || it.signals_of(&alert.labels).next().is_none())
+    };
+    // of something else, as of a store that fills, an alert may have been silenced for days
+    let is_about_this = |subject: &Subject| {
+        let response =
+            cell.response(subject.response.as_str()).filter(|it| it.about == About::Etcd);
+        response.is_some_and(|response| cell.is_confirmed(response, subject, None, now))
+    };
+    let is_silenced = |subject: &Subject| {
+        let alerts = cell.signals.alerts_of(subject);
+        alerts.iter().any(|alert| alert.firing && alert.silenced && is_of_etcd(alert))
+    };
+    let is_kept_out = || {
+        cell.state.pause(now).is_some()
+            || (cell.maintenance(None, now).is_some() && began_in_window(cell))
+            || cell.state.open_incidents().any(|one| is_about_this(&one.subject))
+            || cell.signals.subjects().any(|one| is_silenced(one) && is_about_this(one))
+    };
+    (is_lost && !is_kept_out()).then(|| {
+        format!(
+            "no alert about it has come, and without one nothing is repaired: see Prometheus and the route here, or \
+             `quorate run` etcd-start-members or a rebuild `--cluster {} --reason …`",
+            cell.name()
+        )
+    })
+}
+
+/// At once, and whoever has said to keep out: each write to the wrong one of two clusters will be lost.
+fn split(state: &State, cell: &Cell) -> Option<Notification> {
+    let (name, text) = (cell.name(), cell.split()?.to_owned());
+    let id = format!("{name}/{}", state.started_at.0);
+    Some(one(cell, "split", &id, text, format!("quorate clusters {name}")))
+}
+
+/// Whether the last quorum was seen in a maintenance window.
+fn began_in_window(cell: &Cell) -> bool {
+    cell.sight.observed.as_ref().is_none_or(|row| cell.maintenance(None, row.at).is_some())
+}
+
+fn is_about_etcd(cell: &Cell, incident: &Incident) -> bool {
+    cell.response(incident.subject.response.as_str()).is_some_and(|it| it.about == About::Etcd)
 }
 
 fn reason(incident: &Incident) -> Option<Reason> {
@@ -203,7 +259,10 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
             "ask" => ("ask", "waits for a person's word"),
             _ => return None,
         };
-        let text = format!("{} {what}: {}", incident.subject, standing.text);
+        let text = format!(
+            "{} of {} {what}: {}",
+            incident.subject.response, incident.subject, standing.text
+        );
         Some(one(cell, kind, &id.to_string(), text, format!("quorate why {id}")))
     });
     losses.chain(calls)
@@ -216,7 +275,7 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
 fn of_quorate(cell: &Cell, silent_since: Option<&Time>, started_at: Time) -> Vec<Notification> {
     let name = cell.name().as_str();
     let id = format!("{name}/{}", started_at.0);
-    let found = cell.sight.examination.last.iter().flat_map(|(_, found)| found.iter());
+    let found = cell.findings().into_iter().flat_map(|(_, found)| found);
     let mut lacking: Vec<_> =
         found.filter(|one| !one.ok && one.what != Capability::Alerts).collect();
     lacking.dedup_by_key(|first| first.what);

@@ -23,7 +23,7 @@ use crate::domain::{
     inventory::Mode,
     journal::record::{AttemptRecord, Record},
     rules::{
-        action::ErrorKind,
+        action::{Changes, ErrorKind},
         playbook::model::Destroys,
         response::{About, Response, Rung},
     },
@@ -222,6 +222,10 @@ impl Draft {
         }
         if ended.incident.is_none() {
             // by hand it is an attempt of whoever would have done the same: the next one keeps its distance
+            // one that did not fit, and said so before any change, was none
+            if outcome == Outcome::Undone && !ended.has_changed(Changes::is_of_cluster) {
+                return;
+            }
             let subject = self.cell.aim_of(ended).subject;
             if let Some(attempt) = self.attempt(&subject, run, outcome) {
                 self.write(attempt);

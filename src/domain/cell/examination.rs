@@ -10,7 +10,11 @@ use super::{
 };
 use crate::domain::{
     base::{id::MemberName, time::Time},
-    etcd::{capability::Finding, observation::Observation},
+    etcd::{
+        capability::{Capability, Finding},
+        observation::Observation,
+        warnings::Concern,
+    },
     inventory::Mode,
 };
 
@@ -20,7 +24,8 @@ const EVERY: Duration = Duration::from_hours(1);
 impl Examination {
     /// When the next one is due.
     fn due(&self) -> Time {
-        self.last.as_ref().map_or(Time::default(), |(at, _)| at.after(EVERY))
+        let last = self.last.as_ref().filter(|_| !self.is_of_outage);
+        last.map_or(Time::default(), |(at, _)| at.after(EVERY))
     }
 
     /// Forgets what was found by another entry of the inventory.
@@ -35,6 +40,18 @@ impl Examination {
 }
 
 impl Cell {
+    /// When it was last examined and what was found, with what looks and reloads have shown to be in a repair's way.
+    pub fn findings(&self) -> Option<(Time, Vec<Finding>)> {
+        let (at, found) = self.sight.examination.last.as_ref()?;
+        let bad = |what, text: &str| Finding::new(what, self.name(), Err(text.to_owned()));
+        let warnings = self.sight.warnings.iter();
+        let unfit = warnings.filter(|one| matches!(one.about, Concern::Members | Concern::Vantage));
+        let unfit = unfit.map(|one| bad(Capability::Inventory, &one.text));
+        let deaf = "no response is loaded, so no alert leads to anything: see `rules` in the configuration";
+        let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
+        Some((*at, found.iter().cloned().chain(unfit).chain(deaf).collect()))
+    }
+
     /// The members that take part in the cluster while no run is at work on it: whatever a run left there is left
     /// for good, and nobody is started by taking it away.
     fn at_rest(&self, now: Time) -> Vec<MemberName> {
@@ -63,6 +80,7 @@ impl Draft {
         let is_wanted = !examination.waiting.is_empty() || (is_calm && examination.due() <= now);
         if is_wanted && examination.under_way.is_none() {
             examination.under_way = Some(now);
+            examination.is_of_outage = !is_calm;
             self.effects.push(Effect::Examine(at_rest));
         }
     }

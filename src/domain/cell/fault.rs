@@ -93,7 +93,7 @@ impl Cell {
     }
 
     /// Whether this look, or else the last one, is what a response answers.
-    pub(super) fn is_confirmed(
+    pub fn is_confirmed(
         &self,
         response: &Response,
         subject: &Subject,

@@ -28,6 +28,8 @@ use crate::domain::{
 const FULL_EVERY: Duration = Duration::from_mins(1);
 /// Between two reconciliations with an Alertmanager.
 const RECONCILE_EVERY: Duration = Duration::from_mins(1);
+/// How long before a repair may begin the Alertmanager is asked once more, unless it just was.
+const RECONCILE_AHEAD: Duration = Duration::from_secs(2);
 /// How far back Prometheus is asked for the last revision before an outage.
 const PROMETHEUS_BACK: Duration = Duration::from_hours(1);
 
@@ -77,12 +79,9 @@ impl Draft {
         if self.cell.setup.is_retired {
             return;
         }
-        let now = self.now;
+        let (now, due) = (self.now, self.reconcile_due());
         let sight = &mut self.cell.sight;
-        if self.cell.setup.cluster.alertmanager.is_some()
-            && sight.reconcile_due <= now
-            && !sight.reconciling
-        {
+        if self.cell.setup.cluster.alertmanager.is_some() && due <= now && !sight.reconciling {
             sight.reconciling = true;
             sight.reconcile_due = now.after(RECONCILE_EVERY);
             self.effects.push(Effect::Reconcile);
@@ -156,7 +155,7 @@ impl Draft {
         }
         let sight = &self.cell.sight;
         let (look, reconcile) = (sight.looking.is_none(), !sight.reconciling);
-        let (look_due, reconcile_due) = (sight.look_due, sight.reconcile_due);
+        let (look_due, reconcile_due) = (sight.look_due, self.reconcile_due());
         if look {
             self.wake_at(look_due);
         }
@@ -165,6 +164,16 @@ impl Draft {
         if reconcile && self.cell.setup.cluster.alertmanager.is_some() {
             self.wake_at(reconcile_due);
         }
+    }
+
+    /// Also right before an incident's wait is over: who was paged with us has silenced its alerts by then.
+    fn reconcile_due(&self) -> Time {
+        let due = self.cell.sight.reconcile_due;
+        let ends = self.cell.state.open_incidents().filter_map(|one| one.standing.as_ref()?.until);
+        let ahead = ends.map(|end| end.before(RECONCILE_AHEAD));
+        ahead
+            .filter(|at| at.after(RECONCILE_EVERY) > due.after(RECONCILE_AHEAD))
+            .fold(due, Time::min)
     }
 
     /// A look brought nothing: it is tried again, and meanwhile nothing new is known.

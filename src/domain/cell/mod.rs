@@ -145,6 +145,8 @@ pub struct Examination {
     pub last: Option<(Time, Arc<[Finding]>)>,
     /// Since when one is under way.
     under_way: Option<Time>,
+    /// Whether the last one was made during an incident: what it found may have passed with that.
+    is_of_outage: bool,
     /// Who waits for one that began after this time.
     waiting: Vec<(Ticket, Time)>,
 }

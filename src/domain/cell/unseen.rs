@@ -10,10 +10,17 @@ use crate::domain::{
         evidence::{DataState, Permanence},
         observation::Observation,
         reading::{Answer, Cause},
+        warnings::Concern,
     },
 };
 
 impl Cell {
+    /// Who leads whom, where the last full look saw two clusters with a leader each.
+    pub fn split(&self) -> Option<&str> {
+        let found = self.sight.warnings.iter().find(|warning| warning.about == Concern::Split);
+        found.map(|warning| warning.text.as_str())
+    }
+
     /// Whether a member may run where nobody looks: no host shows or denies its process, so no fence can
     /// be proven, and only a person can know that it is off.
     pub(super) fn may_serve(&self, look: Option<&Observation>, member: &MemberName) -> bool {

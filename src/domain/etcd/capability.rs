@@ -34,11 +34,15 @@ pub enum Capability {
     Alertmanager,
     /// Alerts of the cluster find their way here.
     Alerts,
+    /// The inventory fits the members that etcd lists, and what their hosts show.
+    Inventory,
+    /// The files are in force, and a response is among them.
+    Rules,
 }
 
 impl Capability {
     /// All, in the order in which they are shown.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 16] = [
         Self::Host,
         Self::Clock,
         Self::Service,
@@ -53,6 +57,8 @@ impl Capability {
         Self::Prometheus,
         Self::Alertmanager,
         Self::Alerts,
+        Self::Inventory,
+        Self::Rules,
     ];
 
     /// The word in labels and JSON.
@@ -72,6 +78,8 @@ impl Capability {
             Self::Prometheus => "prometheus",
             Self::Alertmanager => "alertmanager",
             Self::Alerts => "alerts",
+            Self::Inventory => "inventory",
+            Self::Rules => "rules",
         }
     }
 }

@@ -19,6 +19,8 @@ use crate::domain::{
 /// What a warning is about: a closed list, the label of `quorate_cluster_warnings`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Concern {
+    /// Members of two clusters have a leader each.
+    Split,
     /// The cluster cannot be read, so nothing is ever done to it.
     Unread,
     /// A member answers, and does not let us ask.
@@ -39,7 +41,8 @@ pub enum Concern {
 
 impl Concern {
     /// Every concern, in the order of the list.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
+        Self::Split,
         Self::Unread,
         Self::Refused,
         Self::Members,
@@ -53,6 +56,7 @@ impl Concern {
     /// The word in labels and JSON.
     pub fn label(self) -> &'static str {
         match self {
+            Self::Split => "split",
             Self::Unread => "unread",
             Self::Refused => "refused",
             Self::Members => "members",
@@ -90,9 +94,12 @@ pub fn warnings(
 fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
     let is_forming = look.judgement.quorum == Quorum::Forming;
     let never = is_forming.then(|| look.judgement.reason.clone());
-    let lasts = !look.evidence.rivals.is_empty() || (look.evidence.refused && !is_forming);
+    let is_split = !look.evidence.rivals.is_empty();
+    let lasts = is_split || (look.evidence.refused && !is_forming);
     let why = look.evidence.unread.clone().filter(|_| lasts);
-    never.into_iter().chain(why).map(|text| Warning { about: Concern::Unread, text })
+    let about = if is_split { Concern::Split } else { Concern::Unread };
+    let never = never.map(|text| Warning { about: Concern::Unread, text });
+    never.into_iter().chain(why.map(|text| Warning { about, text }))
 }
 
 /// Members that let nobody of us ask, those with the same words together. Where the cluster was never

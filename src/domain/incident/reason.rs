@@ -62,6 +62,18 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// Orders the open incidents of a cluster by what holds each back: the least one tells most about it.
+    pub fn rank(reason: Option<Self>, is_repairing: bool) -> impl Ord {
+        let is = |one| reason == Some(one);
+        (
+            !is_repairing,
+            is(Self::Inhibited),
+            is(Self::NotConfirmed),
+            is(Self::Conflict),
+            is(Self::Grace),
+        )
+    }
+
     /// Every reason, in the order of the contract.
     pub const ALL: [Self; 26] = [
         Self::Observe,

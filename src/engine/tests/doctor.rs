@@ -1,7 +1,7 @@
 //! What a repair needs is tried although nobody asks.
 
 use super::bed::{Bed, Setup, three};
-use crate::domain::{base::time::Time, inventory::Mode};
+use crate::domain::{base::time::Time, cell::order::Order, inventory::Mode};
 
 async fn examined_at(bed: &Bed) -> Time {
     let last = bed.handle.read(|state| state.cell("c1").unwrap().sight.examination.last.clone());
@@ -16,4 +16,28 @@ async fn a_calm_cluster_is_examined_after_the_start_and_once_an_hour() {
         bed.pass(1800).await;
         assert_eq!(examined_at(&bed).await.since(first).as_secs(), hours * 3600);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_is_not_ready_while_no_response_is_loaded() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    let lacks =
+        || bed.handle.state().scrape(0).capability_ok.contains(&("c1".into(), "rules", false));
+    assert!(!lacks());
+    bed.reload_rules(&[]).await;
+    bed.pass(1).await;
+    assert!(lacks());
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_was_found_during_an_outage_is_tried_again_when_that_is_over() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.end_majority().await;
+    bed.pass(20).await;
+    drop(bed.command(Order::Examine("c1".into())).await);
+    let during = examined_at(&bed).await;
+    bed.until_rest(900).await;
+    bed.alert("etcdMembersDown", &[], false).await;
+    bed.pass(1200).await;
+    assert!(examined_at(&bed).await > during);
 }

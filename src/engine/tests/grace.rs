@@ -174,6 +174,19 @@ async fn a_resolved_alert_starts_nothing_and_a_silenced_one_is_context_only() {
     nothing_was_done(&bed).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_silence_from_the_last_seconds_of_the_grace_holds_the_repair_back() {
+    for idle in [30, 50, 70] {
+        let bed = Bed::with(three(), Setup { alertmanager: true, ..Setup::new(Mode::Auto) }).await;
+        bed.pass(idle).await;
+        bed.lose_majority().await;
+        bed.pass(54).await;
+        bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, true)]));
+        bed.pass(300).await;
+        nothing_was_done(&bed).await;
+    }
+}
+
 /// It may be routed to somebody else, or muted by an Alertmanager that does not say so. A delivery
 /// that failed is tried again, so nothing is missed.
 /// Rows: C4.

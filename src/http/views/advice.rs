@@ -85,7 +85,7 @@ fn found(run: &RunView) -> Option<&str> {
 
 /// What a person can do next, most urgent first. Empty: nothing needs anybody.
 pub fn next(view: &WhyView) -> Vec<String> {
-    let mut next = Vec::new();
+    let mut next = Vec::from_iter(view.evidence.as_ref().and_then(|cluster| cluster.split.clone()));
     if view.evidence.as_ref().is_some_and(|cluster| cluster.stopped.is_some()) {
         next.push("restart quorate: this cluster is not worked on until then".into());
     }
@@ -130,8 +130,8 @@ fn of_rebuilt_member(view: &WhyView) -> Option<String> {
     let member = view.evidence.as_ref()?.members.iter().find(|member| member.name == *name)?;
     ["gone", "down"].contains(&member.state.as_str()).then(|| {
         format!(
-            "start {name} on {}, and attest nothing of it: the data that lies there is the rebuilt cluster's, \
-             whatever it is called here",
+            "start {name} on {}, and attest nothing of it: its data is the rebuilt cluster's, even where a reading \
+             above takes it for another cluster's",
             member.host
         )
     })
@@ -177,18 +177,23 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
         "approval" => format!(
             "to be asked now: quorate run {} --cluster {name} --override approval --reason …; to have nothing \
              repaired, and be asked no more: quorate pause {name} --reason …",
-            view.incident.as_ref()?.runs.last().map_or("PLAYBOOK", |run| &run.again)
+            again(view)
         ),
         "budget" => format!(
             "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
              --set node=NODE --reason …",
             decision.text
         ),
+        "silenced" => format!(
+            "nothing is repaired while its alerts are silenced: expire the silence in Alertmanager, or: quorate run \
+             PLAYBOOK --cluster {name} --reason …"
+        ),
         "paused" => format!("end the pause: quorate unpause {name} --reason …"),
         "maintenance" => format!(
-            "wait until {}; or, where it cannot wait: quorate run PLAYBOOK --cluster {name} --override \
+            "wait until {}; or, where it cannot wait: quorate run {} --cluster {name} --override \
              maintenance --reason …",
-            cluster.maintenance_until?
+            cluster.maintenance_until?,
+            again(view)
         ),
         "permanence" => {
             let dead = cluster.members.iter().filter(|member| {
@@ -249,6 +254,12 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
         _ => return None,
     };
     Some(text)
+}
+
+/// What the incident has run last, as `quorate run` takes it.
+fn again(view: &WhyView) -> &str {
+    let last = view.incident.as_ref().and_then(|incident| incident.runs.last());
+    last.map_or("PLAYBOOK", |run| &run.again)
 }
 
 /// What replaces a member that was given up together with its machine.

@@ -93,6 +93,9 @@ pub struct ClusterView {
     /// What is wrong though it changes no verdict, each with what to do.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The one of them that cannot wait: two clusters take writes.
+    #[serde(skip)]
+    pub split: Option<String>,
     /// Control targets that do not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent_controls: Vec<String>,
@@ -259,6 +262,7 @@ impl ClusterView {
             health: Vec::new(),
             attested: Vec::new(),
             findings: Vec::new(),
+            split: cell.split().map(str::to_owned),
             warnings: cell.sight.warnings.iter().map(|warning| warning.text.clone()).collect(),
             silent_controls: Vec::new(),
             free_bytes: BTreeMap::new(),

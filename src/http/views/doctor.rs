@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     domain::{
         base::{id::ClusterName, time::Time},
-        etcd::capability::Finding,
+        etcd::capability::{Capability, Finding},
     },
     engine::state::State,
 };
@@ -37,10 +37,21 @@ pub struct Tried {
 }
 
 impl DoctorView {
+    /// With why the last reload was refused, if it was.
+    pub(in crate::http) fn beside_refusal(mut self, why: Option<String>) -> Self {
+        if let Some(why) = why {
+            let text = format!("the files are not in force, for their reload is refused: {why}");
+            let (what, of) = (Capability::Rules.label().to_owned(), self.cluster.clone());
+            self.findings.push(Tried { what, of, ok: false, text });
+            self.ok = false;
+        }
+        self
+    }
+
     /// The last examination of a cluster; `None` where there was none.
     pub(in crate::http) fn of(state: &State, cluster: &ClusterName) -> Option<Self> {
         let cell = state.cell(cluster.as_str())?;
-        let (at, found) = cell.sight.examination.last.as_ref()?;
+        let (at, found) = cell.findings()?;
         let tried = |found: &Finding| Tried {
             what: found.what.label().to_owned(),
             of: found.of.clone(),
@@ -49,7 +60,7 @@ impl DoctorView {
         };
         Some(Self {
             cluster: cluster.to_string(),
-            at: *at,
+            at,
             ok: found.iter().all(|found| found.ok),
             findings: found.iter().map(tried).collect(),
         })

@@ -180,8 +180,8 @@ fn set_for(cell: &Cell, run: RunId) -> Option<String> {
     let declared = &cell.setup.rules.playbooks.get(&plan.playbook)?.params;
     let set = declared.iter().filter_map(|param| {
         let given = plan.params.get(&param.name).filter(|it| param.default.as_ref() != Some(it))?;
-        let text = given.to_text().unwrap_or_else(|| format!("'{}'", given.to_json()));
-        Some(format!(" --set {}={text}", param.name))
+        let text = given.to_text().unwrap_or_else(|| given.to_json().to_string());
+        Some(format!(" --set {}={}", param.name, shlex::try_quote(&text).ok()?))
     });
     Some(set.collect())
 }

@@ -292,6 +292,17 @@ pub(super) async fn fits(unit: &Unit, limit: Duration) -> Result<String, Failure
         format!("{id} is masked: nobody can start it. `systemctl unmask` it")
     } else if shown.get("UnitFileState") == "disabled" {
         format!("{id} is disabled: no boot starts it. `systemctl enable` it")
+    } else if let Some(key) =
+        ["RefuseManualStart", "RefuseManualStop"].iter().find(|key| shown.get(key) == "yes")
+    {
+        format!("{id} has {key}=yes, so systemd would refuse a repair: take that out")
+    } else if let Some(folder) = left[0].ancestors().skip(1).find(|folder| folder.exists())
+        && let Err(error) = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
+    {
+        format!(
+            "{} cannot be written ({error}), so {id} could not be kept from being started",
+            folder.display()
+        )
     } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
         format!("{id} would be started with --force-new-cluster ({place}): take that out")
     } else {

@@ -30,7 +30,8 @@ const HIERARCHIES: [&str; 3] =
 const ASKED: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,ControlGroup,Job,\
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
-    WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf";
+    WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf,\
+    RefuseManualStart,RefuseManualStop";
 
 /// What lists units or their files. systemd puts those with a backslash in quotes, as the names of instances
 /// often have one.
