@@ -94,6 +94,10 @@ impl Place<'_> {
             let mut words = found.message.split(|c: char| !c.is_alphanumeric() && c != '_');
             words.any(|word| word == *name)
         };
+        let is_at_last = |key: &str| {
+            let before = text[..self.key.span.start].rfind(key);
+            before.is_some_and(|at| lines.position(at).0 == found.line)
+        };
         match found.id {
             // what is missing, at the head of the map that lacks it; a member is told what `etcd` does not give it
             "Q102" if found.message.contains("names none for all") => {
@@ -105,10 +109,9 @@ impl Place<'_> {
             "Q111" | "Q401" => self.names().iter().any(is_named),
             "Q501" => ["cluster", "nodes", "control_planes"].contains(&self.key.name.as_str()),
             // at the name of the playbook that is given too little
-            "Q304" => {
-                let called = text[..self.key.span.start].rfind("playbook:");
-                called.is_some_and(|at| lines.position(at).0 == found.line)
-            }
+            "Q304" => is_at_last("playbook:"),
+            // at the undo that lacks it, or whose step names no member any more
+            "Q224" => is_at_last("undo:") || self.key.name == "member",
             // laws of the whole playbook, at the step or the `destroys` that they are about
             _ => LAWS
                 .iter()

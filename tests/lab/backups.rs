@@ -267,6 +267,7 @@ fn a_backup_that_holds_more_than_the_survivor_is_told_and_outlasts_the_backups_a
     etcd.destroy("m2");
     etcd.start("m3");
     alert(&quorate);
+    eventually(GENEROUS, "a run follows the backup", || runs(&quorate).len() > 1);
     let run = await_run(&quorate, &["awaiting_approval"]);
     let asked = cli(&quorate, &["runs", &id(&run)]);
     assert!(asked.contains(&before) && asked.contains("a backup holds more"), "{asked}");
