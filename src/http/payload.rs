@@ -1,10 +1,11 @@
 //! Webhook bodies: JSON in, alerts and what was wrong with the others out, in one pass.
 //!
 //! Texts are borrowed from the body; labels are copied once, into their final form. Unknown fields
-//! are passed over. A value of an unexpected type spoils its own alert and nothing else, so there is
-//! no second, slower way through: only text that is no JSON is refused whole.
+//! are passed over. A value of an unexpected type spoils its own alert and nothing else: only text that
+//! is no JSON is refused whole. A second pass is for JSON whose values no type of ours can hold.
 
 mod raw;
+mod readable;
 #[cfg(test)]
 mod tests;
 
@@ -56,14 +57,18 @@ impl From<Invalid> for Refusal {
 
 /// Reads the body of a webhook. `now` is the end of a resolved alert without one.
 pub(super) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
-    Ok(delivery(json(body, "object")?, |alert| alert.of_webhook(now)))
+    json(body, "object", |text| {
+        Ok(delivery(serde_json::from_str(text)?, |alert| alert.of_webhook(now)))
+    })
 }
 
 /// Reads what Prometheus and vmalert post to an Alertmanager: a list of alerts without a status.
 pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
-    let alerts = Some(json::<List<'_>>(body, "list")?);
-    let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
-    Ok(delivery(raw, |alert| alert.incoming(None, now)))
+    json(body, "list", |text| {
+        let alerts = Some(serde_json::from_str::<List<'_>>(text)?);
+        let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
+        Ok(delivery(raw, |alert| alert.incoming(None, now)))
+    })
 }
 
 /// Reads a recording: bodies of either kind, one after the other. The error says where, and what is wrong there.
@@ -85,10 +90,14 @@ pub fn recorded(text: &[u8], now: Time) -> Result<Vec<Incoming>, String> {
     Ok(alerts)
 }
 
-fn json<'b, T: serde::Deserialize<'b>>(body: &'b [u8], what: &str) -> Result<T, Refusal> {
+fn json(
+    body: &[u8],
+    what: &str,
+    read: impl Fn(&str) -> serde_json::Result<Delivery>,
+) -> Result<Delivery, Refusal> {
     // checked as a whole, no text in it has to be checked by itself
-    let read =
-        str::from_utf8(body).map_or_else(|_| serde_json::from_slice(body), serde_json::from_str);
+    let text = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Into::into);
+    let read = read(&text).or_else(|error| readable::of(&text).map_or(Err(error), |it| read(&it)));
     read.map_err(|error| Refusal::Unusable {
         message: format!("the body is not a JSON {what}: {error}"),
         field: None,

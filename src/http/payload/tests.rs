@@ -70,6 +70,25 @@ fn what_forwarders_make_of_labels_and_ends_spoils_nothing() {
 }
 
 #[test]
+fn a_label_that_no_text_or_number_can_hold_refuses_no_body() {
+    for (written, read) in [
+        (&b"-1e999"[..], "-1e999"),
+        (br#""a\ud83d""#, "a\u{fffd}"),
+        (br#""\ude00\ud83d\ude00\\ud83d\" 1e999""#, "\u{fffd}\u{1f600}\\ud83d\" 1e999"),
+        (b"\"a\xff\"", "a\u{fffd}"),
+    ] {
+        let head = br#"[{"status": "firing", "startsAt": "2026-11-21T03:37:48Z", "labels": {"a": "#;
+        let list = [head, written, br#", "port": 2379}}]"#].concat();
+        let body = [br#"{"version": "4", "alerts": "#, &list[..], b"}"].concat();
+        for delivery in [parse(&body, NOW), parse_posted(&list, NOW)] {
+            let labels = delivery.unwrap().alerts.remove(0).labels;
+            assert_eq!((labels.get("a"), labels.get("port")), (read, "2379"));
+        }
+        assert!(parse(&body[..body.len() - 1], NOW).is_err());
+    }
+}
+
+#[test]
 fn an_alert_that_is_posted_as_to_an_alertmanager_fires_until_its_end() {
     let ends = [json!(null), json!(Time(NOW.0 + 1)), json!(Time(NOW.0 - 1))];
     let body = json!(ends.map(|end| json!({"labels": {"a": "b"}, "endsAt": end}))).to_string();
@@ -111,6 +130,11 @@ proptest! {
     #[test]
     fn no_body_is_a_panic(body in prop::collection::vec(any::<u8>(), 0..200)) {
         drop(parse(&body, NOW));
+    }
+
+    #[test]
+    fn no_escape_is_a_panic(body in r#"(\\|\\u|d8|dc|00|"|é|1e999|-){0,20}"#) {
+        drop(parse(body.as_bytes(), NOW));
     }
 
     #[test]

@@ -1,0 +1,51 @@
+//! JSON that is right by its grammar, and that `serde_json` gives up on as a whole.
+//!
+//! Half a surrogate pair comes of a label that a forwarder has cut off. It becomes U+FFFD, as in Alertmanager. A number
+//! beyond `f64` becomes a text, as any number in a label does.
+
+const REPLACEMENT: &str = r"\ufffd";
+/// Of an escaped code unit.
+const UNIT: usize = REPLACEMENT.len();
+
+/// The same with such values exchanged; `None` where it has none.
+pub(super) fn of(json: &str) -> Option<String> {
+    let (mut readable, mut rest, mut is_text) = (String::with_capacity(json.len()), json, false);
+    while let Some(first) = rest.chars().next() {
+        let length = match first {
+            '\\' if is_text => escape(rest, &mut readable),
+            '-' | '0'..='9' if !is_text => number(rest, &mut readable),
+            _ => {
+                is_text ^= first == '"';
+                readable.push(first);
+                first.len_utf8()
+            }
+        };
+        rest = &rest[length..];
+    }
+    (readable != json).then_some(readable)
+}
+
+/// Copies the escape that `rest` begins with; how long it was.
+fn escape(rest: &str, readable: &mut String) -> usize {
+    let unit =
+        |at: usize| u16::from_str_radix(rest.get(at..at + UNIT)?.strip_prefix(r"\u")?, 16).ok();
+    let length = match (unit(0), unit(UNIT)) {
+        (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 2 * UNIT,
+        (Some(0xd800..0xe000), _) => {
+            readable.push_str(REPLACEMENT);
+            return UNIT;
+        }
+        _ => rest.ceil_char_boundary(2),
+    };
+    readable.push_str(&rest[..length]);
+    length
+}
+
+/// The same of a number.
+fn number(rest: &str, readable: &mut String) -> usize {
+    let is_other = |it| !matches!(it, '0'..='9' | '-' | '+' | '.' | 'e' | 'E');
+    let number = &rest[..rest.find(is_other).unwrap_or(rest.len())];
+    let quote = if number.parse().is_ok_and(f64::is_infinite) { "\"" } else { "" };
+    readable.extend([quote, number, quote]);
+    number.len()
+}
