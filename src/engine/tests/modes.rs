@@ -3,6 +3,7 @@
 use super::{
     abandoned::act,
     bed::{Bed, QUORUM, Setup, said, shipped, three},
+    by_hand::run_with,
 };
 use crate::{
     domain::{
@@ -117,6 +118,64 @@ async fn a_no_to_one_outage_holds_no_question_about_the_next_one_back() {
     bed.patient.set("m3", State::Up);
     bed.until(300, "it is over", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(denials().await, 0);
+}
+
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_no_holds_when_the_mode_becomes_auto_and_a_question_that_expired_does_not() {
+    for is_denied in [true, false] {
+        let mut bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.lose_majority().await;
+        let run = bed.until_asked().await;
+        if is_denied {
+            bed.command(Order::Deny(run.id, said())).await.unwrap();
+        }
+        bed.until_rest(1200).await;
+        bed.setup.mode = Mode::Auto;
+        let bed = bed.crash().await;
+        let rests = |run: &Run| run.is_asking() || run.finished.is_some();
+        bed.until(900, "another", async |bed| bed.runs().await.get(1).is_some_and(rests)).await;
+        let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why);
+        assert_eq!(why.as_deref(), is_denied.then_some("ann said no before: looked at it"));
+        assert_eq!(bed.patient.effects_of("etcd.restore"), usize::from(!is_denied));
+    }
+}
+
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_no_holds_for_a_playbook_that_asks_nothing_by_itself_too() {
+    let mut bed = Bed::seen(three(), asks_first()).await;
+    bed.end_majority().await;
+    let run = bed.until_asked().await;
+    bed.command(Order::Deny(run.id, said())).await.unwrap();
+    bed.until_rest(60).await;
+    bed.setup.mode = Mode::Auto;
+    let bed = bed.crash().await;
+    bed.until(300, "it asks", async |bed| bed.runs().await.get(1).is_some_and(Run::is_asking))
+        .await;
+    assert_eq!(bed.patient.effects(), []);
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.until(300, "it goes on", async |bed| bed.patient.runs("m2") && bed.patient.runs("m3"))
+        .await;
+}
+
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_no_to_what_was_ordered_by_hand_holds_when_the_alert_comes() {
+    let mut bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+    bed.patient.set("m2", State::Gone);
+    bed.patient.set("m3", State::Gone);
+    bed.pass(30).await;
+    bed.handle.look_now("c1".into()).await;
+    run_with(&bed, "etcd-rebuild-hosts", &[], &[]).await.unwrap();
+    let run = bed.until_asked().await;
+    bed.command(Order::Deny(run.id, said())).await.unwrap();
+    bed.until_rest(60).await;
+    bed.setup.mode = Mode::Auto;
+    let bed = bed.crash().await;
+    bed.alert(QUORUM, &[], true).await;
+    bed.until(900, "it asks", async |bed| bed.runs().await.get(1).is_some_and(Run::is_asking))
+        .await;
 }
 
 /// Rows: E1.

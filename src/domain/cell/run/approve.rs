@@ -64,7 +64,7 @@ impl Draft {
         at: &At<'_>,
         call: &ActionCall,
     ) -> Result<(), Moved> {
-        if !asks_before(run, at, call) {
+        if !asks_before(run, at, call, self.denial(run).is_some()) {
             return Ok(());
         }
         match self.consent(run, at, &[Show::Evidence, Show::Loss, Show::Commands]) {
@@ -126,12 +126,28 @@ impl Draft {
         self.guards(run, look, chosen, true)?;
         let decision = self.decision_of(run, look, chosen, false);
         let Some(reason) = decision.reason else {
-            let why = Some("a backup holds more than the survivor".to_owned());
-            return Ok(chosen.filter(|chosen| chosen.has_better_backup).map(|_| Person { why }));
+            let backup = chosen.filter(|chosen| chosen.has_better_backup);
+            let backup = backup.map(|_| "a backup holds more than the survivor".to_owned());
+            let denial = self.denial(run).map(|(by, why)| format!("{by} said no before: {why}"));
+            return Ok(backup.or(denial).map(|why| Person { why: Some(why) }));
         };
         let response = self.cell.answered(run).map(|(response, _)| response.name.clone());
         self.notes.extend(response.map(|response| Note::Skipped { response, reason }));
         Ok(Some(Person { why: Some(format!("{reason}: {}", decision.text)) }))
+    }
+
+    /// Who said no to this playbook during this trouble, and why, unless somebody has said yes since. That holds whatever
+    /// the mode or the guards have become.
+    fn denial(&self, run: &Run) -> Option<&(String, String)> {
+        let incident = self.incident(run.incident?)?;
+        // it may have been ordered by hand, before any alert came
+        let led = self.cell.sight.observed.as_ref().map(|row| row.at);
+        let since = led.map_or(incident.opened_at, |at| at.min(incident.opened_at));
+        let runs = self.cell.state.runs.values().rev().filter(|other| {
+            other.incident.map_or(other.started_at >= since, |id| id == incident.id)
+        });
+        let mut same = runs.filter(|other| other.plan.playbook == run.plan.playbook);
+        same.find(|other| other.denied.is_some() || other.approval.is_some())?.denied.as_ref()
     }
 
     /// What the fault domain of a run has against it by now, first thing first.
@@ -330,7 +346,7 @@ struct Person {
 
 /// Whether a question comes before this action: it changes something of the cluster, nobody has said
 /// yes yet, and no `approve` of the playbook is still to come.
-fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall) -> bool {
+fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> bool {
     let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
     if !call.traits.changes.is_of_cluster() || run.past_return.is_some() || has_started {
         return false;
@@ -342,6 +358,7 @@ fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall) -> bool {
         return false;
     }
     Mode::from(run.mode) != Mode::Auto
+        || was_denied
         || (run.plan.destroys == Destroys::Data && !run.has_changed(Changes::is_of_cluster))
 }
 
