@@ -76,11 +76,15 @@ impl Draft {
         let is_calm =
             self.cell.sight.look.is_some() && self.cell.state.open_incidents().next().is_none();
         let (now, at_rest) = (self.now, self.cell.at_rest(self.now));
+        let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let following = members.filter(|(_, member)| member.follows == Some(true)).count();
         let examination = &mut self.cell.sight.examination;
-        let is_wanted = !examination.waiting.is_empty() || (is_calm && examination.due() <= now);
+        // an outage of which no alert has come opens no incident
+        let is_due = examination.due() <= now || following > examination.following;
+        let is_wanted = !examination.waiting.is_empty() || (is_calm && is_due);
         if is_wanted && examination.under_way.is_none() {
             examination.under_way = Some(now);
-            examination.is_of_outage = !is_calm;
+            (examination.is_of_outage, examination.following) = (!is_calm, following);
             self.effects.push(Effect::Examine(at_rest));
         }
     }

@@ -1,7 +1,10 @@
 //! What a repair needs is tried although nobody asks.
 
 use super::bed::{Bed, Setup, three};
-use crate::domain::{base::time::Time, cell::order::Order, inventory::Mode};
+use crate::{
+    domain::{base::time::Time, cell::order::Order, inventory::Mode},
+    sim::State,
+};
 
 async fn examined_at(bed: &Bed) -> Time {
     let last = bed.handle.read(|state| state.cell("c1").unwrap().sight.examination.last.clone());
@@ -39,5 +42,17 @@ async fn what_was_found_during_an_outage_is_tried_again_when_that_is_over() {
     bed.until_rest(900).await;
     bed.alert("etcdMembersDown", &[], false).await;
     bed.pass(1200).await;
+    assert!(examined_at(&bed).await > during);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_a_start_found_during_an_outage_without_an_alert_is_tried_again_too() {
+    let bed = Bed::seen(three().stopped("m2").stopped("m3"), Setup::new(Mode::Auto)).await;
+    let during = examined_at(&bed).await;
+    bed.pass(600).await;
+    assert_eq!(examined_at(&bed).await, during);
+    bed.patient.set("m2", State::Up);
+    bed.patient.set("m3", State::Up);
+    bed.pass(60).await;
     assert!(examined_at(&bed).await > during);
 }
