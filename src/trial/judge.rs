@@ -51,19 +51,16 @@ pub(super) struct Judged<'e> {
     expected: &'e Expectation,
     facts: Found,
     readings: Found,
-    /// Whether what is waited for was read before anything had happened.
+    /// Whether what is waited for was so before anything had happened, and ever since.
     is_idle: bool,
 }
 
 impl<'e> Judged<'e> {
     pub(super) fn new(expected: &'e Expectation) -> Self {
         let readings = Found { is_met: expected.readings.is_empty(), got: String::new() };
-        Self {
-            expected,
-            facts: facts(expected, &ClusterState::default()),
-            readings,
-            is_idle: false,
-        }
+        let facts = facts(expected, &ClusterState::default());
+        let is_idle = expected.from < expected.until && facts.is_met;
+        Self { expected, facts, readings, is_idle }
     }
 
     /// Takes the state after a record. The one in force when the time begins counts, and each later one until it ends.
@@ -76,12 +73,14 @@ impl<'e> Judged<'e> {
         let is_within = from < until && at >= ZERO.after(from);
         if !(self.facts.is_met && is_within) {
             self.facts = facts(self.expected, state);
+            self.is_idle &= self.facts.is_met;
         }
     }
 
-    /// Takes the readings, where they are waited for now.
+    /// Takes the readings, where they are waited for now or have never been otherwise.
     pub(super) fn read(&mut self, stage: &Stage, now: Duration) -> Result<(), TrialError> {
-        if self.readings.is_met || !(self.expected.from..=self.expected.until).contains(&now) {
+        let is_within = (self.expected.from..=self.expected.until).contains(&now);
+        if self.readings.is_met || !(is_within || self.is_idle) {
             return Ok(());
         }
         let mut got = Vec::new();
@@ -90,23 +89,24 @@ impl<'e> Judged<'e> {
         }
         let mut both = got.iter().zip(&self.expected.readings);
         let is_met = both.all(|((_, got), (_, expected))| got == expected);
-        self.readings = Found { is_met, got: readings(&got) };
+        self.is_idle &= is_met;
+        self.readings = Found { is_met: is_met && is_within, got: readings(&got) };
         Ok(())
     }
 
-    /// Takes those that are waited for from the beginning, before anything has happened.
+    /// Takes those that are waited for, before anything has happened.
     pub(super) fn read_first(&mut self, stage: &Stage) -> Result<(), TrialError> {
-        if !self.readings.is_met && self.expected.from.is_zero() && !self.expected.until.is_zero() {
-            self.read(stage, Duration::ZERO)?;
-            self.is_idle = self.readings.is_met;
-        }
-        Ok(())
+        if self.is_idle { self.read(stage, Duration::ZERO) } else { Ok(()) }
     }
 
     /// When time must next stand still for it.
     pub(super) fn due(&self, now: Duration, every: Duration) -> Option<Duration> {
         let Expectation { from, until, .. } = *self.expected;
-        let to_read = if now < from { from } else { until.min(now + every) };
+        let to_read = match (now < from, self.is_idle) {
+            (true, false) => from,
+            (true, true) => from.min(now + every),
+            (false, _) => until.min(now + every),
+        };
         let next = if self.readings.is_met { until } else { to_read };
         Some(next).filter(|next| *next > now)
     }
@@ -114,7 +114,7 @@ impl<'e> Judged<'e> {
     pub(super) fn miss(mut self) -> Option<Miss> {
         if self.is_idle {
             self.readings.got =
-                "this is so before anything happens: write `at`, or a `from` at which it is not so"
+                "this is so before anything happens, and was never otherwise until then: write `at`"
                     .into();
         } else if self.facts.is_met && self.readings.is_met {
             return None;

@@ -199,6 +199,11 @@ impl Matchers {
         Ok(Self { all, text: text.to_owned() })
     }
 
+    /// Whether [`Self::equalities`] is all that they ask.
+    pub fn are_equalities(&self) -> bool {
+        self.equalities().count() == self.all.len()
+    }
+
     /// What labels must be equal to: name and value. An empty value is met by a label that is not
     /// there, so it is not among them.
     pub fn equalities(&self) -> impl Iterator<Item = (&str, &str)> {

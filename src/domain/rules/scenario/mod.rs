@@ -242,7 +242,7 @@ impl Series {
         }
         let mut labels = BTreeMap::new();
         if !matchers.is_empty() {
-            let matchers = Matchers::parse(matchers).ok()?;
+            let matchers = Matchers::parse(matchers).ok().filter(Matchers::are_equalities)?;
             labels.extend(matchers.equalities().map(|(name, is)| (name.to_owned(), is.to_owned())));
         }
         Some(Self { name: name.to_owned(), labels })

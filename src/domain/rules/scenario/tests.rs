@@ -71,4 +71,7 @@ fn an_expectation_that_could_never_fail_or_never_hold_is_refused() {
     check("", "{at: 1m, state: {etcd.verdikt: unknown}}", &[("Q111", "etcd.verdikt")]);
     check("", "{at: 1m, state: {etcd.verdict: well}}", &[("Q104", "well")]);
     check("", "{at: 1m, metric: 'a b', value: 1}", &[("Q110", "'a b'")]);
+    for series in [r#"'a{b!="c"}'"#, r#"'a{b=~"c"}'"#, r#"'a{b=""}'"#] {
+        check("", &format!("{{at: 1m, metric: {series}, value: 1}}"), &[("Q110", series)]);
+    }
 }
