@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     app::{self, Origin},
-    config::{self, Config},
+    config::{self, Config, Opened},
     domain::{
         inventory::Kubernetes,
         rules::{
@@ -51,7 +51,7 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     log::init(format, &serve.log).map_err(|error| Failed::Usage(error.to_string()))?;
     app::raise_open_files();
     let file = configuration(serve.config.as_deref()).map(Path::to_owned);
-    let (config, rules) = read(file.as_deref())?;
+    let (config, rules) = valid(config::open(file.as_deref(), Path::new("."), &catalogue()))?;
     targets::bind_children_by(OURSELVES.into());
     let origin = Origin { file, folder: ".".into() };
     app::serve(origin, config, rules).map_err(|error| Failed::No(format!("{error:#}")))
@@ -98,8 +98,7 @@ pub(super) fn configuration(named: Option<&Path>) -> Option<&Path> {
 }
 
 /// What to serve. The texts and problems are dropped here: an inventory may have thousands of files.
-pub(super) fn read(file: Option<&Path>) -> Result<(Config, Rules), Failed> {
-    let opened = config::open(file, Path::new("."), &catalogue());
+pub(super) fn valid(opened: Opened) -> Result<(Config, Rules), Failed> {
     let found = &opened.checked.found;
     if !found.is_empty() {
         let colour = io::stderr().is_terminal();

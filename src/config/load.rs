@@ -58,6 +58,27 @@ pub fn load(file: &str, source: &str, folder: &Path) -> Loaded {
 
 /// The same, for who may wait for a resolver.
 pub(super) fn load_asking(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
+    unchecked(file, source, folder, names).checked()
+}
+
+/// The same, for who reaches nothing by it: secrets, keys and certificates need not be on this machine.
+pub(super) fn load_without_secrets(file: &str, source: &str, folder: &Path) -> Loaded {
+    let mut loaded = unchecked(file, source, folder, &Names::unasked());
+    let mut read = loaded.config.iter().flat_map(|it| it.rules.iter().chain(&it.cluster_files));
+    if read.all(|path| path.exists()) {
+        loaded.found.retain(|one| one.id != codes::FILE_MISSING.id);
+    }
+    loaded.checked()
+}
+
+impl Loaded {
+    fn checked(self) -> Self {
+        Self { config: self.config.filter(|_| !has_errors(&self.found)), ..self }
+    }
+}
+
+/// With a result, whatever is wrong.
+fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
     let mut sink = Sink::new(file, source);
     let root = files::document(&mut sink, "a configuration");
     let mut config = Config::without_file(folder);
@@ -82,7 +103,7 @@ pub(super) fn load_asking(file: &str, source: &str, folder: &Path, names: &Names
     }
     found.extend(inventory.found);
     (config.clusters, config.cluster_files) = (inventory.clusters, inventory.named);
-    Loaded { config: (!has_errors(&found)).then_some(config), found, files }
+    Loaded { config: Some(config), found, files }
 }
 
 fn read<'t>(

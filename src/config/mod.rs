@@ -50,7 +50,7 @@ pub use check::{Checked, check_paths, check_text};
 pub use files::rules_files;
 pub use grammar::grammar;
 pub use load::{Loaded, load};
-pub use open::{Opened, open};
+pub use open::{Opened, open, open_without_secrets};
 pub use reload::{Change, Kind, Reloaded, reload, told};
 pub use sources::Sources;
 pub(crate) use whereabouts::{lie, lies};

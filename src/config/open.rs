@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use super::{Checked, Config, files, load, pace, rules_files, schedule};
+use super::{
+    Checked, Config, Loaded, files, load, load::load_without_secrets, pace, rules_files, schedule,
+};
 use crate::domain::rules::{self, Rules, action::Catalogue, has_errors};
 
 /// Configuration and rules that were read together.
@@ -19,6 +21,20 @@ pub struct Opened {
 ///
 /// Relative paths in the file begin at the file's own folder.
 pub fn open(file: Option<&Path>, folder: &Path, catalogue: &Catalogue) -> Opened {
+    open_by(load, file, folder, catalogue)
+}
+
+/// The same to be tried on a model: secrets, keys and certificates need not be on this machine.
+pub fn open_without_secrets(file: Option<&Path>, folder: &Path, catalogue: &Catalogue) -> Opened {
+    open_by(load_without_secrets, file, folder, catalogue)
+}
+
+fn open_by(
+    load: fn(&str, &str, &Path) -> Loaded,
+    file: Option<&Path>,
+    folder: &Path,
+    catalogue: &Catalogue,
+) -> Opened {
     let mut checked = Checked::default();
     let config = match file {
         None => {

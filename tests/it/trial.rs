@@ -73,6 +73,11 @@ async fn each_kind_of_expectation_fails_where_it_is_not_met_and_says_what_there_
         ),
         ("at: 5m, metric: quorate_nothing, value: 0", "quorate_nothing{}: no such series"),
         ("by: 5m, state: {etcd.verdict: healthy}", "this is so before anything"),
+        ("from: 1s, by: 5m, runs: 0", "runs: 0, this is so before anything"),
+        (
+            "from: 1s, by: 5m, metric: 'quorate_data_loss_possible{cluster=\"c1\"}', value: 0",
+            "this is so before anything",
+        ),
     ];
     let expect: Vec<_> =
         cases.iter().map(|(expected, _)| format!("    - {{{expected}}}\n")).collect();
@@ -144,6 +149,26 @@ async fn a_recording_of_a_real_alertmanager_is_decided_by_what_is_assumed() {
     assert!(ended.stdout.contains("started: etcd-rebuild-hosts"), "{ended:?}");
     let ended = said(&["simulate", "--alerts", "Cargo.toml"], &[]).await;
     assert!(ended.code == 2 && ended.stderr.contains("Cargo.toml: this is not JSON"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_configuration_is_simulated_without_its_secrets_and_not_without_its_rules_or_clusters() {
+    let folder = edited("", "");
+    let shipped = fs::read_to_string(repository("deploy/kubernetes/quorate.yaml")).unwrap();
+    let own = shipped.replace("/usr/share/quorate/rules", "responses, playbooks");
+    let own = own.replace(r#"{cluster="prod"}"#, r#"{alertname=~".+"}"#);
+    let file = folder.path().join("quorate.yaml");
+    for (config, code, said_of_it) in [
+        (own.clone(), 0, ": 1 incident"),
+        (own.replace("playbooks]", "playbooks, more]"), 1, "more is not there"),
+        (own + "  - more.d\n", 1, "no clusters can be read"),
+    ] {
+        fs::write(&file, config).unwrap();
+        let args = ["simulate", "--config", text(&file), "--alerts", "deploy/examples/alerts.json"];
+        let ended = said(&args, &[]).await;
+        let is_said = ended.stdout.contains(said_of_it) || ended.stderr.contains(said_of_it);
+        assert!(ended.code == code && is_said, "{ended:?}");
+    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    path::Path,
     sync::Arc,
 };
 
@@ -14,6 +15,7 @@ use crate::{
         Failed, local,
         out::{Out, clean},
     },
+    config::open_without_secrets,
     domain::{
         alert::{
             Incoming,
@@ -23,11 +25,14 @@ use crate::{
         rules::scenario::Modelled,
     },
     engine::clock::Clock,
-    http, trial,
+    http,
+    targets::catalogue::catalogue,
+    trial,
 };
 
 pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Failed> {
-    let (config, rules) = local::read(local::configuration(args.config.as_deref()))?;
+    let file = local::configuration(args.config.as_deref());
+    let (config, rules) = local::valid(open_without_secrets(file, Path::new("."), &catalogue()))?;
     if rules.responses.is_empty() {
         return Err(Failed::Usage(
             "there is no response here: give --config, or be where ./rules is".into(),
