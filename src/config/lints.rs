@@ -9,7 +9,7 @@ use crate::{
         bindings::is_never,
         codes,
         diagnostic::Diagnostic,
-        playbook::model::{Playbook, Step, StepKind, calls},
+        playbook::model::{ActionCall, Destroys, Playbook, Step, StepKind, calls},
         response::Response,
         yaml::{Node, documents, read::Sink},
     },
@@ -20,6 +20,7 @@ mod alerts;
 mod doors;
 mod inventory;
 mod nodes;
+mod places;
 mod promql;
 #[cfg(test)]
 mod tests;
@@ -47,6 +48,7 @@ pub(super) fn check(
                 params(playbook, spec, &mut sink);
                 silences(playbook, spec, &mut sink);
                 never_armed(playbook, spec, &mut sink);
+                removals(playbook, spec, &mut sink);
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
             (Some("Response"), Some(spec)) => {
@@ -62,7 +64,7 @@ pub(super) fn check(
                     cluster(entry, &mut sink);
                     entry.get("etcd").inspect(|etcd| doors::check_etcd(etcd, folder, &mut sink));
                     doors::check_endpoints(entry, folder, &mut sink);
-                    inventory.inspect(|it| it.check_programs(entry, &mut sink));
+                    inventory.inspect(|it| it.check_cluster(entry, &mut sink));
                 }
             }
         }
@@ -74,7 +76,8 @@ pub(super) fn check(
 /// third of a check.
 pub(super) fn plain(rules: &Rules) -> BTreeSet<&str> {
     let plain = rules.playbooks.values().filter(|playbook| {
-        unused(playbook).is_empty() && !may_silence(playbook) && unarmed(&playbook.steps).is_empty()
+        let named = [unused(playbook), unarmed(playbook), unguarded(playbook)];
+        named.iter().all(Vec::is_empty) && !may_silence(playbook)
     });
     plain.map(|playbook| &*playbook.outline.document).collect()
 }
@@ -122,28 +125,55 @@ fn steps(spec: &Node) -> Vec<&Node> {
     steps
 }
 
-/// The steps that have `undo` or `finally`, and change nothing.
-fn unarmed(steps: &[Step]) -> Vec<&str> {
+/// The names of the steps that call an action and are as asked, also inside loops.
+fn actions(steps: &[Step], is_meant: fn(&Step, &ActionCall) -> bool) -> Vec<&str> {
     let mut found = Vec::new();
     for step in steps {
         if let StepKind::Foreach { steps, .. } = &step.kind {
-            found.extend(unarmed(steps));
-        } else if let StepKind::Action(call) = &step.kind
-            && call.traits.changes == Changes::Nothing
-            && !(step.undo.is_empty() && step.finally.is_empty())
-        {
+            found.extend(actions(steps, is_meant));
+        } else if matches!(&step.kind, StepKind::Action(call) if is_meant(step, call)) {
             found.push(step.name.as_str());
         }
     }
     found
 }
 
-fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
-    let unarmed = unarmed(&playbook.steps);
+/// The steps of these names, as they are written.
+fn written<'n>(spec: &'n Node, names: &[&str]) -> Vec<&'n Node> {
     let is_one = |step: &&Node| {
-        step.get("name").and_then(Node::as_str).is_some_and(|name| unarmed.contains(&name))
+        step.get("name").and_then(Node::as_str).is_some_and(|name| names.contains(&name))
     };
-    for (key, _) in steps(spec).into_iter().filter(is_one).flat_map(|step| pairs(Some(step))) {
+    steps(spec).into_iter().filter(is_one).collect()
+}
+
+/// The steps that remove whichever member they are given, of which no guard asks whether it may come back.
+fn unguarded(playbook: &Playbook) -> Vec<&str> {
+    if playbook.destroys != Destroys::Nothing {
+        return Vec::new();
+    }
+    actions(&playbook.steps, |step, call| {
+        call.traits.is_final && call.traits.changes == Changes::Membership && step.when.is_none()
+    })
+}
+
+fn removals(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    for name in written(spec, &unguarded(playbook)).iter().filter_map(|step| step.get("name")) {
+        let message = "this removes a voter, too, and nothing asks whether that is gone for good";
+        let help = "write `destroys: member`; or a `when`, if it is only for a learner or for one that never started";
+        sink.add_help(&codes::REMOVES_UNGUARDED, &name.span, message, help);
+    }
+}
+
+/// The steps that have `undo` or `finally`, and change nothing.
+fn unarmed(playbook: &Playbook) -> Vec<&str> {
+    actions(&playbook.steps, |step, call| {
+        call.traits.changes == Changes::Nothing
+            && !(step.undo.is_empty() && step.finally.is_empty())
+    })
+}
+
+fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    for (key, _) in written(spec, &unarmed(playbook)).into_iter().flat_map(|it| pairs(Some(it))) {
         if ["undo", "finally"].contains(&key.name.as_str()) {
             let message = "this does not run after the step has succeeded: it changes nothing";
             let help =

@@ -10,7 +10,10 @@ use std::{
     sync::Arc,
 };
 
-use super::nodes::{items, one_or_all, pairs};
+use super::{
+    nodes::{items, one_or_all, pairs},
+    places::Firsts,
+};
 use crate::domain::{
     inventory::{Cluster, Transport},
     rules::{
@@ -32,6 +35,7 @@ pub(in crate::config) struct Inventory<'i> {
     clusters: BTreeMap<&'i str, &'i Cluster>,
     members: BTreeSet<&'i str>,
     hosts: BTreeSet<&'i str>,
+    firsts: Firsts<'i>,
     rules: &'i Rules,
     catalogue: &'i Catalogue,
 }
@@ -48,6 +52,7 @@ impl<'i> Inventory<'i> {
             clusters: all.iter().map(|cluster| (cluster.name.as_str(), &**cluster)).collect(),
             members: members.map(|member| member.name.as_str()).collect(),
             hosts: hosts.map(|(name, _)| name.as_str()).collect(),
+            firsts: Firsts::of(all.iter().map(Arc::as_ref)),
             rules,
             catalogue,
         }
@@ -120,27 +125,33 @@ impl<'i> Inventory<'i> {
         sink.add_help(&codes::UNKNOWN_NAME, span, message, help);
     }
 
-    /// Tells the programs that the services of a cluster's local members name in vain.
-    pub(super) fn check_programs(&self, entry: &Node, sink: &mut Sink<'_>) {
+    /// Of the entry of one cluster.
+    pub(super) fn check_cluster(&self, entry: &Node, sink: &mut Sink<'_>) {
         let cluster = entry.get("name").and_then(|name| self.clusters.get(name.as_str()?));
         let (Some(cluster), Some(etcd)) = (cluster, entry.get("etcd")) else { return };
-        for (member, node) in cluster.etcd.members.iter().zip(items(etcd.get("members"))) {
-            let is_here =
-                cluster.hosts.get(&member.host).is_some_and(|it| it.transport == Transport::Local);
-            let service = node.get("service").or(etcd.get("service")).filter(|_| is_here);
-            for (_, words) in pairs(service.and_then(|service| service.get("command"))) {
-                let Some(first) = items(Some(words)).first() else { continue };
-                let path =
-                    first.as_str().unwrap_or_default().replace("${member}", member.name.as_str());
-                if let Some(why) = why_not_run(&path) {
-                    let help = "its host says `transport: local`: install it on the machine that quorate runs on, or mend the path";
-                    sink.add_help(
-                        &codes::NO_PROGRAM,
-                        &first.span,
-                        format!("the program {path} {why}"),
-                        help,
-                    );
-                }
+        self.firsts.check(cluster, entry, sink);
+        programs(cluster, etcd, sink);
+    }
+}
+
+/// Tells the programs that the services of a cluster's local members name in vain.
+fn programs(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
+    for (member, node) in cluster.etcd.members.iter().zip(items(etcd.get("members"))) {
+        let is_here =
+            cluster.hosts.get(&member.host).is_some_and(|it| it.transport == Transport::Local);
+        let service = node.get("service").or(etcd.get("service")).filter(|_| is_here);
+        for (_, words) in pairs(service.and_then(|service| service.get("command"))) {
+            let Some(first) = items(Some(words)).first() else { continue };
+            let path =
+                first.as_str().unwrap_or_default().replace("${member}", member.name.as_str());
+            if let Some(why) = why_not_run(&path) {
+                let help = "its host says `transport: local`: install it on the machine that quorate runs on, or mend the path";
+                sink.add_help(
+                    &codes::NO_PROGRAM,
+                    &first.span,
+                    format!("the program {path} {why}"),
+                    help,
+                );
             }
         }
     }

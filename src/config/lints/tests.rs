@@ -231,6 +231,38 @@ fn a_program_that_a_local_member_cannot_run_is_told() {
 }
 
 #[test]
+fn what_comes_of_copying_an_entry_or_a_member_is_told() {
+    let first = CONFIG.replace("    hosts", "    match: '{a=\"b\"}'\n    hosts");
+    let copy = first.replace("clusters:\n", "").replace("name: demo", "name: copy");
+    let twice = ["'{a=\"b\"}'", "\"http://127.0.0.1:12379\""].map(|it| ("Q424", it.to_owned()));
+    assert_eq!(checked(&[&format!("{first}{copy}")]), twice);
+    let own = copy.replace("\"b\"", "\"c\"").replace("12379", "22379");
+    assert_eq!(checked(&[&format!("{first}{own}")]), []);
+
+    let second = r#"}, {name: m2, client: "http://127.0.0.1:1", peer: "http://127.0.0.1:2", host: h1, data_dir: /b}]"#;
+    let two = CONFIG.replace("}]", second);
+    assert_eq!(checked(&[&two]), [("Q424", "m2".to_owned())]);
+    assert_eq!(checked(&[&two.replace("stop: [/bin/sh", "stop: [/bin/sh, '${member}'")]), []);
+}
+
+#[test]
+fn backups_in_a_data_directory_are_told() {
+    let kept_in = |dir: &str| checked(&[&format!("{CONFIG}      backups: {{dir: {dir}}}\n")]);
+    assert_eq!(kept_in("/opt/demo/b"), [("Q423", "/opt/demo/b".to_owned())]);
+    assert_eq!(kept_in("/opt/demo-b"), []);
+}
+
+#[test]
+fn a_removal_of_which_no_guard_asks_anything_is_told() {
+    let removes = format!(
+        "{PLAYBOOK}    - {{name: out, irreversible: true, etcd.member_remove: {{id: '00000000000000a1'}}}}\n  destroys: nothing\n"
+    );
+    assert_eq!(checked(&[&removes]), [("Q226", "out".to_owned())]);
+    let learner = removes.replace("name: out", "name: out, when: etcd.members.m1.learner");
+    assert_eq!(checked(&[&learner]), []);
+}
+
+#[test]
 fn responses_do_not_inhibit_each_other() {
     let of = |own: &str, other: &str| {
         format!("{}  inhibits: [{other}]\n", RESPONSE.replace("name: one", &format!("name: {own}")))

@@ -72,6 +72,7 @@ codes! {
     NEVER_EXPIRED "Q223" Warning "A silence that no finalizer expires: it outlasts its run.";
     NOT_THE_INVERSE "Q224" Warning "The undo of a step that takes a member down does not bring that member back.";
     NEVER_ARMED "Q225" Warning "`undo` or `finally` beside a step that changes nothing.";
+    REMOVES_UNGUARDED "Q226" Warning "A member is removed without a condition by a playbook that says it destroys nothing.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";
@@ -106,6 +107,8 @@ codes! {
     NOT_CHECKED "Q420" Warning "A secret, key or certificate that `check` may not read, and has not checked.";
     UNUSABLE "Q421" Error "A secret, key or certificate that cannot be used.";
     OPEN_SECRET "Q422" Warning "A secret that every user of the machine can read, or that opens two doors.";
+    BACKUPS_WITH_DATA "Q423" Warning "Backups are kept in a member's data directory, and lost with it.";
+    TWICE "Q424" Warning "Two clusters have the same member or `match`, or two members of one machine the same commands.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";

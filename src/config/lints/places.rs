@@ -1,0 +1,85 @@
+//! What an inventory has twice, or where it should not be: what comes of an entry that was copied.
+
+use std::collections::BTreeMap;
+
+use super::nodes::items;
+use crate::domain::{
+    inventory::{Cluster, Member, Service},
+    rules::{
+        codes,
+        yaml::{Node, read::Sink},
+    },
+};
+
+/// The first cluster of each client URL and of each `match`.
+#[derive(Debug, Default)]
+pub(super) struct Firsts<'i> {
+    clients: BTreeMap<&'i str, &'i Cluster>,
+    matches: BTreeMap<String, &'i Cluster>,
+}
+
+impl<'i> Firsts<'i> {
+    pub(super) fn of(all: impl Iterator<Item = &'i Cluster>) -> Self {
+        let mut firsts = Self::default();
+        for cluster in all {
+            firsts.matches.entry(cluster.matches.to_string()).or_insert(cluster);
+            // pods of different Kubernetes clusters have the same names
+            for member in cluster.etcd.members.iter().filter(|_| cluster.hosting.is_none()) {
+                firsts.clients.entry(&member.client).or_insert(cluster);
+            }
+        }
+        firsts
+    }
+
+    pub(super) fn check(&self, cluster: &Cluster, entry: &Node, sink: &mut Sink<'_>) {
+        let other = |first: Option<&&'i Cluster>| {
+            first.map(|first| &first.name).filter(|first| **first != cluster.name)
+        };
+        if let Some(node) = entry.get("match")
+            && let Some(other) = other(self.matches.get(&cluster.matches.to_string()))
+        {
+            let message = format!("{other} has the same `match`, so its alerts are for neither");
+            sink.add_help(&codes::TWICE, &node.span, message, "tell them apart by a label");
+        }
+        let Some(etcd) = entry.get("etcd") else { return };
+        for (member, node) in cluster.etcd.members.iter().zip(items(etcd.get("members"))) {
+            if let Some(node) = node.get("client")
+                && let Some(other) = other(self.clients.get(member.client.as_str()))
+            {
+                let message = format!("this is a member of {other}, too");
+                sink.add_help(&codes::TWICE, &node.span, message, "give each etcd one entry");
+            }
+            commands(cluster, member, node, sink);
+        }
+        backups(cluster, etcd, sink);
+    }
+}
+
+fn commands(cluster: &Cluster, member: &Member, node: &Node, sink: &mut Sink<'_>) {
+    let stop = |member: &'_ Member| match &member.service {
+        Service::Command(commands) => {
+            Some((commands.stop.clone(), &cluster.hosts.get(&member.host)?.transport))
+        }
+        Service::Systemd(_) | Service::StaticPod(_) | Service::StatefulSet(_) => None,
+    };
+    let mut before = cluster.etcd.members.iter().take_while(|other| other.name != member.name);
+    if let Some((own, name)) = stop(member).zip(node.get("name"))
+        && let Some(other) = before.find(|other| stop(other).as_ref() == Some(&own))
+    {
+        let message = format!("the command that stops it stops {} on the same machine", other.name);
+        sink.add_help(&codes::TWICE, &name.span, message, "put `${member}` into the commands");
+    }
+}
+
+/// A pod has nothing else that lasts.
+fn backups(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
+    let mut dirs = cluster.etcd.members.iter().flat_map(Member::dirs);
+    let is_inside = dirs.any(|dir| cluster.etcd.backups.dir.starts_with(dir));
+    if let Some(node) = etcd.get("backups").and_then(|it| it.get("dir"))
+        && is_inside
+        && cluster.hosting.is_none()
+    {
+        let message = "whatever empties the data directory takes the backups with it";
+        sink.add_help(&codes::BACKUPS_WITH_DATA, &node.span, message, "name one on another disk");
+    }
+}
