@@ -127,7 +127,7 @@ impl App {
         let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
         let address = listener.local_addr()?;
         let api_settings = api_settings(&config, address.port())?;
-        tell_access(&api_settings.access);
+        tell_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
         let working = cells.spawn(engine.run(work.clone()));
         let bytes = Box::new(move || bytes.bytes());
@@ -137,7 +137,8 @@ impl App {
         let router = http::router(api.clone());
         let serving = tokio::spawn(http::serve(listener, api.clone(), router, intake.clone()));
         let (port, (channels, named)) = (address.port(), watch::channel(config.notify.clone()));
-        let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named);
+        let folder = config.store.clone();
+        let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named, folder);
         cells.spawn(intake.clone().run_until_cancelled_owned(notifying));
         let reloader = Reloader {
             origin,

@@ -22,7 +22,7 @@ use super::settings::{Targets, api_settings, declare, engine_settings};
 use crate::{
     config::{self, Change, Checked, Config, Kind, Reloaded, Sources},
     domain::{
-        base::id::ClusterName,
+        base::{id::ClusterName, time::Time},
         inventory::Cluster,
         rules::{Rules, action::Catalogue, diagnostic::Severity},
     },
@@ -115,7 +115,7 @@ impl Reloader {
     pub(super) async fn run(mut self, mut asked: mpsc::Receiver<Asked>, cancel: CancellationToken) {
         let mut looks = tokio::time::interval(FILES_EVERY);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut days = tokio::time::interval(Duration::from_hours(24));
+        let mut warned = None;
         let work = async {
             loop {
                 tokio::select! {
@@ -123,22 +123,29 @@ impl Reloader {
                         let outcome = self.reload().await;
                         asked.send(outcome).unwrap_or_default(); // who asked may have gone
                     }
-                    _ = looks.tick() => self.look_at_files().await,
-                    _ = days.tick() => self.look_at_certificate().await,
+                    _ = looks.tick() => {
+                        self.look_at_files().await;
+                        self.look_at_certificate(&mut warned).await;
+                    }
                 }
             }
         };
         cancel.run_until_cancelled(work).await;
     }
 
-    /// The listener's is renewed in place, so no reload has to come before its end.
-    async fn look_at_certificate(&self) {
+    /// The listener's is renewed in place, so no reload has to come before its end. `warned`: of which end, and
+    /// until when that is enough.
+    async fn look_at_certificate(&self, warned: &mut Option<(Time, Time)>) {
         let Some(path) = self.in_force.config.tls.as_ref().map(|tls| tls.cert.clone()) else {
             return;
         };
         let (file, now) = (path.display().to_string(), self.reach.clock.now());
         let read = spawn_blocking(move || expiry::in_file(&path, "")).await.ok().flatten();
-        if let Some(until) = read.filter(|one| one.is_due(now)).map(|one| one.until) {
+        if let Some(until) = read.filter(|one| one.is_due(now)).map(|one| one.until)
+            && warned.is_none_or(|(end, again)| end != until || again <= now)
+        {
+            let tomorrow = now.after(Duration::from_hours(24));
+            *warned = Some((until, if until > now { tomorrow.min(until) } else { tomorrow }));
             let ends = if until <= now { "has expired" } else { "expires soon" };
             tracing::warn!(file, %until, "the listener's certificate {ends}: renew it, or no sender delivers an alert");
         }
@@ -302,12 +309,19 @@ fn pin(config: &mut Config, in_force: &Config) -> Result<Option<String>, Refused
     config.listen = in_force.listen;
     config.tls.clone_from(&in_force.tls);
     config.webhook.auth.clone_from(&in_force.webhook.auth);
-    // nobody is let in anew, and whoever was taken out is out
-    config.tokens.retain(|token| in_force.tokens.contains(token));
-    if config.tokens.is_empty() && !in_force.tokens.is_empty() {
-        return Err(refused("`listen` waits for a restart, and no API token would be left until then: restart quorate".into()));
+    // whoever was taken out is out, and nobody is let in anew, unless nobody would be left in the highest role
+    let is_old = |token: &config::Token| in_force.tokens.contains(token);
+    let left = config.tokens.iter().filter(|token| is_old(token)).map(|token| token.role).max();
+    let is_exchanged = left < in_force.tokens.iter().map(|token| token.role).max();
+    if is_exchanged && config.tokens.is_empty() && config.listen.ip().is_loopback() {
+        return Err(refused("`listen` waits for a restart, and without API tokens every user of this machine would read until then: restart quorate".into()));
     }
-    Ok(Some("tls, webhook.auth and new api.tokens stay as they are until the restart: they belong to the new `listen`".into()))
+    config.tokens.retain(|token| is_exchanged || is_old(token));
+    let waiting =
+        if is_exchanged { "tls and webhook.auth" } else { "tls, webhook.auth and new api.tokens" };
+    Ok(Some(format!(
+        "{waiting} stay as they are until the restart: they belong to the new `listen`"
+    )))
 }
 
 fn refused(line: String) -> Refused {

@@ -107,7 +107,14 @@ fn warn_of_shared(sender: &Sender, access: &Access) {
     }
 }
 
-pub(super) fn tell_access(access: &Access) {
+pub(super) fn tell_access(config: &Config, access: &Access) {
+    let has_secrets = !config.tokens.is_empty()
+        || matches!(config.webhook.auth, WebhookAuth::Bearer(_) | WebhookAuth::Basic(..));
+    if has_secrets && config.tls.is_none() && !config.listen.ip().is_loopback() {
+        tracing::warn!(
+            "no `tls`: tokens and passwords travel in the clear, unless a proxy or the network encrypts them"
+        );
+    }
     match access {
         Access::Local(token) => tracing::info!(file = %token.path().display(),
             "no api.tokens: everybody on this machine may read, and orders need the token in this file"),

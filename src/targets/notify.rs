@@ -43,7 +43,7 @@ pub const KINDS: [(&str, &str); 10] = [
 /// Something that a person has to see to, for as long as it stands.
 #[derive(Clone, Debug)]
 pub struct Notification {
-    /// The same for as long as it is the same thing; of runs, losses and incidents also after a restart.
+    /// The same for as long as it is the same thing, also after a restart.
     pub key: String,
     /// One of [`KINDS`].
     pub kind: &'static str,

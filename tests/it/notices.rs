@@ -162,6 +162,15 @@ async fn machines_that_may_come_back_are_told_as_a_question() {
 
 /// Lets minutes pass until a chat is told of `down`: how many, and what.
 async fn told_down(messages: &mut mpsc::UnboundedReceiver<Value>) -> (u32, String) {
+    let (minute, told) = heard(messages, |it| it["text"].to_string().contains("[down] c1")).await;
+    (minute, told["text"].to_string())
+}
+
+/// The same, until whatever is meant arrives.
+async fn heard(
+    messages: &mut mpsc::UnboundedReceiver<Value>,
+    is_meant: fn(&Value) -> bool,
+) -> (u32, Value) {
     for minute in 1..=60 {
         tokio::time::pause();
         tokio::time::advance(Duration::from_mins(1)).await;
@@ -169,9 +178,8 @@ async fn told_down(messages: &mut mpsc::UnboundedReceiver<Value>) -> (u32, Strin
         while let Ok(message) =
             tokio::time::timeout(Duration::from_millis(250), messages.recv()).await
         {
-            let text = message.unwrap()["text"].to_string();
-            if text.contains("[down] c1") {
-                return (minute, text);
+            if let Some(message) = message.filter(is_meant) {
+                return (minute, message);
             }
         }
     }
@@ -328,5 +336,55 @@ async fn a_lost_quorum_of_which_no_alert_comes_is_told_all_the_same() {
     app.patient.set("m3", State::Gone);
     let (_, text) = told_down(&mut messages).await;
     assert!(text.contains("no alert about it has come"), "{text}");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_page_outlasts_a_restart_under_its_key_and_its_end_is_told_by_the_next_process() {
+    let ((pager, mut events), store) = (receiver().await, tempfile::tempdir().unwrap());
+    let start = async || {
+        let app = TestApp::with(|config| {
+            config.store = store.path().into();
+            let key_file = config.store.join("key");
+            fs::write(&key_file, "r0ut1ng").unwrap();
+            config.notify = vec![Channel::PagerDuty { url: pager.clone(), key_file }];
+        });
+        let app = app.await;
+        app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+        app
+    };
+    let mut pages = Vec::new();
+    for is_down in [true, true, false] {
+        let app = start().await;
+        if is_down {
+            app.patient.set("m2", State::Gone);
+            app.patient.set("m3", State::Gone);
+            app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "lost").await;
+        }
+        let (_, mut event) = heard(&mut events, |event| event["payload"]["class"] == "down").await;
+        let is_kept = |_: &Value| store.path().join("notices.json").exists() == is_down;
+        app.eventually("/-/ready", is_kept).await;
+        pages.push((event["dedup_key"].take(), event["event_action"].take()));
+        app.stop().await;
+    }
+    let wanted = ["trigger", "trigger", "resolve"].map(|it| (pages[0].0.clone(), json!(it)));
+    assert_eq!(pages, wanted);
+}
+
+#[tokio::test]
+async fn a_channel_that_is_put_right_during_an_outage_is_told_at_once() {
+    let ((chat, mut messages), (other, mut later)) = (receiver().await, receiver().await);
+    let app = TestApp::from_files().await;
+    fs::write(app.path("chat"), &chat).unwrap();
+    fs::write(app.path("other"), &other).unwrap();
+    app.edit("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Gone);
+    told_down(&mut messages).await;
+    app.edit("quorate.yaml", "url_file: chat", "url_file: other");
+    assert_eq!(app.reload().await.code, 200);
+    while !next(&mut later).await["text"].to_string().contains("[down] c1") {}
     app.stop().await;
 }

@@ -143,18 +143,26 @@ async fn settings_of_the_api_change_and_what_needs_a_restart_stays_and_is_told()
 async fn a_token_that_is_taken_out_is_out_also_while_a_restart_is_waited_for() {
     let app = TestApp::from_files().await;
     let leaver = ", {name: b, role: approver, file: b}";
-    for name in ["a", "b"] {
+    for name in ["a", "b", "v"] {
         fs::write(app.path(name), format!("secret-of-{name}")).unwrap();
     }
-    let tokens = format!("api: {{tokens: [{{name: a, role: approver, file: a}}{leaver}]}}\nwatch:");
+    let stay = "{name: v, role: viewer, file: v}, {name: a, role: approver, file: a}";
+    let tokens = format!("api: {{tokens: [{stay}{leaver}]}}\nwatch:");
     app.edit("quorate.yaml", "watch:", &tokens);
     assert_eq!(app.reload().await.code, 200);
     app.edit("quorate.yaml", "listen: 127.0.0.1:0", "listen: 127.0.0.1:1");
     app.edit("quorate.yaml", leaver, "");
-    for (secret, code) in [("secret-of-a", 200), ("secret-of-b", 401)] {
-        let reload = app.request(Method::POST, "/-/reload").bearer_auth(secret);
-        assert_eq!(send(reload).await.code, code);
-    }
+    let reload = async |name: &str| {
+        let request = app.request(Method::POST, "/-/reload");
+        send(request.bearer_auth(format!("secret-of-{name}"))).await.code
+    };
+    assert_eq!([reload("a").await, reload("b").await], [200, 401]);
+    app.edit(
+        "quorate.yaml",
+        "name: a, role: approver, file: a",
+        "name: b, role: approver, file: b",
+    );
+    assert_eq!([reload("a").await, reload("a").await, reload("b").await], [200, 401, 200]);
     app.stop().await;
 }
 

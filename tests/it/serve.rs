@@ -196,6 +196,21 @@ async fn a_token_file_that_everybody_can_read_is_warned_of() {
 }
 
 #[tokio::test]
+async fn a_token_that_would_travel_in_the_clear_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(dir.path());
+    let doors = "webhook: {auth: none}\napi: {tokens: [{name: a, role: viewer, file: token}]}\n";
+    let text = fs::read_to_string(&config).unwrap() + doors;
+    fs::write(dir.path().join("token"), "s3cret").unwrap();
+    for (address, is_warned) in [("127.0.0.1", false), ("0.0.0.0", true)] {
+        fs::write(&config, text.replace("127.0.0.1", address)).unwrap();
+        let (mut child, _, _, heard) = start_heard(&config).await;
+        assert_eq!(heard.contains("in the clear"), is_warned, "{heard}");
+        child.kill().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn check_opens_the_secrets_that_are_here_and_an_expired_certificate_is_told_by_both() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
@@ -233,5 +248,8 @@ async fn check_opens_the_secrets_that_are_here_and_an_expired_certificate_is_tol
     if !heard.contains("certificate has expired") {
         logged(&mut log, "certificate has expired").await;
     }
+    params.not_after = date_time_ymd(2021, 3, 4);
+    write("crt", &params.self_signed(&key).unwrap().pem());
+    logged(&mut log, "2021-03-04").await;
     child.kill().await.unwrap();
 }

@@ -1,13 +1,14 @@
 //! Calls people, by the channels of `notify`.
 //!
 //! It reads what the engine has published, as a page of the API does: no run waits for it or fails by it. What stands is
-//! told once to each channel, again until that has taken it, and once more when it is over. Nothing of this is kept: after
-//! a restart what stands is told again, and what ended meanwhile is not told.
+//! told once to each channel, again until that has taken it, and once more when it is over. After a restart what stands
+//! is told again, and so is the end of what was open.
 
+mod memory;
 mod outbox;
 mod standing;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, iter::repeat, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
@@ -15,7 +16,7 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
-use self::outbox::Outbox;
+use self::{memory::Memory, outbox::Outbox};
 use crate::{
     engine::Handle, http::ApiState, targets::notify::Channel, telemetry::metrics::Metrics,
 };
@@ -29,21 +30,27 @@ pub(super) async fn run(
     api: Arc<ApiState>,
     metrics: Arc<Metrics>,
     channels: watch::Receiver<Vec<Channel>>,
+    store: PathBuf,
 ) {
     let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
-    let mut known = BTreeMap::new();
+    let mut memory = Memory::open(&store, handle.state().started_at).await;
+    let mut known: BTreeMap<_, _> =
+        standing::still_deaf(&memory.inherited, handle.state().now()).collect();
     let mut looks = tokio::time::interval(EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             _ = looks.tick() => {
-                follow(&mut outboxes, &channels.borrow());
+                follow(&mut outboxes, &channels.borrow(), &memory);
                 if !outboxes.is_empty() {
-                    let standing = standing::all(handle.state(), &api.heartbeats(), &mut known);
+                    let standing = standing::all(handle.state(), memory.epoch, &api.heartbeats(), &mut known);
+                    let standing = memory.due(standing, Instant::now());
                     for (_, outbox) in &mut outboxes {
                         outbox.update(&standing, Instant::now());
                     }
                 }
+                let open = outboxes.iter().map(|(channel, outbox)| repeat(channel.label()).zip(outbox.open()));
+                memory.keep(open.flatten());
             }
             Some((channel, key, sent)) = under_way.next() => {
                 let (key, sent): (String, Result<bool, String>) = (key, sent);
@@ -72,11 +79,15 @@ pub(super) async fn run(
 }
 
 /// A channel that a reload has left as it was is told nothing again.
-fn follow(outboxes: &mut Vec<(Channel, Outbox)>, channels: &[Channel]) {
+fn follow(outboxes: &mut Vec<(Channel, Outbox)>, channels: &[Channel], memory: &Memory) {
     outboxes.retain(|(channel, _)| channels.contains(channel));
     for channel in channels {
         if outboxes.iter().all(|(known, _)| known != channel) {
-            outboxes.push((channel.clone(), Outbox::default()));
+            let mut outbox = Outbox::default();
+            for (_, told) in memory.inherited.iter().filter(|(by, _)| by == channel.label()) {
+                outbox.inherit(told, Instant::now(), memory.settled);
+            }
+            outboxes.push((channel.clone(), outbox));
         }
     }
 }

@@ -20,38 +20,53 @@ struct Item {
     stands: bool,
     /// Whether the channel last heard that it stands, and when.
     known: Option<(bool, Instant)>,
-    /// Since when it stands, and how long it has to before it is first told.
-    since: Instant,
-    wait: Duration,
+    /// Whether it is known only from the process before this one.
+    is_inherited: bool,
     not_before: Instant,
+    /// Until then nobody knows that it is over: after a start an incident serves its grace anew, and decides again.
+    held: Instant,
     failures: u32,
     is_under_way: bool,
 }
 
 impl Item {
+    fn new(told: &Notification, now: Instant) -> Self {
+        Self {
+            told: told.clone(),
+            stands: false,
+            known: None,
+            is_inherited: false,
+            not_before: now,
+            held: now,
+            failures: 0,
+            is_under_way: false,
+        }
+    }
+
     /// A request that failed may have arrived all the same.
     fn may_stand_there(&self) -> bool {
-        self.failures > 0 || matches!(self.known, Some((true, _)))
+        self.is_inherited || self.failures > 0 || matches!(self.known, Some((true, _)))
     }
 }
 
 impl Outbox {
-    /// These stand now, each with how long it has to before anybody is called.
-    pub(super) fn update(&mut self, standing: &[(Notification, Duration)], now: Instant) {
+    /// The channel may have heard of this before a restart. Unless it stands again `by` then, it is over.
+    pub(super) fn inherit(&mut self, told: &Notification, now: Instant, by: Instant) {
+        let item = Item { is_inherited: true, held: by, ..Item::new(told, now) };
+        self.0.insert(told.key.clone(), item);
+    }
+
+    /// What the channel has been told or is being told, and of whose end it has not heard.
+    pub(super) fn open(&self) -> impl Iterator<Item = &Notification> {
+        self.0.values().map(|item| &item.told)
+    }
+
+    /// These stand now.
+    pub(super) fn update(&mut self, standing: &[Notification], now: Instant) {
         self.0.values_mut().for_each(|item| item.stands = false);
-        for (told, wait) in standing {
-            let new = || Item {
-                told: told.clone(),
-                stands: true,
-                known: None,
-                since: now,
-                wait: *wait,
-                not_before: now,
-                failures: 0,
-                is_under_way: false,
-            };
-            let item = self.0.entry(told.key.clone()).or_insert_with(new);
-            (item.told, item.stands, item.wait) = (told.clone(), true, *wait);
+        for told in standing {
+            let item = self.0.entry(told.key.clone()).or_insert_with(|| Item::new(told, now));
+            (item.told, item.stands) = (told.clone(), true);
         }
         self.0.retain(|_, item| item.stands || item.is_under_way || item.may_stand_there());
     }
@@ -66,14 +81,12 @@ impl Outbox {
             UNDER_WAY_MAX.saturating_sub(self.0.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut Item| {
             let is_news = item.failures > 0
-                || item.known.map_or(
-                    item.stands && now >= item.since + item.wait,
-                    |(stood, at)| {
-                        stood != item.stands
-                            || (item.stands && repeats.is_some_and(|every| now >= at + every))
-                    },
-                );
-            is_news && !item.is_under_way && now >= item.not_before
+                || item.known.is_none_or(|(stood, at)| {
+                    stood != item.stands
+                        || (item.stands && repeats.is_some_and(|every| now >= at + every))
+                });
+            let is_known = item.stands || now >= item.held;
+            is_news && is_known && !item.is_under_way && now >= item.not_before
         };
         let mut due: Vec<_> = self.0.values_mut().filter(is_due).collect();
         due.sort_by_key(|item| (item.failures, !item.told.is_critical));
@@ -89,7 +102,7 @@ impl Outbox {
         let Some(item) = self.0.get_mut(key) else { return 0 };
         item.is_under_way = false;
         if let Some(stands) = heard {
-            (item.known, item.failures) = (Some((stands, now)), 0);
+            (item.known, item.failures, item.is_inherited) = (Some((stands, now)), 0, false);
         } else {
             item.not_before = now + Duration::from_secs(1 << item.failures.min(6)).min(BACKOFF_MAX);
             item.failures = item.failures.saturating_add(1);
@@ -102,25 +115,40 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    #[test]
-    fn what_stands_long_enough_is_told_once_and_so_is_its_end() {
+    fn told() -> Notification {
         let (key, text, command) = ("k".into(), String::new(), String::new());
-        let told = Notification {
-            key,
-            kind: "blind",
-            is_critical: true,
-            cluster: "c".into(),
-            alertmanager: None,
-            text,
-            command,
-        };
-        let (standing, began, mut outbox) =
-            ([(told, Duration::from_secs(10))], Instant::now(), Outbox::default());
+        let (kind, is_critical, cluster) = ("blind", true, "c".into());
+        Notification { key, kind, is_critical, cluster, alertmanager: None, text, command }
+    }
+
+    #[test]
+    fn what_was_open_before_a_start_is_not_over_before_that_is_known() {
+        let (began, mut outbox) = (Instant::now(), Outbox::default());
+        outbox.inherit(&told(), began, began + Duration::from_secs(100));
+        for (second, stands, wanted) in [
+            (0, false, None),
+            (2, true, Some(true)),
+            (4, false, None),
+            (60, true, None),
+            (70, false, None),
+            (100, false, Some(false)),
+        ] {
+            let now = began + Duration::from_secs(second);
+            outbox.update(&[told()][..usize::from(stands)], now);
+            let sent = outbox.due(None, now).pop().map(|(_, stands)| stands);
+            assert_eq!(sent, wanted, "at {second}");
+            if sent.is_some() {
+                outbox.answered("k", sent, now);
+            }
+        }
+    }
+
+    #[test]
+    fn what_stands_is_told_once_and_so_is_its_end() {
+        let (standing, began, mut outbox) = ([told()], Instant::now(), Outbox::default());
         // second, whether it stands, whether the channel works, what is sent
         for (second, stands, works, wanted) in [
-            (0, true, true, None),
             (5, false, true, None),
-            (10, true, true, None),
             (20, true, false, Some(true)),
             (21, true, false, Some(true)),
             (22, true, true, None),
@@ -131,7 +159,6 @@ mod tests {
             (85, false, true, Some(false)),
             (200, false, true, None),
             // its answer was lost
-            (300, true, true, None),
             (310, true, false, Some(true)),
             (320, false, true, Some(false)),
             (330, false, true, None),

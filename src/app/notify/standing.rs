@@ -38,8 +38,10 @@ const DEAF: Duration = Duration::from_mins(15);
 const NOTED: Duration = Duration::from_mins(10);
 
 /// Each with how long it has to stand first. `known`: since when each cluster is listened for; it is kept up here.
+/// `epoch` is part of the keys of what has no id of its own.
 pub(super) fn all(
     state: &State,
+    epoch: Time,
     heartbeats: &BTreeMap<ClusterName, Time>,
     known: &mut BTreeMap<ClusterName, Time>,
 ) -> Vec<(Notification, Duration)> {
@@ -58,13 +60,22 @@ pub(super) fn all(
         // a start forgets the last heartbeat, and the way may have broken before it
         let silent = Some(heartbeats.get(cell.name()).unwrap_or(&since));
         let silent = silent.filter(|at| now.since(**at) > DEAF);
-        all.extend(
-            of_quorate(cell, silent, state.started_at).into_iter().map(|one| (one, PASSING)),
-        );
-        all.extend(down(state, cell));
-        all.extend(split(state, cell).map(|one| (one, Duration::ZERO)));
+        // by the cluster, for incidents come, go and are silenced during one outage
+        let id = format!("{}/{}", cell.name(), epoch.0);
+        all.extend(of_quorate(cell, silent, &id).into_iter().map(|one| (one, PASSING)));
+        all.extend(down(state, cell, &id));
+        all.extend(split(cell, &id).map(|one| (one, Duration::ZERO)));
     }
     all
+}
+
+/// The `known` of [`all`] at a start: who was deaf before it is so until a heartbeat comes.
+pub(super) fn still_deaf(
+    inherited: &[(String, Notification)],
+    now: Time,
+) -> impl Iterator<Item = (ClusterName, Time)> {
+    let deaf = inherited.iter().map(|(_, told)| told).filter(|told| told.kind == "deaf");
+    deaf.map(move |told| (told.cluster.clone(), now.before(DEAF)))
 }
 
 fn one(cell: &Cell, kind: &'static str, id: &str, text: String, command: String) -> Notification {
@@ -109,7 +120,7 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
 
 /// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
 /// Not where people have said that quorate is to keep out.
-fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
+fn down(state: &State, cell: &Cell, id: &str) -> Option<(Notification, Duration)> {
     let judgement = &cell.look().filter(|look| look.judgement.may_be_down())?.judgement;
     let is_ours = |incident: &&Incident| match reason(incident) {
         // a window that was written months ago is nobody's word about an outage that began before it
@@ -143,9 +154,7 @@ fn down(state: &State, cell: &Cell) -> Option<(Notification, Duration)> {
         |run| format!("quorate runs {}", run.id),
     );
     let wait = if run.is_some_and(|run| rebuilds_soundly(cell, run)) { DOWN_AT_WORK } else { DOWN };
-    // by the cluster, for incidents come, go and are silenced during one outage; by the process, as `of_quorate` says
-    let id = format!("{}/{}", cell.name(), state.started_at.0);
-    Some((one(cell, "down", &id, text, command), wait))
+    Some((one(cell, "down", id, text, command), wait))
 }
 
 /// Where quorate sees a lost quorum of which no alert says anything, and nobody has said that it is to keep out.
@@ -183,10 +192,9 @@ fn unreported(cell: &Cell, now: Time) -> Option<String> {
 }
 
 /// At once, and whoever has said to keep out: each write to the wrong one of two clusters will be lost.
-fn split(state: &State, cell: &Cell) -> Option<Notification> {
+fn split(cell: &Cell, id: &str) -> Option<Notification> {
     let (name, text) = (cell.name(), cell.split()?.to_owned());
-    let id = format!("{name}/{}", state.started_at.0);
-    Some(one(cell, "split", &id, text, format!("quorate clusters {name}")))
+    Some(one(cell, "split", id, text, format!("quorate clusters {name}")))
 }
 
 /// Whether the last quorum was seen in a maintenance window.
@@ -269,12 +277,8 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
 }
 
 /// What would keep quorate from answering tonight. That no alert ever arrived is so for every cluster that was always well.
-///
-/// Their keys are this process's own. What ends unseen during a restart stays open at a pager, and under the same key
-/// every later one would go into that, and call nobody.
-fn of_quorate(cell: &Cell, silent_since: Option<&Time>, started_at: Time) -> Vec<Notification> {
+fn of_quorate(cell: &Cell, silent_since: Option<&Time>, id: &str) -> Vec<Notification> {
     let name = cell.name().as_str();
-    let id = format!("{name}/{}", started_at.0);
     let found = cell.findings().into_iter().flat_map(|(_, found)| found);
     let mut lacking: Vec<_> =
         found.filter(|one| !one.ok && one.what != Capability::Alerts).collect();
@@ -295,7 +299,7 @@ fn of_quorate(cell: &Cell, silent_since: Option<&Time>, started_at: Time) -> Vec
     let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
     all.into_iter()
         .filter_map(|(kind, text, verb)| {
-            Some(one(cell, kind, &id, text?, format!("quorate {verb} {name}")))
+            Some(one(cell, kind, id, text?, format!("quorate {verb} {name}")))
         })
         .chain(lacks)
         .collect()

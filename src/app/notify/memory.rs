@@ -1,0 +1,197 @@
+//! What outlasts a channel and the process: since when each thing stands, and what people may have been told.
+//!
+//! A pager keeps a page open until it hears of its end. So what is open lies in a file beside the journal, and the next
+//! process goes on with it. That is no record: without the file nothing is lost but those ends.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::{
+    task::{JoinHandle, spawn_blocking},
+    time::Instant,
+};
+
+use crate::{
+    domain::base::{id::ClusterName, time::Time},
+    targets::notify::{KINDS, NOTE, Notification},
+};
+
+/// Its file in the folder of the store.
+const FILE: &str = "notices.json";
+
+/// Until when after a start what still stands is found again: longer than the grace of any shipped response about etcd.
+const SETTLED: Duration = Duration::from_mins(5);
+
+#[derive(Debug)]
+pub(super) struct Memory {
+    /// Part of the keys of what has no id of its own; new only where nothing is known to be open. A page that was
+    /// forgotten would else take in every later one of its kind, and call nobody.
+    pub(super) epoch: Time,
+    /// What the process before this one left open, and by which channel.
+    pub(super) inherited: Vec<(String, Notification)>,
+    /// By when that is over, unless it stands again.
+    pub(super) settled: Instant,
+    /// Of all that stands: since when; none once it has stood long enough.
+    since: BTreeMap<String, Option<Instant>>,
+    file: PathBuf,
+    /// The channels and keys that the file was last given.
+    written: BTreeSet<(String, String)>,
+    writing: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Kept {
+    epoch: Time,
+    open: Vec<Page>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Page {
+    channel: String,
+    key: String,
+    kind: String,
+    cluster: ClusterName,
+    text: String,
+}
+
+impl Memory {
+    pub(super) async fn open(store: &Path, started_at: Time) -> Self {
+        let file = store.join(FILE);
+        let kept = tokio::fs::read(&file).await.and_then(|text| Ok(serde_json::from_slice(&text)?));
+        let Kept { epoch, open } = kept.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, file = %file.display(), "pages that were open before this start are not known: close them by hand");
+            }
+            Kept { epoch: started_at, open: Vec::new() }
+        });
+        let inherited: Vec<_> = open.into_iter().filter_map(Page::notification).collect();
+        let written = inherited.iter().map(|(by, told)| (by.clone(), told.key.clone())).collect();
+        let (settled, since) = (Instant::now() + SETTLED, BTreeMap::new());
+        Self { epoch, inherited, settled, since, file, written, writing: None }
+    }
+
+    /// Of all that stands, each with how long it has to before anybody is called, what has.
+    pub(super) fn due(
+        &mut self,
+        standing: Vec<(Notification, Duration)>,
+        now: Instant,
+    ) -> Vec<Notification> {
+        if now >= self.settled {
+            self.inherited.clear();
+        }
+        let inherited: BTreeSet<_> = self.inherited.iter().map(|(_, told)| &told.key).collect();
+        let (before, mut due) = (std::mem::take(&mut self.since), Vec::new());
+        for (told, wait) in standing {
+            let since = before.get(&told.key).copied().unwrap_or(Some(now));
+            let since = since.filter(|since| now < *since + wait && !inherited.contains(&told.key));
+            self.since.insert(told.key.clone(), since);
+            due.extend(since.is_none().then_some(told));
+        }
+        due
+    }
+
+    /// Has it written that these are open. Nobody waits for the disk.
+    pub(super) fn keep<'n>(&mut self, open: impl Iterator<Item = (&'n str, &'n Notification)>) {
+        let open = open.filter(|(_, told)| told.kind != NOTE);
+        let open: BTreeMap<_, _> = open.map(|(by, told)| ((by, &*told.key), told)).collect();
+        let written = self.written.iter().map(|(by, key)| (by.as_str(), key.as_str()));
+        let is_writing = self.writing.as_ref().is_some_and(|it| !it.is_finished());
+        if is_writing || open.keys().copied().eq(written) {
+            return;
+        }
+        let open: Vec<_> = open.into_iter().map(|((by, _), told)| Page::of(by, told)).collect();
+        self.written = open.iter().map(|page| (page.channel.clone(), page.key.clone())).collect();
+        let kept = Kept { epoch: self.epoch, open };
+        let file = self.file.clone();
+        self.writing = Some(spawn_blocking(move || {
+            if let Err(error) = kept.write(&file) {
+                tracing::warn!(%error, file = %file.display(), "a restart would leave pages open");
+                drop(fs::remove_file(&file));
+            }
+        }));
+    }
+}
+
+impl Kept {
+    fn write(&self, file: &Path) -> io::Result<()> {
+        if self.open.is_empty() {
+            return if file.exists() { fs::remove_file(file) } else { Ok(()) };
+        }
+        let new = file.with_added_extension("new");
+        let mut to =
+            OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        to.write_all(&serde_json::to_vec(self)?)?;
+        to.sync_data()?;
+        fs::rename(new, file)
+    }
+}
+
+impl Page {
+    fn of(channel: &str, told: &Notification) -> Self {
+        let Notification { key, kind, cluster, text, .. } = told.clone();
+        Self { channel: channel.into(), key, kind: kind.into(), cluster, text }
+    }
+
+    /// Enough to tell its end by. An Alertmanager lets it go by itself.
+    fn notification(self) -> Option<(String, Notification)> {
+        let Self { channel, key, kind, cluster, text } = self;
+        let (kind, _) = KINDS.into_iter().find(|(known, _)| *known == kind)?;
+        let (is_critical, alertmanager, command) = (false, None, String::new());
+        Some((
+            channel,
+            Notification { key, kind, is_critical, cluster, alertmanager, text, command },
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_what_has_stood_without_a_break_is_due_and_stays_so() {
+        let mut memory = Memory::open(Path::new("/nowhere"), Time(0)).await;
+        let (key, kind, cluster, text) = ("k".into(), "down".into(), "c".into(), String::new());
+        let page = Page { channel: String::new(), key, kind, cluster, text };
+        let (told, began) = (page.notification().map(|(_, told)| told), Instant::now());
+        // second, how long it has to stand if it does, whether it is due
+        for (second, wait, is_due) in [
+            (0, Some(10), false),
+            (5, None, false),
+            (10, Some(10), false),
+            (20, Some(10), true),
+            (21, Some(60), true),
+            (22, None, false),
+            (23, Some(10), false),
+        ] {
+            let standing = told.clone().zip(wait.map(Duration::from_secs)).into_iter().collect();
+            let due = memory.due(standing, began + Duration::from_secs(second));
+            assert_eq!(due.len(), usize::from(is_due), "at {second}");
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_open_is_kept_by_channel_and_a_file_that_is_spoilt_begins_new_keys() {
+        let store = tempfile::tempdir().unwrap();
+        let mut memory = Memory::open(store.path(), Time(1)).await;
+        let (key, kind, cluster, text) = ("k".into(), "down".into(), "c".into(), String::new());
+        let page = Page { channel: "webhook".into(), key, kind, cluster, text };
+        let (channel, told) = page.notification().unwrap();
+        memory.keep([(channel.as_str(), &told)].into_iter());
+        memory.writing.take().unwrap().await.unwrap();
+        let next = Memory::open(store.path(), Time(2)).await;
+        assert_eq!(
+            (next.epoch, next.inherited.len(), &next.inherited[0].0),
+            (Time(1), 1, &channel)
+        );
+        fs::write(store.path().join(FILE), "{").unwrap();
+        assert_eq!(Memory::open(store.path(), Time(3)).await.epoch, Time(3));
+    }
+}
