@@ -81,6 +81,19 @@ spec:
                 nor are so many others that these could elect one of their own, and the rest would be lost. A member
                 may have been emptied or rolled back. Start ${m} by hand only once a member that has it all runs, and no
                 other that lacks it does.
+          # Beside a majority that lives, one of these cannot vote, and may alone have what was written since the last read.
+          - name: passed_by
+            when: 'has(etcd.verdict) && etcd.verdict == "leaderless_alive"'
+            expect:
+              that: >-
+                has(steps.logs.output) && etcd.voters.all(v, v in steps.logs.output || has(etcd.members[v].permanence))
+                && steps.logs.output.all(best, (steps.logs.output[m].log.index >= steps.logs.output[best].log.index
+                    && steps.logs.output[m].log.term >= steps.logs.output[best].log.term)
+                  || steps.logs.output.filter(v, steps.logs.output[v].log.index < steps.logs.output[best].log.index
+                    || steps.logs.output[v].log.term < steps.logs.output[best].log.term).size() < quorum(size(etcd.voters)))
+              message: >-
+                ${m} is not started: with it, members that lack what another one has could elect one of their own, or a log
+                cannot be read. Bring back the member that hangs or is cut off first: `quorate clusters ${cluster.name}` shows it.
           - name: unit
             host.service.look: {member: "${m}"}
           - name: not_masked         # that is somebody's decision, and theirs to take back

@@ -1,6 +1,7 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
 # Enough members live, and none leads, or another one each minute. There is nothing to repair in etcd: a certificate, a
-# firewall, a name, a disk is at fault. quorate finds out which, and a person mends it.
+# firewall, a name, a disk is at fault. quorate finds out which, and a person mends it. But first it starts a member that
+# has ended: with that one the others may elect.
 apiVersion: quorate/v1
 kind: Response
 metadata:
@@ -30,4 +31,12 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
 
   ladder:
+    # As where one of three hangs and another has ended. Whoever is looking for the cause may have stopped it: where the
+    # cluster proposes, this is asked. As a rung of etcd-quorum-lost, this time would count as the grace before a rebuild.
+    - playbook: etcd-start-members
+      when: >-
+        etcd.verdict == "leaderless_alive" && cluster.etcd.layout != "statefulset" && cluster.mode != "observe"
+        && etcd.voters.exists(m, has(etcd.members[m].alive) && !etcd.members[m].alive
+          && has(etcd.members[m].data) && etcd.members[m].data == "present"
+          && !has(etcd.members[m].permanence))
     - {playbook: etcd-leaderless, mode: auto}   # it changes nothing

@@ -110,3 +110,34 @@ spec:
   expect:
     - {by: 15m, decision: wait, reason: backoff}
     - {by: 45m, decision: escalate, reason: attempts}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-leaderless-starts-beside-one-that-hangs
+  description: Two of three live and elect nobody; the third is started, after a yes where the cluster proposes.
+spec:
+  response: etcd-leaderless
+  cluster: {mode: propose}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: hung, m3: stopped}}}
+    - {at: 5s, alert: {labels: {alertname: etcdNoLeader}}}
+    - {at: 1m, approve: true}
+  expect:
+    - {at: 50s, run: awaiting_approval, state: {etcd.verdict: leaderless_alive}}
+    - {by: 2m, run: succeeded, playbook: etcd-start-members}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-leaderless-looks-where-a-start-fails
+  description: Where the member that has ended cannot be started, the cause is looked for.
+spec:
+  response: etcd-leaderless
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m2: hung, m3: stopped}}}
+    - {at: 0s, fail: {action: host.service.start}}
+    - {at: 5s, alert: {labels: {alertname: etcdNoLeader}}}
+  expect:
+    - {by: 3m, run: succeeded, playbook: etcd-leaderless, runs: 2}

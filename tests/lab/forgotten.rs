@@ -6,10 +6,11 @@ use serde_json::json;
 
 use crate::{
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
+    leaderless::no_leader,
     losses::leader_but,
     story::{
-        CLUSTER, GRACE, alert, await_member_at, await_revision, await_run, await_seen, cluster,
-        pids, runs, step,
+        CLUSTER, GRACE, alert, automatic, await_member_at, await_revision, await_run, await_seen,
+        cluster, pids, runs, step,
     },
     users::PATIENT_GRACE,
 };
@@ -131,4 +132,34 @@ fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
     others().for_each(|name| etcd.kill9(name));
     copy(&earlier, &own);
     assert_outvoted(&etcd, &quorate, second, [first, &old]);
+}
+
+/// Only `m1` has the last writes, and hangs; quorate has seen none of them, and `m2` is rolled back.
+/// Rows: E7, E19.
+#[test]
+fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+    let mut quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    await_member_at(&etcd, "m2", revision);
+    quorate.kill9();
+    let (data, old) = (&etcd.member("m2").data, etcd.dir().join("old"));
+    etcd.stop("m2");
+    copy(data, &old);
+    etcd.start("m2");
+    etcd.kill9("m3");
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    etcd.pause("m1");
+    etcd.kill9("m2");
+    copy(&old, data);
+    etcd.start("m2");
+    quorate.start();
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is refused", || {
+        runs(&quorate).iter().any(|run| step(run, "start[m3].passed_by") == "failed")
+    });
+    assert_eq!(etcd.pid("m3"), None);
+    etcd.resume("m1");
 }

@@ -31,7 +31,7 @@ fn diagnosing(etcd: &Etcd) -> Setup {
 }
 
 /// `etcdNoLeader` fires.
-fn no_leader(quorate: &Quorate) {
+pub(crate) fn no_leader(quorate: &Quorate) {
     let alert = Webhook::firing("etcdNoLeader", "2026-11-21T03:33:52.24Z");
     let answer = quorate.receive(&alert.label("cluster", CLUSTER).label("instance", "m1"));
     assert_eq!(answer.code, 200, "{}", answer.text);

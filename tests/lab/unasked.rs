@@ -6,12 +6,14 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually},
+    leaderless::no_leader,
     losses::leader_but,
     story::{
         CLUSTER, GRACE, alert, assert_left_alone, assert_rebuilt, attempts, attest, automatic,
         await_closed, await_member_at, await_reason, await_revision, await_run, await_seen,
         await_verdict, cli, cluster, identities, incidents, pids, runs, script,
     },
+    users::PATIENT_GRACE,
 };
 
 /// The token of somebody who may read.
@@ -68,6 +70,25 @@ fn members_that_were_killed_are_started_again_at_once_and_nothing_is_rebuilt() {
     assert_same(&etcd, &quorate, &before, 50);
     assert_eq!(await_closed(&quorate, "etcd-quorum-lost"), "recovered");
     assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// Two of three live, so the quorum is not lost; and none of them will ever lead without the third.
+/// Rows: E5.
+#[test]
+fn a_member_that_ended_is_started_beside_one_that_hangs() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+    let quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.pause("m2");
+    etcd.kill9("m3");
+    no_leader(&quorate);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-start-members");
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    etcd.resume("m2");
+    assert_same(&etcd, &quorate, &before, 50);
 }
 
 /// Three disks are gone for good, and the two others can be started but are no quorum of five. That is known
