@@ -353,7 +353,7 @@ async fn a_page_outlasts_a_restart_under_its_key_and_its_end_is_told_by_the_next
         app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
         app
     };
-    let mut pages = Vec::new();
+    let mut told = Vec::new();
     for is_down in [true, true, false] {
         let app = start().await;
         if is_down {
@@ -364,11 +364,11 @@ async fn a_page_outlasts_a_restart_under_its_key_and_its_end_is_told_by_the_next
         let (_, mut event) = heard(&mut events, |event| event["payload"]["class"] == "down").await;
         let is_kept = |_: &Value| store.path().join("notices.json").exists() == is_down;
         app.eventually("/-/ready", is_kept).await;
-        pages.push((event["dedup_key"].take(), event["event_action"].take()));
+        told.push((event["dedup_key"].take(), event["event_action"].take()));
         app.stop().await;
     }
-    let wanted = ["trigger", "trigger", "resolve"].map(|it| (pages[0].0.clone(), json!(it)));
-    assert_eq!(pages, wanted);
+    let wanted = ["trigger", "trigger", "resolve"].map(|it| (told[0].0.clone(), json!(it)));
+    assert_eq!(told, wanted);
 }
 
 #[tokio::test]

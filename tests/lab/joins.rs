@@ -354,6 +354,10 @@ fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
     assert!(data.exists() && step(&run, "still_quorum") == "failed", "{run:#}");
 
     etcd.start("m2");
+    // the verdict may still be that from before its stop
+    for name in ["m1", "m2"] {
+        eventually(GENEROUS, "it has a leader", || etcd.put(name, "back", "v").is_ok());
+    }
     await_verdict(&quorate, "degraded");
     kubernetes.make("/api/v1/nodes", &json!({"metadata": {"name": "go-on"}}));
     cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "m2 is back"]);
