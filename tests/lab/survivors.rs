@@ -208,7 +208,14 @@ fn a_member_that_was_removed_is_passed_over_and_vetoes_nothing() {
     await_seen(&quorate, revision);
     let before = identities(&etcd);
     quorate.sigterm();
-    let removal = ["member", "remove", &format!("{:x}", before["m3"].0)];
+    // a follower may be turned away by its peers before it has read of its removal: then its data does not tell
+    let id = format!("{:x}", before["m3"].0);
+    let all: Vec<_> = etcd.members().iter().map(|member| member.client.as_str()).collect();
+    eventually(GENEROUS, "m3 leads", || {
+        drop(etcdctl(&etcd, &["--endpoints", &all.join(","), "move-leader", &id]));
+        etcd.status("m3").is_some_and(|status| status.leader == Some(status.id))
+    });
+    let removal = ["member", "remove", &id];
     eventually(GENEROUS, "m3 is removed", || etcdctl(&etcd, &removal).is_ok());
     eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
     etcd.destroy("m2");
