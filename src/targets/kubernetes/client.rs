@@ -134,6 +134,7 @@ impl Way {
 fn open(config: &Config) -> kube::Result<Client> {
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);
+    connector.set_nodelay(true); // else a request waits 40 ms behind the end of its handshake
     connector.set_keepalive(Some(ALIVE));
     connector.set_keepalive_interval(Some(ALIVE));
     connector.set_keepalive_retries(Some(2));
