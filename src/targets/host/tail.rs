@@ -21,31 +21,49 @@ pub(crate) struct Last {
     pub(crate) term: u64,
 }
 
-/// The type of a record that holds an entry; the others hold checksums, votes and marks of snapshots.
-const ENTRY: u64 = 2;
 /// Bytes of a record in which type, term and index stand, whatever the entry holds.
 const HEAD: usize = 64;
 
+/// What a record says of the end of its log; the others hold checksums and the member's id.
+enum Record {
+    Entry(Last),
+    /// Up to where the log is committed.
+    Commit(u64),
+    Snapshot(Last),
+}
+
+/// What the files that were read say, the newest first.
+#[derive(Default)]
+struct Found {
+    entry: Option<Last>,
+    commit: u64,
+    snapshots: Vec<Last>,
+}
+
 /// The last entry of the log in a directory; `None` where it has none.
+///
+/// A member that lagged far is sent a snapshot in the place of entries, and its log ends there. As in etcd, one counts
+/// only once it is noted as committed.
 pub(crate) fn last(dir: &Path, stop: &AtomicBool) -> Result<Option<Last>, Failure> {
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal");
     let mut logs: Vec<PathBuf> = entries(dir)?.into_iter().filter(is_log).collect();
     logs.sort(); // by number, in hex digits of one length
+    let mut found = Found::default();
     for path in logs.iter().rev() {
-        let found = last_in(path, stop).map_err(|error| failure("reading", path, &error))?;
-        if found.is_some() {
-            return Ok(found); // a new file begins without entries
+        read(path, &mut found, stop).map_err(|error| failure("reading", path, &error))?;
+        if found.entry.is_some() {
+            break; // a new file begins without entries
         }
     }
-    Ok(None)
+    let sent = found.snapshots.into_iter().filter(|one| (1..=found.commit).contains(&one.index));
+    Ok(sent.chain(found.entry).max_by_key(|one| (one.term, one.index)))
 }
 
 /// A file is made with room for later, which reads as zeros: there the log ends.
-fn last_in(path: &Path, stop: &AtomicBool) -> io::Result<Option<Last>> {
+fn read(path: &Path, found: &mut Found, stop: &AtomicBool) -> io::Result<()> {
     let file = File::open(path)?;
     let mut left = file.metadata()?.len();
     let mut log = BufReader::with_capacity(1 << 16, file);
-    let mut found = None;
     while !stop.load(Ordering::Relaxed) {
         let mut length = [0; 8];
         match log.read_exact(&mut length) {
@@ -64,25 +82,34 @@ fn last_in(path: &Path, stop: &AtomicBool) -> io::Result<Option<Last>> {
         let mut head = [0; HEAD];
         let read = usize::try_from(record).unwrap_or(usize::MAX).min(HEAD);
         log.read_exact(&mut head[..read])?;
-        found = entry(&head[..read]).or(found);
+        match parse(&head[..read]) {
+            Some(Record::Entry(last)) => found.entry = Some(last),
+            Some(Record::Commit(index)) => found.commit = found.commit.max(index),
+            Some(Record::Snapshot(last)) => found.snapshots.push(last),
+            None => {}
+        }
         let rest = record - read as u64 + padding;
         log.seek_relative(i64::try_from(rest).map_err(io::Error::other)?)?;
         left -= record + padding;
     }
-    Ok(found)
+    Ok(())
 }
 
-/// The entry that a record holds: `{1: type, 2: checksum, 3: {1: type, 2: term, 3: index, …}}`.
-fn entry(mut record: &[u8]) -> Option<Last> {
+/// A record is `{1: type, 2: checksum, 3: {…}}`, as in etcd's `walpb`.
+fn parse(mut record: &[u8]) -> Option<Record> {
     let of_type = field(&mut record, 1)?;
     field(&mut record, 2)?;
-    if of_type != ENTRY || record.split_off_first()? != &(3 << 3 | 2) {
+    if record.split_off_first()? != &(3 << 3 | 2) {
         return None;
     }
     number(&mut record)?; // its length
-    field(&mut record, 1)?;
-    let (term, index) = (field(&mut record, 2)?, field(&mut record, 3)?);
-    Some(Last { index, term })
+    let (first, second) = (field(&mut record, 1)?, field(&mut record, 2)?);
+    match of_type {
+        2 => Some(Record::Entry(Last { term: second, index: field(&mut record, 3)? })),
+        3 => Some(Record::Commit(field(&mut record, 3)?)),
+        5 => Some(Record::Snapshot(Last { index: first, term: second })),
+        _ => None,
+    }
 }
 
 /// The number in the field that is next, which must be this one.
@@ -111,7 +138,7 @@ mod tests {
 
     /// A record as etcd writes it, with an entry of these or a vote.
     fn record(last: Option<(u8, u8)>, data: usize) -> Vec<u8> {
-        let mut record = match last {
+        let record = match last {
             Some((term, index)) => {
                 let mut entry = vec![8, 0, 16, term, 24, index, 34];
                 entry.extend([
@@ -130,6 +157,10 @@ mod tests {
             }
             None => vec![8, 3, 16, 9, 26, 6, 8, 9, 16, 0, 24, 9],
         };
+        framed(record)
+    }
+
+    fn framed(mut record: Vec<u8>) -> Vec<u8> {
         let padding = (8 - record.len() % 8) % 8;
         let mut length = u64::try_from(record.len()).unwrap();
         if padding > 0 {
@@ -157,5 +188,26 @@ mod tests {
         let half = record(Some((3, 8)), 300);
         write("1-7.wal", &[record(Some((3, 7)), 1), half[..100].to_vec()]);
         assert_eq!(last(), at(7, 3), "half a record is none");
+    }
+
+    /// Rows: E7.
+    #[test]
+    fn a_log_ends_at_a_snapshot_that_it_was_sent_once_that_is_committed() {
+        let dir = tempfile::tempdir().unwrap();
+        let snapshot = |term, index| framed(vec![8, 5, 16, 9, 26, 4, 8, index, 16, term]);
+        let commit = |index| framed(vec![8, 3, 16, 9, 26, 6, 8, 3, 16, 0, 24, index]);
+        let mut log = Vec::new();
+        for (more, expected) in [
+            (snapshot(0, 0), None),
+            ([record(Some((2, 6)), 0), commit(5), snapshot(2, 5)].concat(), Some((2, 6))),
+            (snapshot(3, 90), Some((2, 6))),
+            (commit(90), Some((3, 90))),
+            (record(Some((3, 91)), 0), Some((3, 91))),
+        ] {
+            log.extend(more);
+            fs::write(dir.path().join("0-0.wal"), &log).unwrap();
+            let last = last(dir.path(), &AtomicBool::new(false)).unwrap();
+            assert_eq!(last.map(|last| (last.term, last.index)), expected);
+        }
     }
 }
