@@ -1,8 +1,9 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # The commonest way to lose a quorum: processes ended, and their data is there. They are started again.
 #
-# All at once, in any order: a member that is alone has no leader and waits for the others, and a start
-# command that waits until its service is ready waits for them, too. Nothing is stopped, moved or rebuilt.
+# All at once: a member that is alone has no leader and waits for the others, and a start command that waits until
+# its service is ready waits for them, too. Only those whose logs lag so that they could outvote the best one wait
+# until there is a leader. Nothing is stopped, moved or rebuilt.
 # A member that does not start is told and passed over: the others may be a quorum without it.
 apiVersion: quorate/v1
 kind: Playbook
@@ -33,13 +34,13 @@ spec:
                 Nobody was started, because of ${m}: ${etcd.members[m].replaced}. If people are restoring the cluster, they start it
                 when all hosts are done. Else stop ${m} and move its data away; then start the others by hand, or
                 `quorate run etcd-start-members --cluster ${cluster.name}`.
-    # Not all that was forgotten shows, as on a machine that was rolled back. But while nobody has forgotten, those who
-    # lack something that was acknowledged are fewer than a quorum; see `outvoted`.
+    # Not all that was forgotten shows, as on a machine that was rolled back: then a write may stand in one log alone.
     - name: logs
-      when: 'has(etcd.committed) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])'
       on_error: continue
       foreach:
-        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present"
+            && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"]))
         as: m
         mode: {parallel: 9}
         do:
@@ -61,39 +62,6 @@ spec:
             expect:
               that: '!has(etcd.members[m].replaced)'
               message: "${m} is not started: ${etcd.members[m].replaced}. Ask who put it there; without it, ${m} is replaced."
-          # One that has everything is always started. Of the others count those who may run and those who are started now;
-          # one whose log cannot be read gives way to those whose log can.
-          - name: outvoted
-            when: >-
-              has(steps.logs.output) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
-              && !(m in steps.logs.output && steps.logs.output[m].log.index >= etcd.committed.index
-                && steps.logs.output[m].log.term >= etcd.committed.term)
-            expect:
-              that: >-
-                etcd.voters.filter(v, !(v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
-                    && steps.logs.output[v].log.term >= etcd.committed.term)
-                  && !(has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
-                  && (etcd.members[v].may_run || (!has(etcd.members[v].permanence)
-                    && (v in steps.logs.output || (v in steps.logs.failed && m in steps.logs.failed))))
-                ).size() < quorum(size(etcd.voters))
-              message: >-
-                ${m} is not started: it is not seen to have all that was acknowledged (revision ${etcd.committed.revision}),
-                nor are so many others that these could elect one of their own, and the rest would be lost. A member
-                may have been emptied or rolled back. Start ${m} by hand only once a member that has it all runs, and no
-                other that lacks it does.
-          # Beside a majority that lives, one of these cannot vote, and may alone have what was written since the last read.
-          - name: passed_by
-            when: 'has(etcd.verdict) && etcd.verdict == "leaderless_alive"'
-            expect:
-              that: >-
-                has(steps.logs.output) && etcd.voters.all(v, v in steps.logs.output || has(etcd.members[v].permanence))
-                && steps.logs.output.all(best, (steps.logs.output[m].log.index >= steps.logs.output[best].log.index
-                    && steps.logs.output[m].log.term >= steps.logs.output[best].log.term)
-                  || steps.logs.output.filter(v, steps.logs.output[v].log.index < steps.logs.output[best].log.index
-                    || steps.logs.output[v].log.term < steps.logs.output[best].log.term).size() < quorum(size(etcd.voters)))
-              message: >-
-                ${m} is not started: with it, members that lack what another one has could elect one of their own, or a log
-                cannot be read. Bring back the member that hangs or is cut off first: `quorate clusters ${cluster.name}` shows it.
           - name: unit
             host.service.look: {member: "${m}"}
           - name: not_masked         # that is somebody's decision, and theirs to take back
@@ -111,6 +79,28 @@ spec:
             expect:
               that: '!has(steps.unit.output.disabled) || !steps.unit.output.disabled'
               message: "The unit of ${m} is disabled, so no boot starts it: somebody may want it off. If not, `systemctl enable` it; then it is started."
+          # Asked again with each try: with a leader nobody is outvoted any more, and one that did not start makes room.
+          - name: outvoted
+            etcd.may_start:
+              member: "${m}"
+              voters: "${etcd.voters}"
+              logs: "${steps.logs.output}"
+              running: "${etcd.voters.filter(v, etcd.members[v].may_run)}"
+              down: >-
+                ${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed) && !(v in steps.start.failed)
+                  && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
+                  && (size(params.members) == 0 || v in params.members))}
+              whole: >-
+                ${etcd.voters.filter(v, !has(etcd.committed) || (has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+                  || (has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
+                  || (v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
+                    && steps.logs.output[v].log.term >= etcd.committed.term))}
+              # one whose machine is off is not waited for, unless a majority lives and something keeps it apart
+              heeded: >-
+                ${etcd.voters.filter(v, !has(etcd.members[v].permanence)
+                  && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+                  && (v in steps.logs.output || etcd.members[v].may_run || (has(etcd.verdict) && etcd.verdict == "leaderless_alive")))}
+            retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           - name: unblock            # a run that nobody knows any more stopped it, and never came to take its data out
             when: 'has(steps.unit.output.left_by)'
             host.service.unmask: {member: "${m}"}

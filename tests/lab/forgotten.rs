@@ -26,17 +26,16 @@ fn assert_refused(etcd: &Etcd, quorate: &Quorate, why: &str) {
     assert_eq!(pids(etcd), running);
 }
 
-/// Only the one that has it all is started.
+/// All are started, and all have the late keys: the one that had them led before both others could vote.
 #[track_caller]
-fn assert_outvoted(etcd: &Etcd, quorate: &Quorate, whole: &str, lacking: [&str; 2]) {
+fn assert_kept(etcd: &Etcd, quorate: &Quorate, lacking: [&str; 2], late: i64) {
     alert(quorate);
-    eventually(GENEROUS, "the others are refused", || {
-        let Some(run) = runs(quorate).pop().filter(|_| etcd.pid(whole).is_some()) else {
-            return false;
-        };
-        lacking.iter().all(|name| step(&run, &format!("start[{name}].outvoted")) == "failed")
-    });
-    assert_eq!(lacking.map(|name| etcd.pid(name)), [None, None]);
+    let run = await_run(quorate, &["succeeded"]);
+    for name in etcd.names() {
+        eventually(GENEROUS, "it has all", || etcd.count_keys(name, "late") == Some(late));
+    }
+    let waited = |name: &&str| quorate.log().contains(&format!("{name} is not started: with it"));
+    assert!(lacking.iter().any(waited), "{run:#}");
 }
 
 /// Into the same files and folders, where these are there.
@@ -91,7 +90,7 @@ fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
 /// Its machine was rolled back to a snapshot: the directory is the same one.
 /// Rows: E7, E19.
 #[test]
-fn members_that_together_lack_what_was_acknowledged_are_not_started() {
+fn members_that_together_lack_what_was_acknowledged_are_not_started_together() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
     let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
@@ -103,7 +102,7 @@ fn members_that_together_lack_what_was_acknowledged_are_not_started() {
     etcd.kill9("m3");
     etcd.kill9("m1");
     copy(&earlier, &m1);
-    assert_outvoted(&etcd, &quorate, "m3", ["m1", "m2"]);
+    assert_kept(&etcd, &quorate, ["m1", "m2"], 20);
 }
 
 /// A leader that was cut off has taken entries that nobody else got: its log is long enough, and of an earlier term.
@@ -116,7 +115,7 @@ fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
     await_seen(&quorate, revision);
     let old = leader_but(&etcd, "nobody");
     let others = || etcd.names().filter(|name| *name != old);
-    let [first, second] = [0, 1].map(|nth| others().nth(nth).unwrap());
+    let first = others().next().unwrap();
     others().for_each(|name| etcd.kill9(name));
     thread::scope(|scope| {
         for key in 0..20 {
@@ -131,19 +130,15 @@ fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
     await_revision(&quorate, etcd.put_many(&leader_but(&etcd, &old), "late", 1));
     others().for_each(|name| etcd.kill9(name));
     copy(&earlier, &own);
-    assert_outvoted(&etcd, &quorate, second, [first, &old]);
+    assert_kept(&etcd, &quorate, [first, &old], 1);
 }
 
-/// Only `m1` has the last writes, and hangs; quorate has seen none of them, and `m2` is rolled back.
-/// Rows: E7, E19.
-#[test]
-fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() {
-    let etcd = Layout::of(3).start();
+/// Only `m1` has the last write, and quorate was away for it; `m2` is rolled back, and `m3` lags. Both are down.
+fn write_unseen(etcd: &Etcd, grace: &str, end_first: impl FnOnce()) -> Quorate {
     let revision = etcd.put_many("m1", "k", 5);
-    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
-    let mut quorate = setup.grace(PATIENT_GRACE).start();
+    let mut quorate = automatic(etcd).set("/watch/timeout", json!("1s")).grace(grace).start();
     await_seen(&quorate, revision);
-    await_member_at(&etcd, "m2", revision);
+    await_member_at(etcd, "m2", revision);
     quorate.kill9();
     let (data, old) = (&etcd.member("m2").data, etcd.dir().join("old"));
     etcd.stop("m2");
@@ -151,15 +146,47 @@ fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() 
     etcd.start("m2");
     etcd.kill9("m3");
     eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
-    etcd.pause("m1");
+    end_first();
     etcd.kill9("m2");
     copy(&old, data);
+    quorate
+}
+
+/// Rows: E7, E19.
+#[test]
+fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, PATIENT_GRACE, || etcd.pause("m1"));
     etcd.start("m2");
     quorate.start();
     no_leader(&quorate);
-    eventually(GENEROUS, "it is refused", || {
-        runs(&quorate).iter().any(|run| step(run, "start[m3].passed_by") == "failed")
-    });
+    eventually(GENEROUS, "it is refused", || quorate.log().contains("what m1 may alone have"));
     assert_eq!(etcd.pid("m3"), None);
     etcd.resume("m1");
+}
+
+/// The one that has it is masked at first: nobody else may be elected in its place.
+/// Rows: E7, E19.
+#[test]
+fn a_write_that_quorate_has_not_seen_and_one_log_holds_outlasts_the_start_of_all() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
+    let service = |verb| {
+        let done = Command::new(Etcd::service_script()).arg(etcd.dir()).args([verb, "m1"]).status();
+        assert!(done.unwrap().success());
+    };
+    service("mask");
+    quorate.start();
+    alert(&quorate);
+    eventually(GENEROUS, "one of them is refused", || {
+        let is_refused = |run, name| step(run, &format!("start[{name}].outvoted")) == "failed";
+        let said = quorate.log().contains("Bring m1 back first");
+        let all = runs(&quorate);
+        said && all.iter().any(|run| is_refused(run, "m2") || is_refused(run, "m3"))
+    });
+    assert!(etcd.pid("m2").is_none() || etcd.pid("m3").is_none());
+    service("unmask");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is there", || etcd.put("m1", "more", "v").is_ok());
+    assert_eq!(etcd.count_keys("m1", "late"), Some(1));
 }

@@ -8,6 +8,7 @@ pub mod claim;
 pub mod diagnosis;
 pub mod digest;
 pub mod earned;
+pub mod election;
 pub mod end;
 pub mod ended;
 pub mod evidence;

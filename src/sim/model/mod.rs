@@ -15,12 +15,15 @@ mod upkeep;
 
 pub(super) use self::backups::back_up;
 use super::world::{Machine, World};
-use crate::domain::{
-    base::id::MemberName,
-    rules::{
-        action::{Call, Done, ErrorKind, Failure, Probed},
-        expr::Value,
+use crate::{
+    domain::{
+        base::id::MemberName,
+        rules::{
+            action::{Call, Done, ErrorKind, Failure, Probed},
+            expr::Value,
+        },
     },
+    targets::etcd::actions::turn,
 };
 
 /// Carries a call out.
@@ -63,6 +66,7 @@ pub(super) const MODELS: &[Model] = &[
     again("etcd.keep_backup", backups::keep),
     again("etcd.log", etcd::log),
     again("etcd.may_force", etcd::may_force),
+    again("etcd.may_start", |_, call| turn::judge(call)),
     asked("etcd.member_add_learner", membership::add_learner, membership::added_before),
     asked("etcd.member_promote", membership::promote, membership::promoted_before),
     asked("etcd.member_remove", membership::remove, membership::removed_before),

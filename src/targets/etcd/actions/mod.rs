@@ -14,6 +14,7 @@ mod restore;
 mod scratch;
 mod snapshot;
 mod space;
+pub(crate) mod turn;
 mod upkeep;
 mod write;
 
@@ -43,6 +44,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(rehearse::Verify::new()),
         Box::new(rehearse::Drill::new()),
         Box::new(force::MayForce::new()),
+        Box::new(turn::MayStart::new()),
         Box::new(restore::RestoreSnapshot::new()),
         Box::new(membership::AddLearner::new()),
         Box::new(membership::Promote::new()),

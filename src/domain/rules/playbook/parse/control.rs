@@ -62,6 +62,7 @@ impl Parser<'_, '_> {
         if let (Some(variable), Some(node)) = (variable, item) {
             inner.name(variable, &node.span, Type::Str, self.sink);
         }
+        inner.give(name, Type::record(ended.clone())); // which items have failed so far
         let asked = self.laws.approved;
         let body = body.map(|node| self.list(node, &mut inner, around));
         self.laws.approved = asked; // there may be nothing to go through
