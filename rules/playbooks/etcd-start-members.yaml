@@ -33,7 +33,7 @@ spec:
               message: >-
                 Nobody was started, because of ${m}: ${etcd.members[m].replaced}. If people are restoring the cluster, they start it
                 when all hosts are done. Else stop ${m} and move its data away; then start the others by hand, or
-                `quorate run etcd-start-members --cluster ${cluster.name}`.
+                `quorate run etcd-start-members --cluster ${cluster.name} --reason …`.
     # Not all that was forgotten shows, as on a machine that was rolled back: then a write may stand in one log alone.
     - name: logs
       on_error: continue
@@ -46,6 +46,7 @@ spec:
         do:
           - name: log
             etcd.log: {member: "${m}"}
+            retry: {attempts: 2, on: [timeout, unavailable]}
     - name: start
       on_error: continue
       foreach:
@@ -79,16 +80,20 @@ spec:
             expect:
               that: '!has(steps.unit.output.disabled) || !steps.unit.output.disabled'
               message: "The unit of ${m} is disabled, so no boot starts it: somebody may want it off. If not, `systemctl enable` it; then it is started."
-          # Asked again with each try: with a leader nobody is outvoted any more, and one that did not start makes room.
+          # Asked again with each try: with a leader nobody is outvoted any more, and one that did not start, or ended again, makes room.
           - name: outvoted
             etcd.may_start:
               member: "${m}"
               voters: "${etcd.voters}"
               logs: "${steps.logs.output}"
-              running: "${etcd.voters.filter(v, etcd.members[v].may_run)}"
+              # one that was just started is not known to be the member until it has opened its data
+              running: >-
+                ${etcd.voters.filter(v, etcd.members[v].may_run
+                  || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}
+              serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
               down: >-
-                ${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed) && !(v in steps.start.failed)
-                  && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
+                ${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
+                  && !(v in steps.start.failed) && !(v in steps.start.output) && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
                   && (size(params.members) == 0 || v in params.members))}
               whole: >-
                 ${etcd.voters.filter(v, !has(etcd.committed) || (has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
@@ -99,8 +104,13 @@ spec:
               heeded: >-
                 ${etcd.voters.filter(v, !has(etcd.members[v].permanence)
                   && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
-                  && (v in steps.logs.output || etcd.members[v].may_run || (has(etcd.verdict) && etcd.verdict == "leaderless_alive")))}
+                  && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
+                    || (has(etcd.verdict) && etcd.verdict == "leaderless_alive")))}
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
+          - name: still_wanted       # it may have waited for its turn
+            expect:
+              that: '!has(etcd.members[m].permanence) && !has(etcd.members[m].replaced)'
+              message: "${m} is not started: it was given up meanwhile, or its data was replaced."
           - name: unblock            # a run that nobody knows any more stopped it, and never came to take its data out
             when: 'has(steps.unit.output.left_by)'
             host.service.unmask: {member: "${m}"}
@@ -112,6 +122,15 @@ spec:
       expect:
         that: 'size(steps.start.output) + size(steps.start.failed) > 0'
         message: No member is known to be down with its data in place, so there is nobody to start.
+    - name: not_outvoted             # no quorum would come of waiting
+      expect:
+        that: >-
+          !steps.start.failed.exists(m, steps.start.kind[m] == "conflict")
+          || etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output).size() >= quorum(size(etcd.voters))
+        message: >-
+          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Who is down for good is given up by
+          `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason …`; give up nobody else. Then:
+          `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason …`.
     - name: any_started
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'

@@ -10,7 +10,7 @@ use crate::{
     losses::leader_but,
     story::{
         CLUSTER, GRACE, alert, automatic, await_member_at, await_revision, await_run, await_seen,
-        cluster, pids, runs, step,
+        cli, cluster, pids, script,
     },
     users::PATIENT_GRACE,
 };
@@ -178,15 +178,81 @@ fn a_write_that_quorate_has_not_seen_and_one_log_holds_outlasts_the_start_of_all
     service("mask");
     quorate.start();
     alert(&quorate);
-    eventually(GENEROUS, "one of them is refused", || {
-        let is_refused = |run, name| step(run, &format!("start[{name}].outvoted")) == "failed";
-        let said = quorate.log().contains("Bring m1 back first");
-        let all = runs(&quorate);
-        said && all.iter().any(|run| is_refused(run, "m2") || is_refused(run, "m3"))
-    });
+    let said = await_run(&quorate, &["failed"])["failure"].to_string();
+    assert!(said.contains("Bring m1 back first") && said.contains("quorate attest lab"), "{said}");
     assert!(etcd.pid("m2").is_none() || etcd.pid("m3").is_none());
     service("unmask");
     etcd.start("m1");
     eventually(GENEROUS, "it is there", || etcd.put("m1", "more", "v").is_ok());
     assert_eq!(etcd.count_keys("m1", "late"), Some(1));
+}
+
+/// Nothing was forgotten: the leader has taken an entry that nobody else got, as under any load.
+/// Rows: E2, E7.
+#[test]
+fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = automatic(&etcd).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    let leader = leader_but(&etcd, "nobody");
+    let [hangs, ended] =
+        [0, 1].map(|nth| etcd.names().filter(|name| *name != leader).nth(nth).unwrap());
+    etcd.pause(hangs);
+    etcd.put_many(&leader, "late", 5);
+    etcd.pause(ended);
+    drop(etcd.put(&leader, "unanswered", "v"));
+    etcd.kill9(ended);
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is started", || etcd.count_keys(ended, "late") == Some(5));
+    etcd.resume(hangs);
+}
+
+/// Each etcd is started by a wrapper that takes its time, and that of the best log longest.
+/// Rows: E7, E19.
+#[test]
+fn a_member_that_is_still_starting_makes_no_room_for_another_one_that_lags() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
+    let slow = format!(
+        "case \"$*\" in *m1/data*) sleep 20 ;; *) sleep 5 ;; esac\nexec '{}' \"$@\"",
+        Tools::find().etcd.display()
+    );
+    let (file, slow) = (etcd.dir().join("members.env"), script(etcd.dir(), "slow", &slow));
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, format!("{text}\netcd={}\n", slow.display())).unwrap();
+    quorate.start();
+    assert_kept(&etcd, &quorate, ["m2", "m3"], 1);
+}
+
+/// Its log cannot be read by quorate, and it does not start. Given up, it holds nobody back.
+/// Rows: E7, E19.
+#[test]
+fn a_member_whose_log_is_not_read_is_waited_for_until_it_is_given_up() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
+    let own = etcd.member("m1").data.join("member");
+    fs::create_dir(own.join("wal/zz.wal")).unwrap();
+    fs::write(own.join("snap/db"), [7; 8192]).unwrap();
+    quorate.start();
+    alert(&quorate);
+    let said = await_run(&quorate, &["failed"])["failure"].to_string();
+    assert!(said.contains("Bring m1 back first"), "{said}");
+    cli(
+        &quorate,
+        &["attest", CLUSTER, "m1", "--gone", "--despite-data", "--reason", "it is spoilt"],
+    );
+    let again = [
+        "run",
+        "etcd-start-members",
+        "--cluster",
+        CLUSTER,
+        "--override",
+        "backoff",
+        "--reason",
+        "as told",
+    ];
+    cli(&quorate, &again);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m3", "k"), Some(5));
 }

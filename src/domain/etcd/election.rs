@@ -28,6 +28,8 @@ pub struct Election<'a> {
     pub logs: BTreeMap<&'a str, End>,
     /// Who may run, and so may vote.
     pub running: BTreeSet<&'a str>,
+    /// Who of those answers.
+    pub serving: BTreeSet<&'a str>,
     /// Who is down and is to be started.
     pub down: BTreeSet<&'a str>,
     /// Who is seen to have all that is known to be acknowledged.
@@ -52,7 +54,9 @@ impl<'a> Election<'a> {
         let mut turns: Vec<&str> = self.down.iter().copied().filter(|one| *one != member).collect();
         turns.push(member);
         turns.sort_by_key(|one| (Reverse((self.whole.contains(one), self.logs.get(one))), *one));
-        let mut voting = self.running.clone();
+        // an unread log may be the best of all: it follows the best one that is known
+        turns[1..].sort_by_key(|one| self.logs.contains_key(one));
+        let mut voting = self.voting().clone();
         let mut refusal = None;
         for one in turns {
             let mut with = voting.clone();
@@ -68,6 +72,15 @@ impl<'a> Election<'a> {
             voting = with;
         }
         refusal.map_or(Ok(()), Err)
+    }
+
+    /// Beside the best log, on a member that answers, a silent one that could vote would have elected that already. It
+    /// hangs; were it counted, nobody who lags could ever be started in its place.
+    fn voting(&self) -> &BTreeSet<&'a str> {
+        let best = self.logs.values().max();
+        let is_best =
+            |one: &&str| self.whole.contains(one) && best.is_some() && self.logs.get(one) == best;
+        if self.serving.iter().any(is_best) { &self.serving } else { &self.running }
     }
 
     /// Whether `one` is among so many of the voting that lack what the holder has that they need no other vote.
@@ -97,7 +110,7 @@ mod tests {
         let logs: BTreeMap<_, _> = NAMES.into_iter().zip(ends).collect();
         let all: BTreeSet<_> = logs.keys().copied().collect();
         let (down, whole, heeded) = (all.clone(), all.clone(), all);
-        Election { voters: indexes.len(), logs, running: BTreeSet::new(), down, whole, heeded }
+        Election { voters: indexes.len(), logs, down, whole, heeded, ..Election::default() }
     }
 
     fn started(election: &Election<'static>) -> String {
@@ -129,9 +142,21 @@ mod tests {
         election.logs.insert("c", End { term: 3, index: 5 });
         assert_eq!(started(&election), "ac");
         election.logs.remove("c");
+        assert_eq!(started(&election), "ac");
         election.down.remove("c");
         election.running.insert("c");
         assert_eq!(started(&election), "a");
+    }
+
+    /// Rows: E7, E19.
+    #[test]
+    fn one_that_hangs_counts_as_a_vote_unless_the_best_log_answers() {
+        let mut election =
+            Election { running: ["a", "b"].into(), down: ["c"].into(), ..of(&[9, 4, 8]) };
+        for (serving, expected) in [(&["a"][..], "c"), (&["b"], ""), (&[], ""), (&["a", "b"], "")] {
+            election.serving = serving.iter().copied().collect();
+            assert_eq!(started(&election), expected, "{serving:?}");
+        }
     }
 
     proptest! {

@@ -87,7 +87,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("hosts[NAME].service[NAME].running", "Whether that service runs; unknown while it is being started or ended."),
     ("run.id", "In playbooks: the id of this run."),
     ("params", "In playbooks: their parameters, by name, with the types that they declare."),
-    ("steps", "In playbooks: `steps.NAME.output` is what an earlier step gave, and of a call `output.STEP`. A loop gives `output[ITEM].STEP`, the items that `failed`, and for each of those `why[ITEM]` and `kind[ITEM]`; its own steps see which have failed so far."),
+    ("steps", "In playbooks: `steps.NAME.output` is what an earlier step gave, and of a call `output.STEP`. A loop gives `output[ITEM].STEP`, the items that `failed`, and for each of those `why[ITEM]` and `kind[ITEM]`; its own steps see which have ended so far."),
     ("self", "In `undo` and `finally`: `self.output` of their step, and `self.changed`, whether it had anything to do."),
 ];
 

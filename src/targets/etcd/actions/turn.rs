@@ -26,6 +26,7 @@ impl MayStart {
                 names("voters", "All voters."),
                 arg("logs", ArgType::Any, "Per member, under `log`, the output of its etcd.log."),
                 names("running", "The voters that may run."),
+                names("serving", "Those of them that answer."),
                 names("down", "Those that are to be started; the better log goes first."),
                 names("whole", "Those that have all that is known to be acknowledged."),
                 names("heeded", "Those that may have more than that."),
@@ -34,7 +35,7 @@ impl MayStart {
                 "etcd.may_start",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Fails where, with the member, voters that lack what another one has would be a quorum: as not_in_sync where those before it can elect a leader.",
+                "Fails where, with the member, voters that lack what another one has would be a quorum: as not_in_sync where those before it can elect a leader, else as conflict.",
             )
         })
     }
@@ -65,6 +66,7 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
         voters: names("voters").len(),
         logs: logs.collect(),
         running: names("running"),
+        serving: names("serving"),
         down: names("down"),
         whole: names("whole"),
         heeded: names("heeded"),
@@ -72,11 +74,15 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
     let name = call.text("member").unwrap_or_default();
     let Err(Outvotes { holder, is_next }) = election.admits(name) else { return Ok(done(false)) };
     let (what, way) = match holder {
-        Some(holder) => (
+        Some(holder) if election.running.contains(holder) => (
             format!("what {holder} may alone have"),
             format!(
-                "Bring {holder} back first; if it will not come back, give it up: `quorate attest CLUSTER {holder} --gone --despite-data`"
+                "{holder} runs: see why it is not elected (`quorate run etcd-leaderless`), and restart it if it hangs"
             ),
+        ),
+        Some(holder) => (
+            format!("what {holder} may alone have"),
+            format!("Bring {holder} back first, or give it up"),
         ),
         None => (
             "what was acknowledged".to_owned(),
@@ -92,6 +98,6 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
             format!("{why}. It is started once the others have a leader. If they get none: {way}");
         Failure::new(ErrorKind::NotInSync, message)
     } else {
-        Failure::new(ErrorKind::RefusedByGuard, format!("{why}. {way}"))
+        Failure::new(ErrorKind::Conflict, format!("{why}. {way}"))
     })
 }

@@ -62,7 +62,9 @@ impl Parser<'_, '_> {
         if let (Some(variable), Some(node)) = (variable, item) {
             inner.name(variable, &node.span, Type::Str, self.sink);
         }
-        inner.give(name, Type::record(ended.clone())); // which items have failed so far
+        // which items have ended so far; what their steps give is not known yet
+        let so_far = [("output", Type::map(Type::Any))].into_iter().chain(ended.clone());
+        inner.give(name, Type::record_of(so_far.map(|(name, ty)| (name.into(), ty))));
         let asked = self.laws.approved;
         let body = body.map(|node| self.list(node, &mut inner, around));
         self.laws.approved = asked; // there may be nothing to go through
