@@ -29,6 +29,19 @@ spec:
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a
       # moment ago names its leader for 2 s more
       retry: {attempts: 40, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
+      # Where the caller has no point of no return. A voter is removed while it still votes, or two would be one without
+      # a quorum; its data goes only when that is done. One of another id is people's, and stays.
+      undo:
+        - etcd.member_remove: {id: "${self.output.id}"}
+          when: 'has(self.output) && params.member in etcd.voters && etcd.members[params.member].id == self.output.id'
+          retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+        - host.service.mask: {member: "${params.member}"}
+          when: '!(params.member in etcd.voters)'
+        - host.service.stop: {member: "${params.member}"}
+          when: '!(params.member in etcd.voters)'
+          timeout: 90s
+        - etcd.data_out: {member: "${params.member}", to: failed}
+          when: '!(params.member in etcd.voters)'
       finally:                  # an orphan learner would block every later add
         - etcd.member_remove: {id: "${has(self.output) ? self.output.id : etcd.members[params.member].id}"}
           when: 'etcd.members[params.member].learner'

@@ -77,10 +77,16 @@ spec:
       approve: {show: [evidence, commands]}
     - name: again
       kubernetes.node: {host: "${params.host}", name: "${params.node}"}
-    - name: still_failed
+    - name: still_failed        # by the look, too: that is asked again where the run is taken up after a break
       expect:
-        that: '!steps.again.output.ready'
+        that: '!steps.again.output.ready && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
         message: "${params.node} is ready by now. Nothing was changed."
+    - name: still_no_other
+      expect:
+        that: >-
+          (!steps.again.output.there || steps.again.output.on_host)
+          && !nodes.exists(n, n != params.node && has(nodes[n].host) && nodes[n].host == params.host)
+        message: "By now ${params.host} is another node of this cluster, or ${params.node} is on another host. Nothing was changed."
 
     # ===== Point of no return. =====
     - name: claim
@@ -122,25 +128,30 @@ spec:
             when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             on_error: continue
             etcd.data_out: {member: "${m}", to: failed}
+    # From here on a node that is ready is one that people have mended.
     - name: kubelet
-      when: '!was.keeps_services'
+      when: '!was.keeps_services && !steps.again.output.keeps_services && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
       on_error: continue
       host.service.halt: {host: "${params.host}", service: kubelet}
     - name: node                # a kubelet that runs would register it again
-      when: 'has(steps.kubelet.output)'
+      when: 'has(steps.kubelet.output) && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
       on_error: continue
       kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
       retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
     - name: clear
       on_error: continue
       foreach:
-        in: >-
-          !has(steps.kubelet.output) ? [] : params.datastore == "dqlite" ? ["1-pods", "2-certificates", "3-dqlite"] : ["1-pods", "2-certificates"]
+        in: 'params.datastore == "dqlite" ? ["1-pods", "2-certificates", "3-dqlite"] : ["1-pods", "2-certificates"]'
         as: part
         do:
           - name: leave
+            when: 'has(steps.kubelet.output) && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
             host.run: {host: "${params.host}", argv: [/etc/quorate/leave, "${part}", "${run.id}"], changes: data}
             timeout: 5m
+    - name: not_mended
+      expect:
+        that: '!(has(nodes[params.node].ready) && nodes[params.node].ready)'
+        message: "${params.node} is ready by now: what was left of it is left alone. See above whether its member was taken out, then abandon this run."
     - name: left
       when: 'steps.out.output.exists(m, !has(steps.out.output[m].data)) || size(steps.clear.failed) > 0 || !has(steps.node.output)'
       record:

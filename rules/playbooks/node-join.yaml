@@ -80,12 +80,28 @@ spec:
         in: 'steps.member.output.map(m, m)'
         as: m
         do:
+          - name: not_in        # people may have joined it since the question, or while quorate was away
+            expect:
+              that: '!(m in etcd.voters) && !etcd.members[m].learner'
+              message: "Somebody else has added ${m} meanwhile. That is left alone."
           - name: hold
+            when: '!(m in etcd.voters) && !etcd.members[m].learner'
             host.service.mask: {member: "${m}"}
-            undo: [{host.service.mask: {member: "${m}"}}]
+            undo:
+              - host.service.mask: {member: "${m}"}
+                when: '!(has(etcd.voters) && m in etcd.voters)'
+              - host.service.unmask: {member: "${m}"}
+                when: 'has(etcd.voters) && m in etcd.voters'
+          - name: still_not_in
+            expect:
+              that: '!(m in etcd.voters) && !etcd.members[m].learner'
+              message: "Somebody else has added ${m} meanwhile. That is left alone."
           - name: no_pod        # of a static pod: its manifest is taken out of use
+            when: '!(m in etcd.voters) && !etcd.members[m].learner'
             host.service.stop: {member: "${m}"}
-            undo: [{host.service.mask: {member: "${m}"}}]
+            undo:
+              - host.service.mask: {member: "${m}"}
+                when: '!(has(etcd.voters) && m in etcd.voters)'
           - name: stays_held
             record:
               note: "Where this run is taken back, ${m} stays masked, and what it had got lies in .quorate/${run.id}/failed."
@@ -105,20 +121,7 @@ spec:
         in: 'steps.member.output.map(m, m)'
         as: m
         do:
-          # A learner is taken out by the call below. A voter is removed while it still votes, or two would be one
-          # without a quorum; its data goes only when that is done.
-          - name: joins
-            host.service.set_args: {member: "${m}", args: {initial-cluster-state: existing}}
-            undo:
-              - etcd.member_remove: {id: "${etcd.members[m].id}"}
-                when: 'm in etcd.voters'
-                retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
-              - host.service.mask: {member: "${m}"}
-              - host.service.stop: {member: "${m}"}
-                timeout: 90s
-              - etcd.data_out: {member: "${m}", to: failed}
-              - host.service.reset_args: {member: "${m}"}
-          - name: voter
+          - name: voter         # takes back what it has added, and nobody else
             call:
               playbook: etcd-join-member
               with:
@@ -146,16 +149,23 @@ spec:
             name: "${((has(nodes) ? nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) : []) + [params.node])[0]}"
             only: new
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
+    # Without a quorum no node is heard of, and nothing else is repaired while this run waits.
     - name: registered
       wait:
-        until: 'params.node in nodes || nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
+        until: >-
+          params.node in nodes || nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host) || etcd.verdict == "lost"
         timeout: 5m
         poll: 1s
     - name: named
+      when: '!(has(etcd.verdict) && etcd.verdict == "lost")'
       expect:
         that: 'params.node in nodes'
         message: >-
           The kubelet of ${params.host} calls its node ${nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host).join(", ")},
           not ${params.node}.
     - name: ready
-      wait: {until: 'nodes[params.node].ready', for: 3s, timeout: 5m, poll: 1s}
+      wait: {until: 'nodes[params.node].ready || etcd.verdict == "lost"', for: 3s, timeout: 5m, poll: 1s}
+    - name: quorum_stays
+      expect:
+        that: 'etcd.verdict != "lost" && nodes[params.node].ready'
+        message: "etcd has lost its quorum during the join, or ${params.node} did not stay ready. Start the member that is down, if one is: the way back needs a quorum."

@@ -15,6 +15,7 @@ use crate::{
 };
 
 mod bed;
+mod overtaken;
 
 const JOIN: &str = "node-join";
 const REVERT: &str = "node-join-revert";
@@ -204,6 +205,9 @@ fn a_machine_of_kubeadm_joins_by_its_static_pod_or_is_taken_back() {
         for step in ["no_pod", "kubelet_first", "caught_up", "serves_again", "ready"] {
             fail_after(bed, step);
         }
+        let id = bed.order(JOIN, &["fail=ready"]);
+        assert!(kill_all_along(bed, &id) > 5);
+        assert_as_before(bed, &id);
         join(bed);
         assert_eq!(bed.shell.run(2, manifest), before);
         revert_by_alert(bed);
