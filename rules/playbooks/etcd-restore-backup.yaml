@@ -33,7 +33,7 @@ spec:
         that: 'etcd.voters.all(m, has(etcd.members[m].permanence))'
         message: "A voter lives, or may come back, and holds more than any backup: etcd-rebuild-hosts starts from that. Nothing was changed."
     - name: claim
-      etcd.claim: {}
+      etcd.claim: {given_up: "${etcd.voters.filter(m, etcd.members[m].permanence == 'attested')}"}
       finally: [{etcd.unclaim: {}}]
     - name: find
       on_error: continue        # one host with a backup is enough

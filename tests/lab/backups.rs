@@ -1,6 +1,6 @@
 //! Backups on a schedule, the drill, and the last resort: a cluster of which only its backups are left.
 
-use std::{collections::BTreeSet, fs, path::PathBuf};
+use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
 
 use serde_json::{Value, json};
 
@@ -147,6 +147,25 @@ fn a_drill_is_measured_touches_no_member_and_names_what_is_in_its_way() {
     assert!(failed["failure"].to_string().contains("is degraded"), "{}", failed["failure"]);
 }
 
+#[test]
+fn a_drill_whose_first_copy_is_killed_fails_at_once() {
+    let etcd = Layout::of(3).start();
+    let quorate = Setup::of(&etcd, CLUSTER).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 10));
+    cli(&quorate, &order("etcd-drill", &[]));
+    let stage = etcd.dir().join("backups/.rehearsal");
+    let copy = |nth: u8| {
+        let its = format!("{}/.*/copy{nth}( |$)", stage.display());
+        let found = Command::new("pgrep").args(["--newest", "--full", &its]).output().unwrap();
+        Some(String::from_utf8(found.stdout).unwrap().trim().to_owned())
+            .filter(|pid| !pid.is_empty())
+    };
+    let first = eventually_some(GENEROUS, "the second copy joins", || copy(2).and(copy(1)));
+    assert!(Command::new("kill").args(["-KILL", &first]).status().unwrap().success());
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("ended"), "{}", run["failure"]);
+}
+
 fn order<'a>(playbook: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     [&["run", playbook, "--cluster", CLUSTER, "--reason", "it is needed"], more].concat()
 }
@@ -236,11 +255,55 @@ fn assert_restored_again(etcd: &Etcd, quorate: &Quorate, backup: &str) {
     assert!(etcd.status("m2").unwrap().revision > revision + 1000, "revisions would come twice");
 }
 
+/// Rows: E17.
+#[test]
+fn a_cluster_of_one_is_restored_from_its_backup_once_its_data_is_gone() {
+    let etcd = Layout::of(1).start();
+    let (revision, quorate) = (etcd.put_many("m1", "k", 30), automatic(&etcd).start());
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    cli(&quorate, &order("etcd-backup", &[]));
+    await_run(&quorate, &["succeeded"]);
+    assert!(quorate.cli(&order(RESTORE, &[])).stderr.contains("not_confirmed"));
+    etcd.destroy("m1");
+    await_gone(&quorate, 1);
+    cli(&quorate, &order(RESTORE, &[]));
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(30));
+}
+
+/// Rows: E17.
+#[test]
+fn a_machine_that_is_gone_and_given_up_keeps_nobody_from_the_backups_of_the_others() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = automatic(&etcd).by_agents().start();
+    back_up(&etcd, &quorate, "k", 30);
+    quorate.kill9();
+    etcd.names().for_each(|name| etcd.destroy(name));
+    quorate.edit(|all| {
+        all["clusters"][0]["hosts"]["h1"]["transport"] = json!({"command": ["/bin/false"]})
+    });
+    quorate.start();
+    await_gone(&quorate, 2);
+    eventually(GENEROUS, "it is given up", || {
+        quorate
+            .cli(&["attest", CLUSTER, "m1", "--gone", "--despite-data", "--reason", "it has burnt"])
+            .code
+            == 0
+    });
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order(RESTORE, &[])).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(["m2", "m3"].map(|name| etcd.count_keys(name, "k")), [Some(30); 2]);
+}
+
 #[track_caller]
 fn await_gone(quorate: &Quorate, count: usize) {
     eventually(GENEROUS, &format!("{count} are seen to be gone"), || {
         let view = cluster(quorate);
-        let members = view["members"].as_array().unwrap().iter();
+        let members = view["members"].as_array().into_iter().flatten();
         members.filter(|one| one["permanence"].is_string()).count() == count
     });
 }

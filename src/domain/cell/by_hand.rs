@@ -62,8 +62,15 @@ impl Draft {
             labels: aim.subject.labels,
             pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
             maintenance: window.filter(|_| overrides.contains(&Reason::Maintenance)),
+            // a backup or a drill gives way to repairs, whether or not it has a schedule
             is_routine: playbook.may_be_scheduled()
-                && self.cell.inventory().schedule.iter().any(|(name, _)| *name == playbook.name),
+                && (playbook.calls().iter().any(|call| call.traits.measures)
+                    || self
+                        .cell
+                        .inventory()
+                        .schedule
+                        .iter()
+                        .any(|(name, _)| *name == playbook.name)),
         });
         let run = RunId(self.cell.ids.make(self.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();

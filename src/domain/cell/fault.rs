@@ -156,6 +156,7 @@ impl FaultDomain for Etcd {
         match destroys {
             // a member is replaced by those that go on without it
             Destroys::Member => judgement.is_degraded(),
+            Destroys::Data if judgement.is_only_voter_down() => Some(true),
             Destroys::Nothing | Destroys::Data => judgement.is_lost(),
         }
     }

@@ -51,3 +51,16 @@ async fn an_incident_that_would_run_nothing_keeps_no_backup_away() {
     bed.pass(600).await;
     assert_eq!(ends(&bed).await, [("etcd-backup".to_owned(), Some(Outcome::Succeeded))]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_drill_that_is_in_no_schedule_gives_way_too() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    let slow = Wrong::Late(Duration::from_mins(20));
+    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
+    super::by_hand::run_with(&bed, "etcd-drill", &[], &[]).await.unwrap();
+    bed.pass(30).await;
+    bed.end_majority().await;
+    bed.pass(300).await;
+    let wanted = [("etcd-drill", Outcome::Cancelled), ("etcd-start-members", Outcome::Succeeded)];
+    assert_eq!(ends(&bed).await, wanted.map(|(name, end)| (name.to_owned(), Some(end))));
+}

@@ -88,6 +88,15 @@ impl Shelf {
         Ok(notes.filter_map(read).collect())
     }
 
+    /// The runs of which a snapshot is there, and a note that cannot be read.
+    pub(crate) fn torn(&self, notes: &[Note]) -> Vec<RunId> {
+        let all = entries(&self.dir).unwrap_or_default();
+        let own = all.iter().filter(|path| path.extension().is_some_and(|it| it == "json"));
+        let runs = own.filter_map(|path| RunId::parse(path.file_stem()?.to_str()?));
+        runs.filter(|run| self.file(*run).exists() && notes.iter().all(|note| note.run != *run))
+            .collect()
+    }
+
     /// Removes those beyond the count and the age; whose they were. That of this run stays, and so does the last one before
     /// each of these rebuilds: it may be the only copy of what that lost.
     pub(crate) fn thin(
@@ -219,5 +228,8 @@ mod tests {
         assert_eq!(shelf.make_room(run(30), &[run(25)], u64::MAX).unwrap(), []);
         assert_eq!(shelf.make_room(run(30), &[], u64::MAX).unwrap(), [run(20)]);
         assert!(shelf.dir.join("by-hand.db").exists());
+        assert_eq!(shelf.torn(&shelf.notes().unwrap()), []);
+        fs::write(shelf.file(run(30)).with_extension("json"), "{").unwrap();
+        assert_eq!(shelf.torn(&shelf.notes().unwrap()), [run(30)]);
     }
 }

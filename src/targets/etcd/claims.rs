@@ -20,7 +20,10 @@ use crate::{
         },
         etcd::claim::Claim,
         inventory::{Cluster, Member},
-        rules::action::{Call, ErrorKind, Failure},
+        rules::{
+            action::{Call, ErrorKind, Failure},
+            expr::Value,
+        },
     },
     targets::{
         effect,
@@ -146,6 +149,9 @@ pub(crate) async fn take(cluster: &Cluster, call: &Call) -> Result<bool, Failure
     }
     let mut members: Vec<&Member> = cluster.etcd.members.iter().collect();
     members.sort_by(|one, other| one.peer.cmp(&other.peer));
+    let given_up = call.args.get("given_up").and_then(Value::as_list).unwrap_or_default();
+    let is_given_up =
+        |member: &Member| given_up.iter().any(|one| one.as_str() == Some(member.name.as_str()));
     let (mut new, mut silent, mut stands, mut untold) = (Vec::new(), Vec::new(), false, None);
     for member in members {
         match take_at(cluster, member, call).await {
@@ -161,7 +167,7 @@ pub(crate) async fn take(cluster: &Cluster, call: &Call) -> Result<bool, Failure
             }
             Err(failure) => {
                 silent.push(member);
-                untold = Some(failure);
+                untold = Some(failure).filter(|_| !is_given_up(member)).or(untold);
             }
         }
     }

@@ -220,6 +220,12 @@ impl Judgement {
         }
     }
 
+    /// Whether it is a cluster of one, and that one is down: its verdict is the same either way.
+    pub fn is_only_voter_down(&self) -> bool {
+        let is_down = |name| self.members.get(name).is_some_and(|one| one.alive == Some(false));
+        matches!(self.quorum, Quorum::Single) && self.voters.iter().any(is_down)
+    }
+
     /// Whether it goes on without all of its voters; `None` is unknown.
     pub fn is_degraded(&self) -> Option<bool> {
         (!self.is_unknown()).then_some(matches!(self.quorum, Quorum::Degraded { .. }))

@@ -145,8 +145,9 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
     let (shelf, places) = (Shelf::of(on.cluster, on.member()?), on.places()?);
     let wanted = on.call.text("backup").unwrap_or_default().to_owned();
     blocking(move |stop| {
-        let mut spoilt = 0;
-        for note in shelf.notes()? {
+        let (notes, mut spoilt) = (shelf.notes()?, 0);
+        let torn = shelf.torn(&notes);
+        for note in notes {
             if !wanted.is_empty() && note.run.to_string() != wanted {
                 continue;
             }
@@ -160,6 +161,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
             fs::hard_link(&from, &to)
                 .or_else(|_| fs::copy(&from, &to).map(drop))
                 .map_err(|error| files::failure("copying", &from, &error))?;
+            spoilt += torn.iter().filter(|run| wanted.is_empty() && **run > note.run).count();
             let newer =
                 if spoilt == 0 { String::new() } else { format!("; {spoilt} newer are spoilt") };
             let mut told = note.snapshot;
@@ -172,6 +174,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
             });
         }
         let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
+        spoilt += torn.iter().filter(|run| wanted.is_empty() || run.to_string() == wanted).count();
         let message =
             format!("there is {which} backup in {dir} that is whole ({spoilt} are spoilt)");
         Err(Failure::new(ErrorKind::NotFound, message).before_any_change())

@@ -5,11 +5,11 @@
 
 use crate::{
     domain::rules::{
-        action::{ActionSpec, Changes, Done, OnResume},
+        action::{ActionSpec, ArgType, Changes, Done, OnResume},
         expr::Value,
     },
     targets::{
-        action::{Action, Doing, On, done},
+        action::{Action, Doing, On, done, optional},
         etcd::claims,
     },
 };
@@ -21,6 +21,11 @@ pub(super) struct Claim(ActionSpec);
 impl Claim {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
+            args: vec![optional(
+                "given_up",
+                ArgType::List(Box::new(ArgType::Text)),
+                "Members that need not answer, also where no other one has data to write it beside.",
+            )],
             undo: Some("etcd.unclaim"),
             ..ActionSpec::new(
                 "etcd.claim",

@@ -243,12 +243,31 @@ async fn rebuild(on: On<'_>, stage: &Stage, voters: i64) -> Result<Duration, Fai
     let (cluster, began) = (on.cluster, Instant::now());
     let copy = stage.restore(on, tool::bumps(cluster).await?.then_some(BUMP)).await?;
     let first = copy.start_held(cluster, copy.lock().await?).await?;
+    let ended = async {
+        while !first.child.has_ended() {
+            tokio::time::sleep(AGAIN).await;
+        }
+        copy.failed(&copy.log, ErrorKind::Tool, "ended").await
+    };
+    tokio::select! {
+        grown = grow(cluster, stage, &first, voters) => grown.map(|()| began.elapsed()),
+        failure = ended => Err(failure), // else it would be waited for until the limit
+    }
+}
+
+/// Has the other copies join the first one, and compares them.
+async fn grow(
+    cluster: &Cluster,
+    stage: &Stage,
+    first: &Started,
+    voters: i64,
+) -> Result<(), Failure> {
     let failed = |trouble: Trouble| trouble.failure("asking the restored copy");
     let mut api = Api::connect(&cluster.etcd, &first.endpoint, true, RAFT).await.map_err(failed)?;
     let mut others = Vec::new();
     for nth in 2..=voters {
         let copy = stage.copy(nth);
-        others.push((join(cluster, &first, &mut api, &copy).await?, copy));
+        others.push((join(cluster, first, &mut api, &copy).await?, copy));
     }
     let revision = api.linearize().await.map_err(failed)?;
     let (wanted, _) = api.hash_kv(revision, &first.status).await.map_err(failed)?;
@@ -264,7 +283,7 @@ async fn rebuild(on: On<'_>, stage: &Stage, voters: i64) -> Result<Duration, Fai
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
     }
-    Ok(began.elapsed())
+    Ok(())
 }
 
 /// Adds a learner, starts it and promotes it.
