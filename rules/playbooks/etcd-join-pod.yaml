@@ -37,13 +37,16 @@ spec:
       finally:
         - statefulset.stop: {member: "${params.member}"}
           when: '!(params.member in etcd.voters)'
+          timeout: 2m           # without a quorum that stays unknown, and a person is wanted
         - statefulset.open: {member: "${params.member}"}
           when: '!(params.member in etcd.voters)'
         - etcd.data_out: {member: "${params.member}", to: failed}     # the next try has another id
           when: '!(params.member in etcd.voters)'
     - name: caught_up
       wait:
-        until: 'etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision'
+        until: >-
+          etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
         timeout: 15m
         poll: 500ms
     - name: joins_no_more
@@ -51,7 +54,32 @@ spec:
     - name: own_pod
       statefulset.renew: {member: "${params.member}"}
     - name: serves_again        # etcd would promote one that is down, too
-      wait: {until: 'etcd.members[params.member].serving && etcd.members[params.member].alive', timeout: 5m, poll: 500ms}
+      wait:
+        until: >-
+          (etcd.members[params.member].serving && etcd.members[params.member].alive)
+          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        timeout: 5m
+        poll: 500ms
+    # An ordered set makes no pod behind one that is not ready, and the learner is not ready without its source: where
+    # that one's pod was deleted, it is the learner that keeps the cluster down.
+    - name: stays_down
+      when: 'has(etcd.members[params.source].alive) && !etcd.members[params.source].alive'
+      wait:
+        until: >-
+          (etcd.members[params.member].serving
+            && etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision)
+          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        for: 30s
+        timeout: 15m
+        poll: 1s
+    - name: make_way            # what it has got is put aside on the way out; without a quorum only here it is known not to vote
+      when: '(has(etcd.members[params.source].alive) && !etcd.members[params.source].alive) && !(has(etcd.voters) && params.member in etcd.voters)'
+      statefulset.open: {member: "${params.member}"}
+      finally: [{statefulset.stop: {member: "${params.member}"}}]
+    - name: source_lives
+      expect:
+        that: '!has(steps.make_way.output)'
+        message: "${params.source}, from which ${params.member} gets its data, has been down for half a minute. ${params.member} is stopped, so that the set can make that pod again"
     - name: one_cluster
       expect: {that: 'etcd.verdict != "unknown"', message: "${params.member} was not promoted: ${etcd.reason}."}
     - name: promote

@@ -184,6 +184,22 @@ spec:
       undo:
         - statefulset.open: {member: "${chosen.member}"}
         - etcd.data_out: {member: "${chosen.member}", to: new}
+    - name: still_fenced        # people may have built a cluster there since the fence: then its log is read, not the old one
+      foreach:
+        in: 'steps.save.output.filter(m, m != chosen.member)'
+        as: m
+        do:
+          - name: last_open
+            statefulset.open: {member: "${m}"}
+          - name: fenced_log
+            etcd.log: {member: "${m}"}
+          - name: still_empty
+            expect:
+              that: >-
+                steps.fenced_log.output.index == steps.save.output[m].log.index
+                && steps.fenced_log.output.term == steps.save.output[m].log.term
+                && steps.fenced_log.output.member_id == steps.save.output[m].log.member_id
+              message: "${m} has other data since it was fenced, and that may hold writes. Nothing is started."
     - name: last_look
       expect:
         that: 'etcd.verdict == "lost"'
@@ -212,9 +228,8 @@ spec:
     - name: template
       record:
         note: >-
-          Unless the template of ${set.name} says initial-cluster-state=existing, set that in its manifest once the set is whole
-          again, and no sooner: its members have other ids than the template gives, so pods that lose their volumes together
-          would begin an empty cluster beside this one.
+          Once ${set.name} is whole again, and no sooner, see that its manifest starts no pod without data, as `quorate doctor`
+          says: else pods that lose their volumes together begin an empty cluster beside this one, or vote in it with nothing.
     - name: writable
       call: {playbook: etcd-make-writable, with: {member: "${chosen.member}"}}
 
@@ -236,6 +251,10 @@ spec:
           - name: empty               # what a pod without data has left
             when: 'steps.open_again.output.there && !(has(etcd.voters) && set.outward[turn] in etcd.voters)'
             etcd.data_out: {member: "${set.outward[turn]}", to: failed}
+          - name: kept
+            when: 'has(steps.empty.output) && steps.empty.output.had_data'
+            record:
+              note: "${set.outward[turn]} had data when it was to join again; it is kept in ${steps.empty.output.path} of its volume. Unless an earlier try to join left it, it was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
           - name: join
             call:
               playbook: etcd-join-pod

@@ -15,6 +15,8 @@ use crate::{
     },
 };
 
+mod templates;
+
 const PLAYBOOK: &str = "etcd-rebuild-statefulset";
 
 /// quorate, once it has seen a hundred keys on every member.

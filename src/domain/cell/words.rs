@@ -36,7 +36,8 @@ impl Draft {
     ) -> Result<String, OrderError> {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
-        if state.alive == Some(true) {
+        let is_doubted = self.cell.look().is_some_and(|look| self.is_on_other_data(look, &member));
+        if state.alive == Some(true) && !is_doubted {
             let text = format!(
                 "{member} is alive: it cannot be attested gone. If it is to be given up, stop it first"
             );
@@ -72,6 +73,9 @@ impl Draft {
         }
         let (at, until) = (self.now, self.now.after(terms.lasts));
         let mut text = match in_its_place {
+            None if is_doubted => format!(
+                "what {member} of {cluster} had before counts as gone, and what it runs on now as its own"
+            ),
             None => format!("{member} of {cluster} counts as gone for good until {until}"),
             Some(id) => format!(
                 "your word on {member} of {cluster} is kept until {until}, but does not count while another \
@@ -129,6 +133,18 @@ impl Draft {
                  --new-machine, or start the new one first"
             ))),
         }
+    }
+
+    /// Whether a member follows a leader on other data than it was seen with, in a cluster that is not believed for that. A
+    /// word on it gives up the data that it had.
+    fn is_on_other_data(&self, look: &Observation, member: &MemberName) -> bool {
+        let known = self.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
+        let Some(readings) = look.evidence.members.get(member) else { return false };
+        let mark = readings.data.value().and_then(|data| data.mark.as_ref());
+        let is_led = readings.client.value().is_some_and(|status| status.leader.is_some());
+        is_led
+            && !look.judgement.voters_current
+            && known.zip(mark).is_some_and(|(then, now)| then != now)
     }
 
     /// Whoever the cluster's page lists can be spoken of, in the inventory or not.
@@ -231,7 +247,7 @@ impl Draft {
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
             let why = if word.id.zip(listed).is_some_and(|(then, now)| then != now) {
                 "another member has its name now"
-            } else if state.alive == Some(true) {
+            } else if state.alive == Some(true) && !self.is_on_other_data(look, member) {
                 "it was seen alive"
             } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
                 "the cluster was rebuilt since"

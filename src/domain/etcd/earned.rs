@@ -220,10 +220,18 @@ fn forgetful(
     let set = evidence.voters.as_ref().filter(|set| set.revision >= row.voters.revision)?;
     let ours = row.voters.history();
     let was_behind = row.other.as_deref() == Some(&ours) && set.cluster_id == row.voters.cluster_id;
+    let is_pod = |name: &MemberName| {
+        let data = row.vantages.get(name).and_then(|known| known.data.as_ref());
+        matches!(data, Some(Standing::Earned { saw, .. }) if saw.iter().any(Volume::is_claim))
+    };
+    let is_unread =
+        |name: &str| evidence.members.get(name).is_some_and(|one| one.data.value().is_none());
     let has_moved = |name: &MemberName| {
         let known = row.marks.get(name)?;
         // one look that is believed makes theirs the history that all others are held against
-        let Some(data) = evidence.members.get(name)?.data.value() else { return Some(was_behind) };
+        let Some(data) = evidence.members.get(name)?.data.value() else {
+            return Some(was_behind || is_pod(name));
+        };
         Some(data.mark.as_ref()? != known && (data.unopened || was_behind))
     };
     let moved = set.voters().filter(|(name, now)| {
@@ -234,11 +242,14 @@ fn forgetful(
     let moved: Vec<&str> = moved.map(|(name, _)| name.as_str()).collect();
     // whoever takes the one with the old data for dead removes it; one that is left alone on purpose is no majority
     (moved.len() > set.voters().count().max(row.voters.voters().count()) / 2).then(|| {
+        if !was_behind && moved.iter().any(|name| is_unread(name)) {
+            return format!("it cannot be read whether {} have the volumes that they had", moved.join(", "));
+        }
         format!(
             "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \
              they acknowledge is lost when a member with the old data leads. Stop the clients and save what is on \
              them; then stop them, and rebuild or restore. If their data was put there on purpose, \
-             `quorate attest` each",
+             `quorate attest --despite-data` each",
             moved.join(", ")
         )
     })

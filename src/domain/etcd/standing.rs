@@ -28,6 +28,18 @@ pub struct Volume {
     pub file_system: FileSystem,
 }
 
+impl Volume {
+    /// The volume that a pod's claim is bound to.
+    pub fn of_claim(claim: &str, bound: &str) -> Self {
+        Self { mount: format!("claim {claim}"), file_system: FileSystem::Lasting(bound.to_owned()) }
+    }
+
+    /// Whether it is such a one: any other is known by a path.
+    pub fn is_claim(&self) -> bool {
+        self.mount.starts_with("claim")
+    }
+}
+
 /// How a vantage stands about a member, by what it said while that member served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -433,6 +433,10 @@ fn a_majority_of_pods_on_other_volumes_under_their_old_ids_is_not_believed() {
     let anew = judged(healthy(&pod("new")), &seen);
     assert_eq!((anew.quorum, anew.voters_current), (Quorum::Unknown, false));
     assert!(anew.reason.contains("m2, m3 vote under their old ids"), "{}", anew.reason);
+    let mut unread = pod("new");
+    silence(&mut unread.0.data, Cause::Timeout, "no answer".into());
+    let unread = judged(healthy(&unread), &seen);
+    assert_eq!((unread.quorum, unread.voters_current), (Quorum::Unknown, false));
 }
 
 /// Its backups would take the place of the true ones.

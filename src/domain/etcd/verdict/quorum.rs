@@ -135,7 +135,8 @@ fn not_believed(other: &VoterSet, row: &Observed) -> String {
     let voters: Vec<MemberName> = row.voters.voters().map(|(name, _)| name.clone()).collect();
     format!(
         "; a cluster answers that takes writes at revision {}, and {} was seen: another history, not \
-         believed, and not to be stopped before somebody knows whose it is. If it was restored on purpose, \
+         believed, and not to be stopped before somebody knows whose it is. What was acknowledged up to there \
+         may be missing in it, and no loss is recorded. If it was restored on purpose, or is to be kept, \
          say so: `quorate attest` each of the members last seen ({})",
         other.revision,
         row.voters.revision,

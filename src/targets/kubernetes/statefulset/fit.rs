@@ -20,8 +20,15 @@ use crate::domain::{
 };
 
 const BEGINS_ANEW: &str = "pods of its stateful set that lose their volumes together begin an empty cluster that takes writes, \
-     after a rebuild also beside a member that runs: give its template initial-cluster-state=existing. Where that has happened, \
-     save what they took, delete their claims and volumes, and let them have none until a rebuild holds the set";
+     after a rebuild also beside a member that runs. Where that has happened, save what they took, delete their claims and \
+     volumes, and let them have none until a rebuild holds the set";
+
+const VOTES_EMPTY: &str = "pods of its stateful set that lose their volumes together vote under their old ids with nothing, \
+     and may elect a member that lacks acknowledged writes before any alert fires";
+
+/// etcd reads both settings only where it finds no data.
+const BAR: &str = "Have no pod start without data: give its template initial-cluster-state=existing and \
+     initial-cluster=nobody=http://nobody.invalid:2380";
 
 impl Set<'_> {
     /// All that is in the way, each with what to do.
@@ -132,7 +139,10 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         tools(cluster).await?;
         let set = Set::of(cluster).await.map_err(|failure| failure.message)?;
         match Held::of(&set.object) {
-            None if template::begins_anew(set.container()) => Err(BEGINS_ANEW.into()),
+            None if template::begins_anew(set.container()) => Err(format!("{BEGINS_ANEW}. {BAR}")),
+            None if template::names_peers(set.container(), &cluster.etcd.members) => {
+                Err(format!("{VOTES_EMPTY}. {BAR}"))
+            }
             None => Ok("its stateful set can be scaled and told to join".into()),
             Some(held) => Err(format!(
                 "its stateful set is held by {}: do not scale it, nor apply to it. If that run is over and the \

@@ -21,7 +21,7 @@ use crate::{
         etcd::{
             evidence::{Data, DataState, Members, Process},
             reading::{Answer, Cause},
-            standing::{FileSystem, Volume},
+            standing::Volume,
         },
         inventory::{Cluster, Member},
         rules::action::{ErrorKind, Failure},
@@ -148,8 +148,7 @@ async fn data(set: &Set<'_>, member: &Member) -> Result<Answer<Data>, Failure> {
     let bound =
         claim["spec"]["volumeName"].as_str().filter(|_| claim["status"]["phase"] == "Bound");
     let state = if bound.is_some() { DataState::Present } else { DataState::Missing };
-    let file_system = FileSystem::Lasting(bound.unwrap_or_default().to_owned());
-    let volumes = vec![Volume { mount: format!("claim {own}"), file_system }];
+    let volumes = vec![Volume::of_claim(&own, bound.unwrap_or_default())];
     Ok(Answer::Known(Data {
         unopened: true,
         ..Data::seen(state, bound.map(str::to_owned), volumes)

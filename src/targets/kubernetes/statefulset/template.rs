@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::set::items;
+use crate::domain::inventory::Member;
 
 /// The fields of a container that say how it is started.
 pub(super) const FIELDS: [&str; 3] = ["command", "args", "env"];
@@ -32,6 +33,13 @@ pub(super) fn begins_anew(container: &Json) -> bool {
     let values = items(&container["env"]).filter_map(|one| one["value"].as_str());
     container["envFrom"].is_null()
         && !words(container).chain(values).any(|word| word.contains("existing"))
+}
+
+/// Whether a pod without data finds the members in its own words, as `NAME=URL`: told that they exist, it takes its old id.
+pub(super) fn names_peers(container: &Json, members: &[Member]) -> bool {
+    let values = items(&container["env"]).filter_map(|one| one["value"].as_str());
+    let names = |word: &str| members.iter().any(|one| word.contains(&format!("{}=http", one.name)));
+    words(container).chain(values).any(names)
 }
 
 /// How the next pods are started.
