@@ -5,10 +5,11 @@ use std::{fs, path::PathBuf, process::Command};
 use serde_json::json;
 
 use crate::{
-    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, eventually, repository},
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, eventually, repository},
+    roles::{approve, propose},
     story::{
         REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
-        await_seen, identities, runs, step,
+        await_seen, await_verdict, identities, output, runs, step,
     },
 };
 
@@ -68,12 +69,8 @@ fn await_api(shell: &Shell, n: u8) {
     });
 }
 
-/// The first server, which would begin a cluster of its own, is among the lost. The survivor was restarted, as k3s is
-/// when it loses its quorum, and is silent.
-/// Rows: E2, E7, E13.
-#[test]
-fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
-    let test = "k3s::a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other";
+/// Runs a test on three servers that hold a config map and a hundred keys, beside a quorate that has seen them.
+fn with_servers(test: &str, body: impl FnOnce(&Shell, &Etcd, &Quorate)) {
     let tools = built("tests/versions/build", &["3.6"]);
     let programs =
         [built("tests/versions/k3s", &[]).join("k3s"), tools.join("etcd"), tools.join("etcdutl")];
@@ -96,29 +93,79 @@ fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
             .grace("{for: 8s, samples: 2, max_gap: 8s}")
             .start();
         await_seen(&quorate, revision);
-        let before = identities(&etcd);
-        for n in [1, 3] {
-            shell.run(n, &format!("systemctl stop k3s && rm -r {SERVER}/db/etcd/*"));
-        }
-        shell.run(2, "systemctl stop k3s && systemctl start --no-block k3s");
-        alert(&quorate);
-        let mut run = await_run(&quorate, &["succeeded", "failed"]);
+        body(shell, &etcd, &quorate);
+    });
+}
+
+/// The first server, which would begin a cluster of its own, is among the lost. The survivor was restarted, as k3s is
+/// when it loses its quorum, and is silent.
+fn lose_two(shell: &Shell) {
+    for n in [1, 3] {
+        shell.run(n, &format!("systemctl stop k3s && rm -r {SERVER}/db/etcd/*"));
+    }
+    shell.run(2, "systemctl stop k3s && systemctl start --no-block k3s");
+}
+
+#[track_caller]
+fn assert_whole(shell: &Shell, etcd: &Etcd, quorate: &Quorate) {
+    (1..=3).for_each(|n| await_api(shell, n));
+    let own = etcd.count_keys("m2", "k3s/").unwrap();
+    assert_rebuilt(etcd, quorate, 100 + usize::try_from(own).unwrap());
+    for n in 1..=3 {
+        eventually(GENEROUS, "it is kept", || {
+            shell.ask(n, &format!("{KUBECTL} get configmap kept")).is_ok()
+        });
+        let left = format!(
+            "find /etc/rancher /etc/systemd/system {SERVER}/db -name 'zz-quorate.*' -o -name reset-flag"
+        );
+        assert_eq!(shell.run(n, &left), "");
+    }
+}
+
+/// Rows: E2, E7, E13.
+#[test]
+fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
+    let test = "k3s::a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other";
+    with_servers(test, |shell, etcd, quorate| {
+        let before = identities(etcd);
+        lose_two(shell);
+        alert(quorate);
+        let mut run = await_run(quorate, &["succeeded", "failed"]);
         if run["state"] == "failed" {
             // k3s opens its data only some time after its start, and is not known to be the member until then
             assert!(run["failure"].to_string().contains("does not use the data"), "{run:#}");
-            eventually(REPAIR, "another run begins", || runs(&quorate).len() > 1);
-            run = await_run(&quorate, &["succeeded"]);
+            eventually(REPAIR, "another run begins", || runs(quorate).len() > 1);
+            run = await_run(quorate, &["succeeded"]);
         }
         assert_eq!(step(&run, "save[m2].quiet_copy"), "done");
-        assert_rebuilt(&etcd, &quorate, 101); // with `k3s/apiaddresses`
-        assert_new_cluster(&etcd, &before);
-        for n in 1..=3 {
-            await_api(shell, n);
-            eventually(GENEROUS, "it is kept", || {
-                shell.ask(n, &format!("{KUBECTL} get configmap kept")).is_ok()
-            });
-            let left = "find /etc/rancher /etc/systemd/system -name 'zz-quorate.*'";
-            assert_eq!(shell.run(n, left), "");
-        }
+        assert_whole(shell, etcd, quorate);
+        assert_new_cluster(etcd, &before);
+    });
+}
+
+/// The survivor has a server to join in its configuration, with which k3s refuses a reset.
+/// Rows: E8, E13.
+#[test]
+fn k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself() {
+    let test = "k3s::k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself";
+    with_servers(test, |shell, etcd, quorate| {
+        let before = identities(etcd);
+        let reset = format!("{HOOK} m2 cluster-reset run_0");
+        assert!(shell.ask(2, &reset).is_err() && etcd.put("m2", "whole", "still").is_ok());
+        lose_two(shell);
+        eventually(GENEROUS, "the survivor has opened its data", || {
+            shell
+                .ask(2, "ls -l /proc/$(systemctl show -P MainPID k3s)/fd | grep -q member/wal")
+                .is_ok()
+        });
+        await_verdict(quorate, "lost");
+        approve(quorate, &propose(quorate, &["k3s-cluster-reset"]));
+        let run = await_run(quorate, &["succeeded"]);
+        let said = output(&run, "rebuild.cluster_reset")["stdout"].to_string();
+        assert!(said.contains("has been reset"), "{run:#}");
+        assert_whole(shell, etcd, quorate);
+        assert_eq!(identities(etcd)["m2"], before["m2"]);
+        let id = run["id"].as_str().unwrap();
+        shell.run(2, &format!("test -d {SERVER}/db/etcd/.quorate/{id}/old/member/wal"));
     });
 }

@@ -6,8 +6,8 @@ use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually},
     members,
     story::{
-        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_run,
-        await_seen, cli, identities, own_revision, runs, step, try_route,
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_reason,
+        await_run, await_seen, cli, cluster, identities, own_revision, runs, step, try_route,
     },
 };
 
@@ -178,5 +178,59 @@ fn a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for() {
         let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
         assert!(told.contains("m2 is masked: somebody wants it off"), "{told}");
         assert_eq!(etcd.pid("m2"), None);
+    });
+}
+
+/// The pod as RKE2 writes it: all settings stand in a file beside the data.
+fn configure_by_file(shell: &Shell, n: u8) {
+    let mut pod: Value = serde_yaml::from_str(&shell.run(n, &format!("cat {MANIFEST}"))).unwrap();
+    let (etcd, mut config) = (&mut pod["spec"]["containers"][0], json!({}));
+    for flag in &etcd["command"].as_array().unwrap()[1..] {
+        let (name, text) = flag.as_str().unwrap()[2..].split_once('=').unwrap();
+        let value = serde_json::from_str(text).unwrap_or_else(|_| json!(text));
+        let (side, own) = name.strip_prefix("peer-").map_or(("client", name), |own| ("peer", own));
+        if own.ends_with("-file") || own == "client-cert-auth" {
+            config[format!("{side}-transport-security")][own] = value;
+        } else if name.starts_with("initial-")
+            || name.ends_with("-urls")
+            || ["name", "data-dir"].contains(&name)
+        {
+            config[name] = value;
+        }
+    }
+    etcd["command"] = json!(["etcd", "--config-file=/var/lib/etcd/config"]);
+    shell.write_file(n, "/var/lib/etcd/config", config.to_string());
+    shell.write_file(n, MANIFEST, pod.to_string());
+    eventually(GENEROUS, "it runs so", || shell.ask(n, "pgrep -f '^etcd --config-file'").is_ok());
+}
+
+/// Rows: E2, E7.
+#[test]
+fn pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone() {
+    let test = "static_pods::pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        quorate.edit(|all| all["clusters"][0]["mode"] = json!("observe"));
+        for (n, name) in (1..).zip(etcd.names()) {
+            configure_by_file(shell, n);
+            eventually(GENEROUS, "it serves", || etcd.put(name, "by", "file").is_ok());
+        }
+        await_seen(&quorate, etcd.put_many("m1", "more", 1));
+        eventually(GENEROUS, "their hosts show them", || {
+            let members = cluster(&quorate)["members"].take();
+            (0..3).all(|n| members[n]["readings"].to_string().contains("\"pid "))
+        });
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("with a configuration file"), "{told}");
+        for n in [2, 3] {
+            shell.run(n, &format!("mv {MANIFEST} /opt && {LOSE_DATA}"));
+        }
+        let (manifests, survivor) = (files(shell), etcd.pid("m1"));
+        alert(&quorate);
+        await_reason(&quorate, "observe");
+        let plan = quorate.cli(&["plan", "etcd-rebuild-hosts", "--cluster", CLUSTER]).stdout;
+        assert!(["lost", "survivor", "m1"].iter().all(|told| plan.contains(told)), "{plan}");
+        assert_eq!((files(shell), etcd.pid("m1"), runs(&quorate).len()), (manifests, survivor, 0));
     });
 }

@@ -40,9 +40,15 @@ pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
     self::setting(process, &format!("peer-{setting}"))
 }
 
-/// What it was given for a setting, as an argument or as a variable.
+/// What it was given for a setting: in its configuration file, else as an argument or as a variable.
 pub(super) fn setting(process: &Process, name: &str) -> Option<String> {
-    given(&process.argv, &environment(&proc(process)), name).map(str::to_owned)
+    let (proc, argv) = (proc(process), &process.argv);
+    let environment = environment(&proc);
+    let Some(file) = config_file(argv, &environment) else {
+        return given(argv, &environment, name).map(str::to_owned);
+    };
+    let config: serde_yaml::Value = serde_yaml::from_str(&read(&proc, Path::new(file))?).ok()?;
+    config.get(name)?.as_str().map(str::to_owned)
 }
 
 /// The same among these.

@@ -18,7 +18,7 @@ pub(super) struct Case {
     mode: Mode,
 }
 
-pub(super) const CASES: [Case; 26] = [
+pub(super) const CASES: [Case; 27] = [
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
@@ -45,6 +45,7 @@ pub(super) const CASES: [Case; 26] = [
     Case { playbook: "etcd-restore-backup", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-statefulset", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-grow-statefulset", silent: false, mode: Mode::Auto },
+    Case { playbook: "k3s-cluster-reset", silent: false, mode: Mode::Auto },
 ];
 
 /// Playbooks about nodes and API servers.
@@ -75,7 +76,7 @@ impl Case {
             "node-join" => (&[("m3", State::LeftOut), ("m3", State::Gone)], ""),
             "etcd-grow-statefulset" => (&[("m3", State::LeftOut)], ""),
             "node-join-revert" => (&[("m3", State::Learner)], ""),
-            "etcd-force-new-cluster" | "etcd-rebuild-statefulset" => {
+            "etcd-force-new-cluster" | "etcd-rebuild-statefulset" | "k3s-cluster-reset" => {
                 (&[("m2", State::Gone), ("m3", State::Gone)], "")
             }
             "etcd-start-members" => (&[("m2", State::Stopped), ("m3", State::Stopped)], QUORUM),
