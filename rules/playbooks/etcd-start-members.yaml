@@ -80,32 +80,30 @@ spec:
             expect:
               that: '!has(steps.unit.output.disabled) || !steps.unit.output.disabled'
               message: "The unit of ${m} is disabled, so no boot starts it: somebody may want it off. If not, `systemctl enable` it; then it is started."
-          # Asked again with each try: with a leader nobody is outvoted any more, and one that did not start, or ended again, makes room.
+          # Asked again with each try: with a leader nobody is outvoted any more, and one that did not start, or ended
+          # again, makes room.
           - name: outvoted
             etcd.may_start:
               member: "${m}"
               voters: "${etcd.voters}"
               logs: "${steps.logs.output}"
               # one that was just started is not known to be the member until it has opened its data
-              running: >-
-                ${etcd.voters.filter(v, etcd.members[v].may_run
-                  || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}
+              running: "${etcd.voters.filter(v, etcd.members[v].may_run
+                  || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
-              down: >-
-                ${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
-                  && !(v in steps.start.failed) && !(v in steps.start.output) && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
-                  && (size(params.members) == 0 || v in params.members))}
-              whole: >-
-                ${etcd.voters.filter(v, !has(etcd.committed) || (has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+              down: "${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
+                  && !(v in steps.start.failed) && !(v in steps.start.output)
+                  && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
+                  && (size(params.members) == 0 || v in params.members))}"
+              whole: "${etcd.voters.filter(v, !has(etcd.committed) || (has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
                   || (has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
                   || (v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
-                    && steps.logs.output[v].log.term >= etcd.committed.term))}
+                    && steps.logs.output[v].log.term >= etcd.committed.term))}"
               # one whose machine is off is not waited for, unless a majority lives and something keeps it apart
-              heeded: >-
-                ${etcd.voters.filter(v, !has(etcd.members[v].permanence)
-                  && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+              heeded: "${etcd.voters.filter(v, !has(etcd.members[v].permanence)
+                  && !(has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
                   && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
-                    || (has(etcd.verdict) && etcd.verdict == "leaderless_alive")))}
+                    || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')))}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           - name: still_wanted       # it may have waited for its turn
             expect:

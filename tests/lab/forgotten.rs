@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command, thread};
 use serde_json::json;
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually, eventually_some},
     leaderless::no_leader,
     losses::leader_but,
     story::{
@@ -208,21 +208,53 @@ fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
     etcd.resume(hangs);
 }
 
-/// Each etcd is started by a wrapper that takes its time, and that of the best log longest.
+/// The same three, all down. From now on the etcd of `m1` begins after 25 s, and that of the others after this command.
+fn start_slowly(etcd: &Etcd, others: &str) -> Quorate {
+    let mut quorate = write_unseen(etcd, GRACE, || etcd.kill9("m1"));
+    let real = Tools::find().etcd.display();
+    let body =
+        format!("case \"$*\" in *m1/data*) sleep 25 ;; *) {others} ;; esac\nexec '{real}' \"$@\"");
+    let (file, slow) = (etcd.dir().join("members.env"), script(etcd.dir(), "slow", &body));
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, format!("{text}\netcd={}\n", slow.display())).unwrap();
+    quorate.start();
+    quorate
+}
+
 /// Rows: E7, E19.
 #[test]
 fn a_member_that_is_still_starting_makes_no_room_for_another_one_that_lags() {
     let etcd = Layout::of(3).start();
-    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
-    let slow = format!(
-        "case \"$*\" in *m1/data*) sleep 20 ;; *) sleep 5 ;; esac\nexec '{}' \"$@\"",
-        Tools::find().etcd.display()
-    );
-    let (file, slow) = (etcd.dir().join("members.env"), script(etcd.dir(), "slow", &slow));
-    let text = fs::read_to_string(&file).unwrap();
-    fs::write(file, format!("{text}\netcd={}\n", slow.display())).unwrap();
-    quorate.start();
-    assert_kept(&etcd, &quorate, ["m2", "m3"], 1);
+    assert_kept(&etcd, &start_slowly(&etcd, "sleep 5"), ["m2", "m3"], 1);
+}
+
+/// Rows: E2, E7.
+#[test]
+fn a_member_that_ends_again_after_its_start_makes_room() {
+    let etcd = Layout::of(3).start();
+    let ends =
+        format!("mkdir '{}/first' && {{ sleep 8 && kill -KILL $$ & }}", etcd.dir().display());
+    let quorate = start_slowly(&etcd, &ends);
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "late"), Some(1));
+    assert_eq!(pids(&etcd).values().flatten().count(), 2);
+}
+
+/// Rows: E2, E7.
+#[test]
+fn a_member_that_is_given_up_while_it_waits_for_its_turn_is_not_started() {
+    let etcd = Layout::of(3).start();
+    let quorate = start_slowly(&etcd, "true");
+    alert(&quorate);
+    let waits = eventually_some(GENEROUS, "one waits", || {
+        ["m2", "m3"]
+            .into_iter()
+            .find(|name| quorate.log().contains(&format!("{name} is not started")))
+    });
+    cli(&quorate, &["attest", CLUSTER, waits, "--gone", "--despite-data", "--reason", "no more"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.pid(waits), None);
 }
 
 /// Its log cannot be read by quorate, and it does not start. Given up, it holds nobody back.

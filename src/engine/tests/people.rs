@@ -296,7 +296,9 @@ fn small(steps: &str) -> Setup {
         "apiVersion: quorate/v1\nkind: Playbook\nmetadata: {{name: etcd-rebuild-hosts, description: \
          A small one.}}\nspec:\n  destroys: nothing\n  timeout: 1h\n  steps:\n{steps}"
     );
-    files.retain(|(name, _)| !name.contains("force-new-cluster")); // it calls the real one
+    // these call the real one
+    files
+        .retain(|(name, _)| !name.contains("force-new-cluster") && !name.contains("cluster-reset"));
     Setup { rules: Some(files), ..Setup::new(Mode::Auto) }
 }
 

@@ -117,7 +117,8 @@ impl Shelf {
         Ok(gone)
     }
 
-    /// Removes the oldest ones until so many bytes are free, as a repair needs them; whose they were. The same stay.
+    /// Removes the oldest ones until so many bytes are free, as a repair needs them; whose they were. The same stay, and
+    /// all where that would not be enough.
     pub(crate) fn make_room(
         &self,
         own: RunId,
@@ -125,6 +126,10 @@ impl Shelf {
         bytes: u64,
     ) -> Result<Vec<RunId>, Failure> {
         let (mut notes, mut gone) = (self.others(own, rebuilds)?, Vec::new());
+        let sizes = notes.iter().filter_map(|note| fs::metadata(self.file(note.run)).ok());
+        if free(&self.dir)? + sizes.map(|file| file.len()).sum::<u64>() < bytes {
+            return Ok(gone);
+        }
         while free(&self.dir)? < bytes
             && let Some(note) = notes.pop()
         {
@@ -225,8 +230,11 @@ mod tests {
         assert_eq!(keep(20, 200), [20, 16], "a loss is open");
         assert_eq!(keep(30, 201), [30, 20]);
         assert_eq!(shelf.make_room(run(30), &[], 1).unwrap(), []);
-        assert_eq!(shelf.make_room(run(30), &[run(25)], u64::MAX).unwrap(), []);
-        assert_eq!(shelf.make_room(run(30), &[], u64::MAX).unwrap(), [run(20)]);
+        let more = free(&shelf.dir).unwrap() + (1 << 38);
+        assert_eq!(shelf.make_room(run(30), &[], more).unwrap(), [], "it would not help");
+        File::create(shelf.file(run(20))).unwrap().set_len(1 << 39).unwrap();
+        assert_eq!(shelf.make_room(run(30), &[run(25)], more).unwrap(), []);
+        assert_eq!(shelf.make_room(run(30), &[], more).unwrap(), [run(20)]);
         assert!(shelf.dir.join("by-hand.db").exists());
         assert_eq!(shelf.torn(&shelf.notes().unwrap()), []);
         fs::write(shelf.file(run(30)).with_extension("json"), "{").unwrap();
