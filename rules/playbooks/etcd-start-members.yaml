@@ -47,6 +47,14 @@ spec:
           - name: log
             etcd.log: {member: "${m}"}
             retry: {attempts: 2, on: [timeout, unavailable]}
+    - name: earlier                  # who ran and was silent before anybody was started
+      on_error: continue
+      foreach:
+        in: 'etcd.voters.filter(m, etcd.members[m].may_run && !etcd.members[m].serving)'
+        as: m
+        do:
+          - name: silent
+            expect: {that: '!etcd.members[m].serving', message: "${m} answers by now."}
     - name: start
       on_error: continue
       foreach:
@@ -91,6 +99,7 @@ spec:
               running: "${etcd.voters.filter(v, etcd.members[v].may_run
                   || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
+              earlier: "${steps.earlier.output.map(v, v)}"
               down: "${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
                   && !(v in steps.start.failed) && !(v in steps.start.output)
                   && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)

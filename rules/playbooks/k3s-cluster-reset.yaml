@@ -7,8 +7,8 @@
 # servers, writes its certificates anew from the store, and takes a new password from its node. So this is
 # etcd-force-new-cluster, with its evidence, gate and question, and etcd-rebuild-hosts is the safer way here, too.
 #
-# The reset is given a copy of the best survivor's data, before the point of no return: where it fails, the data is put
-# back as it was. It needs deploy/hooks/k3s-service as /etc/quorate/k3s-service on the hosts.
+# The reset is given a copy of the best survivor's data, before the point of no return: where it fails, the survivor is
+# started again on its own. It needs deploy/hooks/k3s-service as /etc/quorate/k3s-service on the hosts.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

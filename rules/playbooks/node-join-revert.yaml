@@ -103,6 +103,11 @@ spec:
         in: 'steps.member.output.filter(m, has(etcd.members[m].started))'
         as: m
         do:
+          - name: still_broken    # asked again where the run is resumed at the next step
+            timeout: 2m
+            expect:
+              that: 'api.verdict in ["up", "degraded"] && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
+              message: "${params.node} is ready by now, or no API server tells: ${m} is left alone. Abandon this run, or resume it when one does."
           - name: voter_out       # while it still votes
             when: 'm in etcd.voters'
             etcd.member_remove: {id: "${etcd.members[m].id}"}
@@ -128,13 +133,20 @@ spec:
             when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             on_error: continue
             etcd.data_out: {member: "${m}", to: failed}
-    # From here on a node that is ready is one that people have mended.
+    # From here on a node that is ready is one that people have mended, and one of which nothing is heard may be.
+    - name: heard
+      on_error: continue
+      wait: {until: 'api.verdict in ["up", "degraded"]', timeout: 2m, poll: 1s}
     - name: kubelet
-      when: '!was.keeps_services && !steps.again.output.keeps_services && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
+      when: >-
+        !was.keeps_services && !steps.again.output.keeps_services && has(api.verdict) && api.verdict in ["up", "degraded"]
+        && !(has(nodes[params.node].ready) && nodes[params.node].ready)
       on_error: continue
       host.service.halt: {host: "${params.host}", service: kubelet}
     - name: node                # a kubelet that runs would register it again
-      when: 'has(steps.kubelet.output) && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
+      when: >-
+        has(steps.kubelet.output) && has(api.verdict) && api.verdict in ["up", "degraded"]
+        && !(has(nodes[params.node].ready) && nodes[params.node].ready)
       on_error: continue
       kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
       retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
@@ -145,7 +157,9 @@ spec:
         as: part
         do:
           - name: leave
-            when: 'has(steps.kubelet.output) && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
+            when: >-
+              has(steps.kubelet.output) && has(api.verdict) && api.verdict in ["up", "degraded"]
+              && !(has(nodes[params.node].ready) && nodes[params.node].ready)
             host.run: {host: "${params.host}", argv: [/etc/quorate/leave, "${part}", "${run.id}"], changes: data}
             timeout: 5m
     - name: not_mended

@@ -109,12 +109,14 @@ spec:
       when: 'cluster.etcd.layout == "static_pods"'
       host.service.restart: {host: "${params.host}", service: kubelet}
       retry: {attempts: 5, delay: 5s, on: [tool, timeout, unavailable]}
-      undo:
+      undo:                     # a voter that is still there by then needs it
         - host.service.halt: {host: "${params.host}", service: kubelet}
+          when: '!(has(etcd.voters) && steps.member.output.exists(m, m in etcd.voters))'
         - kubernetes.forget_node:       # under whichever name it has registered
             host: "${params.host}"
             name: "${((has(nodes) ? nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host) : []) + [params.node])[0]}"
             only: new
+          when: '!(has(etcd.voters) && steps.member.output.exists(m, m in etcd.voters))'
           retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
     - name: join
       foreach:
@@ -154,6 +156,7 @@ spec:
       wait:
         until: >-
           params.node in nodes || nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host) || etcd.verdict == "lost"
+        for: 3s
         timeout: 5m
         poll: 1s
     - name: named

@@ -143,6 +143,13 @@ fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
     });
 }
 
+fn await_silent_survivor(shell: &Shell, quorate: &Quorate) {
+    eventually(GENEROUS, "the survivor has opened its data", || {
+        shell.ask(2, "ls -l /proc/$(systemctl show -P MainPID k3s)/fd | grep -q member/wal").is_ok()
+    });
+    await_verdict(quorate, "lost");
+}
+
 /// The survivor has a server to join in its configuration, with which k3s refuses a reset.
 /// Rows: E8, E13.
 #[test]
@@ -153,13 +160,14 @@ fn k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself() {
         let reset = format!("{HOOK} m2 cluster-reset run_0");
         assert!(shell.ask(2, &reset).is_err() && etcd.put("m2", "whole", "still").is_ok());
         lose_two(shell);
-        eventually(GENEROUS, "the survivor has opened its data", || {
-            shell
-                .ask(2, "ls -l /proc/$(systemctl show -P MainPID k3s)/fd | grep -q member/wal")
-                .is_ok()
-        });
-        await_verdict(quorate, "lost");
+        await_silent_survivor(shell, quorate);
+        // first k3s does its work, and the hook fails after that
+        shell.run(2, &format!("cp {HOOK} /opt/hook && echo '[ $verb != cluster-reset ]' >>{HOOK}"));
         approve(quorate, &propose(quorate, &["k3s-cluster-reset"]));
+        assert_eq!(await_run(quorate, &["failed"])["outcome"], "undone");
+        shell.run(2, &format!("cp /opt/hook {HOOK}"));
+        await_silent_survivor(shell, quorate);
+        approve(quorate, &propose(quorate, &["k3s-cluster-reset", "--override=backoff"]));
         let run = await_run(quorate, &["succeeded"]);
         let said = output(&run, "rebuild.cluster_reset")["stdout"].to_string();
         assert!(said.contains("has been reset"), "{run:#}");

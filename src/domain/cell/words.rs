@@ -19,7 +19,7 @@ use crate::domain::{
         time::Time,
     },
     etcd::{
-        evidence::{Attestation, DataState, ListedMember, Permanence},
+        evidence::{Attestation, DataState, ListedMember, Permanence, VoterSet},
         observation::Observation,
         verdict::{Judgement, MemberState},
     },
@@ -36,11 +36,14 @@ impl Draft {
     ) -> Result<String, OrderError> {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
-        let is_doubted = self.cell.look().is_some_and(|look| self.is_on_other_data(look, &member));
-        if state.alive == Some(true) && !is_doubted {
-            let text = format!(
-                "{member} is alive: it cannot be attested gone. If it is to be given up, stop it first"
-            );
+        let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
+        if state.alive == Some(true) && !(is_doubted && terms.despite_data) {
+            let way = if is_doubted {
+                "If what it holds now is to be the cluster, whatever is missing in it, say so with --despite-data"
+            } else {
+                "If it is to be given up, stop it first"
+            };
+            let text = format!("{member} is alive: it cannot be attested gone. {way}");
             return Err(OrderError::Invalid(text));
         }
         if let Some(since) = terms.since.filter(|since| *since > self.now) {
@@ -74,7 +77,7 @@ impl Draft {
         let (at, until) = (self.now, self.now.after(terms.lasts));
         let mut text = match in_its_place {
             None if is_doubted => format!(
-                "what {member} of {cluster} had before counts as gone, and what it runs on now as its own"
+                "what {member} of {cluster} had before is given up; until its cluster is believed, or {until}, it counts as gone for good when it ends"
             ),
             None => format!("{member} of {cluster} counts as gone for good until {until}"),
             Some(id) => format!(
@@ -135,16 +138,18 @@ impl Draft {
         }
     }
 
-    /// Whether a member follows a leader on other data than it was seen with, in a cluster that is not believed for that. A
-    /// word on it gives up the data that it had.
-    fn is_on_other_data(&self, look: &Observation, member: &MemberName) -> bool {
+    /// Whether a member follows a leader in a cluster that is not believed: that is behind what was seen, or the member is on
+    /// other data than then. A word on it gives up what it had.
+    fn is_doubted(&self, look: &Observation, member: &MemberName) -> bool {
         let known = self.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
         let Some(readings) = look.evidence.members.get(member) else { return false };
         let mark = readings.data.value().and_then(|data| data.mark.as_ref());
-        let is_led = readings.client.value().is_some_and(|status| status.leader.is_some());
-        is_led
-            && !look.judgement.voters_current
-            && known.zip(mark).is_some_and(|(then, now)| then != now)
+        let status = readings.client.value().filter(|status| status.leader.is_some());
+        let is_its_own =
+            |set: &VoterSet| status.is_some_and(|status| status.cluster_id == set.cluster_id);
+        let is_other = known.zip(mark).is_some_and(|(then, now)| then != now)
+            || look.evidence.voters.as_ref().is_some_and(is_its_own);
+        status.is_some() && is_other && !look.judgement.voters_current
     }
 
     /// Whoever the cluster's page lists can be spoken of, in the inventory or not.
@@ -247,7 +252,7 @@ impl Draft {
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
             let why = if word.id.zip(listed).is_some_and(|(then, now)| then != now) {
                 "another member has its name now"
-            } else if state.alive == Some(true) && !self.is_on_other_data(look, member) {
+            } else if state.alive == Some(true) && !self.is_doubted(look, member) {
                 "it was seen alive"
             } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
                 "the cluster was rebuilt since"

@@ -243,7 +243,7 @@ fn forgetful(
     // whoever takes the one with the old data for dead removes it; one that is left alone on purpose is no majority
     (moved.len() > set.voters().count().max(row.voters.voters().count()) / 2).then(|| {
         if !was_behind && moved.iter().any(|name| is_unread(name)) {
-            return format!("it cannot be read whether {} have the volumes that they had", moved.join(", "));
+            return format!("none counts while the API server does not tell whether {} have the volumes that they had: see to that, and to quorate's role, first", moved.join(", "));
         }
         format!(
             "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \

@@ -30,6 +30,8 @@ pub struct Election<'a> {
     pub running: BTreeSet<&'a str>,
     /// Who of those answers.
     pub serving: BTreeSet<&'a str>,
+    /// Who ran before anybody was started.
+    pub earlier: BTreeSet<&'a str>,
     /// Who is down and is to be started.
     pub down: BTreeSet<&'a str>,
     /// Who is seen to have all that is known to be acknowledged.
@@ -56,7 +58,7 @@ impl<'a> Election<'a> {
         turns.sort_by_key(|one| (Reverse((self.whole.contains(one), self.logs.get(one))), *one));
         // an unread log may be the best of all: it follows the best one that is known
         turns[1..].sort_by_key(|one| self.logs.contains_key(one));
-        let mut voting = self.voting().clone();
+        let mut voting = self.voting();
         let mut refusal = None;
         for one in turns {
             let mut with = voting.clone();
@@ -74,13 +76,18 @@ impl<'a> Election<'a> {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Beside the best log, on a member that answers, a silent one that could vote would have elected that already. It
-    /// hangs; were it counted, nobody who lags could ever be started in its place.
-    fn voting(&self) -> &BTreeSet<&'a str> {
+    /// Beside the best log, on a member that answers, one that has been running and could vote would have elected that
+    /// already. If it is silent, it hangs; were it counted, nobody who lags could ever be started in its place.
+    fn voting(&self) -> BTreeSet<&'a str> {
         let best = self.logs.values().max();
         let is_best =
             |one: &&str| self.whole.contains(one) && best.is_some() && self.logs.get(one) == best;
-        if self.serving.iter().any(is_best) { &self.serving } else { &self.running }
+        let hangs = |one: &str| {
+            self.earlier.contains(one)
+                && !self.serving.contains(one)
+                && self.serving.iter().any(is_best)
+        };
+        self.running.iter().copied().filter(|one| !hangs(one)).collect()
     }
 
     /// Whether `one` is among so many of the voting that lack what the holder has that they need no other vote.
@@ -153,6 +160,9 @@ mod tests {
     fn one_that_hangs_counts_as_a_vote_unless_the_best_log_answers() {
         let mut election =
             Election { running: ["a", "b"].into(), down: ["c"].into(), ..of(&[9, 4, 8]) };
+        election.serving.insert("a");
+        assert_eq!(started(&election), "", "it was only just started");
+        election.earlier.insert("b");
         for (serving, expected) in [(&["a"][..], "c"), (&["b"], ""), (&[], ""), (&["a", "b"], "")] {
             election.serving = serving.iter().copied().collect();
             assert_eq!(started(&election), expected, "{serving:?}");

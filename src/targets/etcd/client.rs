@@ -113,6 +113,7 @@ pub(crate) fn classify(code: i32, message: &str) -> (Cause, ErrorKind) {
         ("leader changed", Cause::Timeout, ErrorKind::Unavailable),
         ("not capable", Cause::Unsupported, ErrorKind::Unavailable),
         ("request timed out", Cause::Timeout, ErrorKind::Timeout),
+        ("deadline has elapsed", Cause::Timeout, ErrorKind::Timeout),
         ("authentication", Cause::Auth, ErrorKind::Denied),
         ("auth token", Cause::Auth, ErrorKind::Denied),
         ("user name is empty", Cause::Auth, ErrorKind::Denied),

@@ -44,15 +44,21 @@ fn overtake(bed: &mut Bed<'_>, id: &str, after: &str, people: impl FnOnce(&Bed<'
     bed.quorate.start();
 }
 
-fn add_by_hand(bed: &Bed<'_>) {
+fn join_by(bed: &Bed<'_>, start: impl FnOnce()) {
     let peer = format!("--peer-urls={}", bed.etcd.member("m2").peer);
     etcdctl(bed.etcd, &["member", "add", "m2", "--learner", &peer]);
-    let joins = "echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd";
-    let unmask = "rm -f /etc/systemd/system/etcd.service.d/zzzz-* && systemctl daemon-reload";
-    bed.shell.run(2, &format!("{joins} && {unmask}"));
-    bed.etcd.start("m2");
+    start();
     let id = eventually_some(GENEROUS, "it runs", || bed.etcd.status("m2")).id;
     etcdctl(bed.etcd, &["member", "promote", &format!("{id:x}")]);
+}
+
+fn add_by_hand(bed: &Bed<'_>) {
+    let joins = "echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd";
+    let unmask = "rm -f /etc/systemd/system/etcd.service.d/zzzz-* && systemctl daemon-reload";
+    join_by(bed, || {
+        bed.shell.run(2, &format!("{joins} && {unmask}"));
+        bed.etcd.start("m2");
+    });
 }
 
 #[track_caller]
@@ -135,5 +141,28 @@ fn a_worker_joins_or_is_taken_back_and_etcd_is_not_touched() {
         bed.await_not_ready();
         assert!(bed.await_end(&id, "failed").to_string().contains("is another node"));
         assert!(bed.holds("pgrep -x kubelet"));
+    });
+}
+
+/// Its kubelet is started before its member is added, and is the voter's by the time that the run is taken back.
+/// Rows: A14, A21, E22.
+#[test]
+fn a_join_that_is_taken_back_leaves_the_kubelet_of_a_static_pod_that_people_have_joined() {
+    let test = "joins::overtaken::a_join_that_is_taken_back_leaves_the_kubelet_of_a_static_pod_that_people_have_joined";
+    Bed::with(Unit::Kubeadm, test, |bed| {
+        put_gate(bed, JOIN, "join");
+        let id = bed.order(JOIN, &[]);
+        overtake(bed, &id, "after_kubelet_first", |bed| {
+            let joins = "sed -i 's/cluster-state=new/cluster-state=existing/' .quorate/etcd.yaml";
+            join_by(bed, || {
+                bed.shell.run(
+                    2,
+                    &format!("cd /etc/kubernetes && {joins} && mv .quorate/etcd.yaml manifests"),
+                );
+            });
+        });
+        bed.await_end(&id, "failed");
+        assert!(bed.holds("pgrep -x kubelet"), "{}", bed.page(&id));
+        bed.assert_joined();
     });
 }

@@ -84,7 +84,7 @@ impl Draft {
         }
         if may_turn && run.plan.is_routine() {
             if self.cell.is_needed_for_repairs(self.now) {
-                self.cancel(id, "a repair needs the cluster: this is run again later");
+                self.cancel(id, "a repair needs the cluster: a schedule runs this again later");
             }
             return;
         }

@@ -6,7 +6,9 @@ use crate::{
     domain::{
         etcd::election::{Election, End, Outvotes},
         rules::{
-            action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+            action::{
+                ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume,
+            },
             expr::Value,
         },
     },
@@ -27,6 +29,13 @@ impl MayStart {
                 arg("logs", ArgType::Any, "Per member, under `log`, the output of its etcd.log."),
                 names("running", "The voters that may run."),
                 names("serving", "Those of them that answer."),
+                ArgSpec {
+                    required: false,
+                    ..names(
+                        "earlier",
+                        "Those of them that ran before anybody was started: silent beside the best log, these hang.",
+                    )
+                },
                 names("down", "Those that are to be started; the better log goes first."),
                 names("whole", "Those that have all that is known to be acknowledged."),
                 names("heeded", "Those that may have more than that."),
@@ -67,6 +76,7 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
         logs: logs.collect(),
         running: names("running"),
         serving: names("serving"),
+        earlier: names("earlier"),
         down: names("down"),
         whole: names("whole"),
         heeded: names("heeded"),

@@ -50,6 +50,7 @@ const ROWS: &[(i32, &str, Cause, ErrorKind)] = &[
     (14, "etcdserver: no leader", Cause::Timeout, ErrorKind::Unavailable),
     (14, "etcdserver: request timed out", Cause::Timeout, ErrorKind::Timeout),
     (4, "context deadline exceeded", Cause::Timeout, ErrorKind::Timeout),
+    (2, "transport error: deadline has elapsed", Cause::Timeout, ErrorKind::Timeout),
     (1, "Timeout expired", Cause::Timeout, ErrorKind::Timeout),
     (7, "etcdserver: permission denied", Cause::Auth, ErrorKind::Denied),
     (3, "etcdserver: user name is empty", Cause::Auth, ErrorKind::Denied),
