@@ -97,24 +97,30 @@ fn read(path: &Path, found: &mut Found, stop: &AtomicBool) -> io::Result<()> {
 
 /// A record is `{1: type, 2: checksum, 3: {…}}`, as in etcd's `walpb`.
 fn parse(mut record: &[u8]) -> Option<Record> {
-    let of_type = field(&mut record, 1)?;
-    field(&mut record, 2)?;
+    let [of_type, ..] = fields(&mut record)?;
     if record.split_off_first()? != &(3 << 3 | 2) {
         return None;
     }
     number(&mut record)?; // its length
-    let (first, second) = (field(&mut record, 1)?, field(&mut record, 2)?);
-    match of_type {
-        2 => Some(Record::Entry(Last { term: second, index: field(&mut record, 3)? })),
-        3 => Some(Record::Commit(field(&mut record, 3)?)),
-        5 => Some(Record::Snapshot(Last { index: first, term: second })),
+    match (of_type, fields(&mut record)?) {
+        (2, [_, term, index]) => Some(Record::Entry(Last { index, term })),
+        (3, [_, _, commit]) => Some(Record::Commit(commit)),
+        (5, [index, term, _]) => Some(Record::Snapshot(Last { index, term })),
         _ => None,
     }
 }
 
-/// The number in the field that is next, which must be this one.
-fn field(bytes: &mut &[u8], tag: u8) -> Option<u64> {
-    (*bytes.split_off_first()? == tag << 3).then(|| number(bytes))?
+/// The numbers in the first three fields of a message. One that is left out is 0, as the type of a plain entry is
+/// since etcd 3.7.
+fn fields(bytes: &mut &[u8]) -> Option<[u64; 3]> {
+    let mut found = [0; 3];
+    for (tag, field) in (1..).zip(&mut found) {
+        if let Some(rest) = bytes.strip_prefix(&[tag << 3]) {
+            *bytes = rest;
+            *field = number(bytes)?;
+        }
+    }
+    Some(found)
 }
 
 /// A number of seven bits a byte, the lowest first.
@@ -209,5 +215,12 @@ mod tests {
             let last = last(dir.path(), &AtomicBool::new(false)).unwrap();
             assert_eq!(last.map(|last| (last.term, last.index)), expected);
         }
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn an_entry_of_etcd_3_7_does_not_tell_its_type() {
+        let record = [8, 2, 16, 0xdb, 0xf5, 0xf3, 0x8d, 15, 26, 4, 16, 2, 24, 4];
+        assert!(matches!(parse(&record), Some(Record::Entry(Last { index: 4, term: 2 }))));
     }
 }
