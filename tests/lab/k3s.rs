@@ -9,7 +9,7 @@ use crate::{
     roles::{approve, propose},
     story::{
         REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at, await_run,
-        await_seen, await_verdict, identities, output, runs, step,
+        await_seen, cluster, identities, output, runs, step,
     },
 };
 
@@ -145,9 +145,14 @@ fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
 
 fn await_silent_survivor(shell: &Shell, quorate: &Quorate) {
     eventually(GENEROUS, "the survivor has opened its data", || {
-        shell.ask(2, "ls -l /proc/$(systemctl show -P MainPID k3s)/fd | grep -q member/wal").is_ok()
+        shell
+            .ask(2, "ls -l /proc/$(systemctl show -P MainPID k3s)/fd | grep -q /etcd/member/wal")
+            .is_ok()
     });
-    await_verdict(quorate, "lost");
+    eventually(GENEROUS, "it is seen", || {
+        let view = cluster(quorate);
+        view["verdict"] == "lost" && view["members"][1]["state"] == "alive"
+    });
 }
 
 /// The survivor has a server to join in its configuration, with which k3s refuses a reset.
@@ -167,7 +172,7 @@ fn k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself() {
         assert_eq!(await_run(quorate, &["failed"])["outcome"], "undone");
         shell.run(2, &format!("cp /opt/hook {HOOK}"));
         await_silent_survivor(shell, quorate);
-        approve(quorate, &propose(quorate, &["k3s-cluster-reset", "--override=backoff"]));
+        approve(quorate, &propose(quorate, &["k3s-cluster-reset"]));
         let run = await_run(quorate, &["succeeded"]);
         let said = output(&run, "rebuild.cluster_reset")["stdout"].to_string();
         assert!(said.contains("has been reset"), "{run:#}");

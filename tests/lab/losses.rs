@@ -26,7 +26,7 @@ pub(crate) fn assert_losses_are_true(etcd: &Etcd, quorate: &Quorate) {
     let losses = quorate.get("losses").json()["items"].clone();
     for loss in losses.as_array().into_iter().flatten() {
         let run = quorate.get(&format!("runs/{}", loss["run"].as_str().unwrap())).json();
-        let is_forced = run["playbook"] == "etcd-force-new-cluster";
+        let is_forced = !output(&run, "rebuild.choose").is_null();
         let choose = if is_forced { "rebuild.choose" } else { "choose" };
         let old = output(&run, choose)["cluster_id"].clone();
         let old = u64::from_str_radix(old.as_str().unwrap(), 16).unwrap();

@@ -153,7 +153,7 @@ fn a_join_that_is_taken_back_leaves_the_kubelet_of_a_static_pod_that_people_have
         put_gate(bed, JOIN, "join");
         let id = bed.order(JOIN, &[]);
         overtake(bed, &id, "after_kubelet_first", |bed| {
-            let joins = "sed -i 's/cluster-state=new/cluster-state=existing/' .quorate/etcd.yaml";
+            let joins = r"sed -i -e /cluster-state/d -e 's/^.*- --name=.*/&\n    - --initial-cluster-state=existing/' .quorate/etcd.yaml";
             join_by(bed, || {
                 bed.shell.run(
                     2,
