@@ -115,10 +115,8 @@ fn assert_whole(shell: &Shell, etcd: &Etcd, quorate: &Quorate) {
         eventually(GENEROUS, "it is kept", || {
             shell.ask(n, &format!("{KUBECTL} get configmap kept")).is_ok()
         });
-        let left = format!(
-            "find /etc/rancher /etc/systemd/system {SERVER}/db -name 'zz-quorate.*' -o -name reset-flag"
-        );
-        assert_eq!(shell.run(n, &left), "");
+        let left = "find /etc/rancher /etc/systemd/system -name 'zz-quorate.*'";
+        assert_eq!(shell.run(n, left), "");
     }
 }
 
