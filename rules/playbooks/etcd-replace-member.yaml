@@ -92,7 +92,7 @@ spec:
           - name: save
             etcd.snapshot: {member: "${m}"}
             timeout: 10m
-            retry: {attempts: 2, delay: 1s, on: [timeout, unavailable]}
+            retry: {attempts: 2, delay: 1s, on: [timeout, unavailable, moved]}
     - name: ask
       approve: {show: [evidence, commands]}
 

@@ -166,6 +166,26 @@ fn a_drill_whose_first_copy_is_killed_fails_at_once() {
     assert!(run["failure"].to_string().contains("ended"), "{}", run["failure"]);
 }
 
+/// The member is compacted to its newest revision before the snapshot, and written to before that is hashed.
+#[test]
+fn a_backup_is_made_of_a_member_that_was_just_compacted_to_its_head() {
+    let etcd = Layout::of(1).start();
+    let (revision, setup) = (etcd.put_many("m1", "k", 10), Setup::of(&etcd, CLUSTER));
+    let (tools, at) = (Tools::find(), &etcd.member("m1").client);
+    let body = format!(
+        "[ \"$2\" = status ] && '{}' --endpoints={at} put later v >&2\nexec '{}' \"$@\"",
+        tools.etcdctl.display(),
+        tools.etcdutl.display()
+    );
+    let tool = script(setup.dir(), "etcdutl", &body);
+    let quorate = setup.set("/clusters/0/etcd/tools/etcdutl", json!(tool)).start();
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    etcd.compact("m1", revision);
+    cli(&quorate, &order("etcd-backup", &[]));
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(kept(&etcd, "m1").len(), 1);
+}
+
 fn order<'a>(playbook: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     [&["run", playbook, "--cluster", CLUSTER, "--reason", "it is needed"], more].concat()
 }

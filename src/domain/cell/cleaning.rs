@@ -137,7 +137,7 @@ impl Draft {
         self.write(Record::KeptChanged(KeptChanged { run, event }));
     }
 
-    /// Writes down what a run keeps that ends now. Backups and drills tidy up by themselves.
+    /// Writes down what a run keeps that ends now. Backups and drills tidy up by themselves, unless they are cut off.
     pub(super) fn note_kept(&mut self, run: &Run, outcome: Outcome) {
         let (cluster, (left, has_moved)) = (self.cell.inventory(), self.cell.left_aside(run));
         let aside = left.into_iter().filter_map(|(name, kinds)| {
@@ -148,7 +148,7 @@ impl Draft {
         });
         let aside: Vec<Aside> = aside.collect();
         let is_backup = calls(&run.plan.steps).iter().any(|call| call.traits.measures);
-        if aside.is_empty() || (is_backup && !has_moved) {
+        if aside.is_empty() || (is_backup && !has_moved && outcome != Outcome::Cancelled) {
             return;
         }
         let is_put_back = || parking::left(run).iter().all(|(key, _)| key.list != List::Undo);

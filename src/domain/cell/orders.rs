@@ -128,6 +128,12 @@ impl Draft {
     }
 
     fn abandon(&mut self, run: RunId, said: &Attribution) -> Result<String, OrderError> {
+        let found = self.run(run)?;
+        if found.plan.is_routine() && found.is_active() && found.unwind.is_none() {
+            // a backup or a drill has changed nothing of the cluster, and may take long
+            self.cancel(run, &format!("given up by {}: {}", said.by, said.reason));
+            return Ok(format!("{run} is given up"));
+        }
         let parked = self.parked(run)?;
         let undo = parked.past_return.is_none() && !self.is_built_in_use(parked);
         let is_nowhere =

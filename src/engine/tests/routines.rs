@@ -2,12 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::bed::{Bed, Setup, three};
+use super::bed::{Bed, Setup, said, three};
 use crate::{
     domain::{
         inventory::{Cluster, Mode},
         run::event::Outcome,
     },
+    engine::commands::Order,
     sim::{Ask, Fault, State, Wrong},
 };
 
@@ -63,4 +64,20 @@ async fn a_drill_that_is_in_no_schedule_gives_way_too() {
     bed.pass(300).await;
     let wanted = [("etcd-drill", Outcome::Cancelled), ("etcd-start-members", Outcome::Succeeded)];
     assert_eq!(ends(&bed).await, wanted.map(|(name, end)| (name.to_owned(), Some(end))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drill_is_given_up_while_it_runs_and_its_snapshot_can_be_cleaned_up() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    let slow = Wrong::Late(Duration::from_mins(20));
+    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
+    super::by_hand::run_with(&bed, "etcd-drill", &[], &[]).await.unwrap();
+    bed.pass(30).await;
+    let run = bed.runs().await[0].id;
+    bed.command(Order::Abandon(run, said())).await.unwrap();
+    bed.pass(60).await;
+    assert_eq!(ends(&bed).await, [("etcd-drill".to_owned(), Some(Outcome::Cancelled))]);
+    bed.command(Order::Clean(run, said())).await.unwrap();
+    bed.pass(60).await;
+    assert!(bed.known(move |state| !state.kept[&run].is_there()).await);
 }

@@ -291,6 +291,16 @@ impl Api {
         Ok((answer.hash().into(), answer.compact_version()))
     }
 
+    /// Fails as `moved` where the history before this revision is compacted away; nothing else is a failure.
+    pub(crate) async fn must_have_history_before(&mut self, revision: i64) -> Result<(), Trouble> {
+        let options =
+            GetOptions::new().with_serializable().with_count_only().with_revision(revision - 1);
+        match within(self.limit, self.client.get("\0", Some(options))).await {
+            Err(trouble) if trouble.kind == ErrorKind::Moved => Err(trouble),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     /// The client itself, for calls that only one action makes; [`within`] bounds them.
     pub(crate) fn client(&mut self) -> &mut Client {
         &mut self.client

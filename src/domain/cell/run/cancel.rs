@@ -172,7 +172,7 @@ impl Draft {
         }
     }
 
-    pub(super) fn cancel(&mut self, id: RunId, reason: &str) {
+    pub(in crate::domain::cell) fn cancel(&mut self, id: RunId, reason: &str) {
         let failure = Failure::new(ErrorKind::RefusedByGuard, reason);
         self.turn_back(id, Outcome::Cancelled, failure);
     }

@@ -152,6 +152,10 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let held = tool::snapshot_status(cluster, &partial).await?;
         let (hash_kv, compact_revision) =
             api.hash_kv(held.revision, &status).await.map_err(failed)?;
+        if compact_revision < held.revision && !scratch && status.leader.is_some() {
+            // compacted to its very revision, the hash is what etcd remembers from before that: no copy would match it
+            api.must_have_history_before(held.revision).await.map_err(failed)?;
+        }
         Ok::<_, Failure>((sha256, bytes, held, hash_kv, compact_revision))
     };
     let finished = finished.await;
