@@ -26,6 +26,8 @@ pub(super) struct Kubelet {
     pub(super) state: NodeState,
     /// Since when; `None` until the first look at it.
     pub(super) since: Option<Time>,
+    /// Whether its kubelet was stopped while it said "not ready": that stays its last word.
+    pub(super) ended_unready: bool,
     /// How many nodes there were under its name before.
     pub(super) before: u32,
     /// Its zone.
@@ -45,6 +47,7 @@ impl Kubelet {
         Self {
             state,
             since: None,
+            ended_unready: false,
             before: 0,
             zone: None,
             cordoned_by: None,
@@ -74,7 +77,7 @@ impl Kubernetes {
         let holds = match kubelet.state {
             NodeState::Ready => Some(true),
             NodeState::NotReady => Some(false),
-            NodeState::Dead if now.since(since) < GRACE => Some(true),
+            NodeState::Dead if now.since(since) < GRACE => Some(!kubelet.ended_unready),
             NodeState::Dead => None,
         };
         let taints = kubelet.taints.keys();

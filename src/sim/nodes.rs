@@ -42,7 +42,7 @@ impl FakeTarget {
     pub fn set_node(&self, name: &str, state: NodeState) {
         let mut world = self.world();
         let node = world.kubernetes.nodes.entry(name.into()).or_insert_with(|| Kubelet::new(state));
-        (node.state, node.since) = (state, None);
+        (node.state, node.since, node.ended_unready) = (state, None, false);
     }
 
     /// Nodes are in this zone.

@@ -38,13 +38,7 @@ impl Draft {
         let cluster = self.cell.name();
         let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
         if state.alive == Some(true) && !(is_doubted && terms.despite_data) {
-            let way = if is_doubted {
-                "If what it holds now is to be the cluster, whatever is missing in it, say so with --despite-data"
-            } else {
-                "If it is to be given up, stop it first"
-            };
-            let text = format!("{member} is alive: it cannot be attested gone. {way}");
-            return Err(OrderError::Invalid(text));
+            return Err(lives(&member, is_doubted));
         }
         if let Some(since) = terms.since.filter(|since| *since > self.now) {
             let text =
@@ -76,9 +70,7 @@ impl Draft {
         }
         let (at, until) = (self.now, self.now.after(terms.lasts));
         let mut text = match in_its_place {
-            None if is_doubted => format!(
-                "what {member} of {cluster} had before is given up; until its cluster is believed, or {until}, it counts as gone for good when it ends"
-            ),
+            None if is_doubted => gives_up_what_it_had(&member, until),
             None => format!("{member} of {cluster} counts as gone for good until {until}"),
             Some(id) => format!(
                 "your word on {member} of {cluster} is kept until {until}, but does not count while another \
@@ -268,6 +260,23 @@ impl Draft {
             self.write(Record::WordEnded(word));
         }
     }
+}
+
+fn gives_up_what_it_had(member: &MemberName, until: Time) -> String {
+    format!(
+        "what {member} had before is given up; until its cluster is believed, or {until}, it counts as gone for good \
+         when it ends"
+    )
+}
+
+/// Why no word is taken on a member that is alive.
+fn lives(member: &MemberName, is_doubted: bool) -> OrderError {
+    let way = if is_doubted {
+        "If what it holds now is to be the cluster, whatever is missing in it, say so with --despite-data"
+    } else {
+        "If it is to be given up, stop it first"
+    };
+    OrderError::Invalid(format!("{member} is alive: it cannot be attested gone. {way}"))
 }
 
 /// Whether a member's data can be read, and is its own.

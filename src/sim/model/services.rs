@@ -53,7 +53,10 @@ pub(super) fn restart(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn halt(world: &mut World, call: &Call) -> Done {
     let node = world.kubernetes.nodes.get_mut(&node_on(&named(call).0));
-    let was = node.map(|node| std::mem::replace(&mut node.state, NodeState::Dead));
+    let was = node.map(|node| {
+        node.ended_unready |= node.state == NodeState::NotReady;
+        std::mem::replace(&mut node.state, NodeState::Dead)
+    });
     done([], was.is_some_and(|was| was != NodeState::Dead))
 }
 
