@@ -151,11 +151,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let (sha256, bytes) = stream(&mut api, &partial, &what, failed).await?;
         let held = tool::snapshot_status(cluster, &partial).await?;
         let (hash_kv, compact_revision) =
-            api.hash_kv(held.revision, &status).await.map_err(failed)?;
-        if compact_revision < held.revision && !scratch && status.leader.is_some() {
-            // compacted to its very revision, the hash is what etcd remembers from before that: no copy would match it
-            api.must_have_history_before(held.revision).await.map_err(failed)?;
-        }
+            hash(&mut api, held.revision, &status, scratch).await.map_err(failed)?;
         Ok::<_, Failure>((sha256, bytes, held, hash_kv, compact_revision))
     };
     let finished = finished.await;
@@ -189,6 +185,21 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         ("compact_revision", Value::Int(compact_revision)),
     ];
     Ok(Done { output: Value::map(fields.into_iter().chain(why_not)), changed: true })
+}
+
+/// The hash of its keys at the snapshot's revision, and the compacted revision.
+async fn hash(
+    api: &mut Api,
+    revision: i64,
+    status: &Status,
+    scratch: bool,
+) -> Result<(i64, i64), Trouble> {
+    let (hash, compacted) = api.hash_kv(revision, status).await?;
+    if compacted < revision && !scratch && status.leader.is_some() {
+        // compacted to that very revision, it is what etcd remembers from before: no copy would match it
+        api.must_have_history_before(revision).await?;
+    }
+    Ok((hash, compacted))
 }
 
 /// What a person can do where nobody may read: without a quorum nobody can log in, and a copy of a
