@@ -302,7 +302,7 @@ fn a_machine_that_is_gone_and_given_up_keeps_nobody_from_the_backups_of_the_othe
     quorate.kill9();
     etcd.names().for_each(|name| etcd.destroy(name));
     quorate.edit(|all| {
-        all["clusters"][0]["hosts"]["h1"]["transport"] = json!({"command": ["/bin/false"]})
+        all["clusters"][0]["hosts"]["h1"]["transport"] = json!({"command": ["/bin/false"]});
     });
     quorate.start();
     await_gone(&quorate, 2);
