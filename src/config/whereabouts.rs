@@ -4,7 +4,8 @@
 //! disk that hangs that would be never. Of what does not answer the path itself is compared.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, HashMap},
+    ffi::OsString,
     path::{Path, PathBuf},
     sync::{
         Mutex, PoisonError,
@@ -40,14 +41,15 @@ pub(crate) fn lies(path: &Path) -> PathBuf {
 /// Paths, and where they lie.
 type Worker = (Sender<Vec<PathBuf>>, Receiver<Vec<PathBuf>>);
 
-/// What was found of paths, and where they lie.
-type Found = BTreeMap<PathBuf, PathBuf>;
+/// What was found of paths, and where they lie. By their bytes: to compare paths as paths was a sixth of a
+/// start with 10,000 clusters.
+type Found = HashMap<OsString, PathBuf>;
 /// Finds where a path lies, with what was found of others.
 type Follow = fn(&Path, &mut Found) -> PathBuf;
 
 /// One folder after the other, so that none is looked up twice. What is not there lies where it is named.
 fn follow(path: &Path, found: &mut Found) -> PathBuf {
-    if let Some(place) = found.get(path) {
+    if let Some(place) = found.get(path.as_os_str()) {
         return place.clone();
     }
     let place = match (path.parent(), path.file_name()) {
@@ -58,7 +60,7 @@ fn follow(path: &Path, found: &mut Found) -> PathBuf {
         }
         _ => path.canonicalize().unwrap_or_else(|_| path.to_owned()),
     };
-    found.insert(path.to_owned(), place.clone());
+    found.insert(path.into(), place.clone());
     place
 }
 
