@@ -135,7 +135,8 @@ fn entry_line(entry: &Entry) -> Value {
 }
 
 fn alert_line(row: &AlertRow) -> Value {
-    json!({"row": "alert", "id": row.id, "body": row.body.as_deref().map(bytes)})
+    let shown = |body| Alert::row_as_json(row.id, body).unwrap_or_else(|_| bytes(body));
+    json!({"row": "alert", "id": row.id, "body": row.body.as_deref().map(shown)})
 }
 
 /// What is wrong so far, and how to speak of it.

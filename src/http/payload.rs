@@ -12,12 +12,9 @@ mod tests;
 use serde::de::IgnoredAny;
 
 pub(super) use self::raw::ALERTS_MAX;
-use self::raw::{LABELS_BYTES_MAX, LABELS_MAX, List, Raw, RawAlert, RawLabels, Scalar};
+use self::raw::{List, Raw, RawAlert, Scalar};
 use super::error::{Refusal, shown};
-use crate::domain::{
-    alert::{Incoming, labels::Labels},
-    base::time::Time,
-};
+use crate::domain::{alert::Incoming, base::time::Time};
 
 /// Alertmanager's version of the format, which is Mimir's and Cortex's, too.
 const VERSION: &str = "4";
@@ -163,6 +160,10 @@ impl Delivery {
 
 type Wrong = (&'static str, String);
 
+fn missing(field: &'static str) -> Wrong {
+    (field, "is missing".into())
+}
+
 impl RawAlert<'_> {
     fn of_webhook(mut self, now: Time) -> Result<Incoming, Wrong> {
         let firing = match self.status.take().and_then(Scalar::text).as_deref() {
@@ -180,39 +181,23 @@ impl RawAlert<'_> {
         if self.is_no_object {
             return Err(("labels", "an alert must be an object with labels".into()));
         }
-        let labels = self.labels.ok_or(("labels", "is missing".to_owned()))?;
-        let labels = labels.labels().map_err(|message| ("labels", message))?;
+        let labels = self.labels.ok_or_else(|| missing("labels"))?;
+        let labels = labels.0.map_err(|message| ("labels", message))?;
         let starts_at = time("startsAt", self.starts_at)?;
         let ends_at = if firing == Some(true) { None } else { time("endsAt", self.ends_at)? };
         let at_least = firing.is_none().then(|| ends_at.map_or(now, |end| end.min(now)));
-        let starts_at = starts_at.or(at_least).ok_or(("startsAt", "is missing".to_owned()))?;
+        let starts_at = starts_at.or(at_least).ok_or_else(|| missing("startsAt"))?;
         Ok(Incoming::new(labels, firing, starts_at, ends_at, now))
     }
 }
 
 fn time(field: &'static str, given: Option<Scalar<'_>>) -> Result<Option<Time>, Wrong> {
     let Some(given) = given.filter(|given| !matches!(given, Scalar::Null)) else { return Ok(None) };
-    let text = given.text().ok_or((field, "must be a text".to_owned()))?;
+    let text = given.text().ok_or_else(|| (field, "must be a text".to_owned()))?;
     // the last year that can be written, and any beyond it, stand for "never"
     let year = || text.trim_start_matches('+').split('-').next()?.parse::<u64>().ok();
     if field == "endsAt" && (text.is_empty() || text == NO_END || year() >= Some(9999)) {
         return Ok(None);
     }
     shown(&text).parse::<Time>().map(Some).map_err(|error| (field, error.to_string()))
-}
-
-impl RawLabels<'_> {
-    fn labels(self) -> Result<Labels, String> {
-        if let Some(wrong) = self.wrong {
-            return Err(wrong);
-        }
-        if self.count > LABELS_MAX {
-            return Err(format!("{} labels are more than {LABELS_MAX}", self.count));
-        }
-        if self.bytes > LABELS_BYTES_MAX {
-            return Err(format!("{} bytes of labels are more than {LABELS_BYTES_MAX}", self.bytes));
-        }
-        let labels = Labels::new(self.pairs);
-        if labels.is_empty() { Err("at least one is needed".into()) } else { Ok(labels) }
-    }
 }

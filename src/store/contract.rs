@@ -369,6 +369,11 @@ async fn rows_are_overwritten_and_deleted(house: House) {
     let observed = house.store.observed().await.unwrap();
     let observed: Vec<_> = observed.iter().map(|o| (o.cluster.as_str(), o.body.as_str())).collect();
     assert_eq!(observed, [("x", "2"), ("y", "3")]);
+    // in their order, however many there are
+    let many = (0..70).fold(batch(), |many, n| many.alert(n % 7, &n.to_string()));
+    let many = (2..7).fold(many, Batch::no_alert);
+    house.store.commit((0..20).fold(many, |many, _| many.alert(3, "back"))).await.unwrap();
+    assert_eq!(house.store.alerts().await.unwrap(), [row(0, "63"), row(1, "64"), row(3, "back")]);
 }
 
 async fn a_closed_store_keeps_what_was_called_before_and_refuses_the_rest(house: House) {

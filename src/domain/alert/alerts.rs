@@ -119,7 +119,7 @@ impl Alerts {
         self.make_room(&incoming.labels, owner, delivery)?;
         self.last_id += 1;
         let key = Key { print, id: self.last_id };
-        let alert = Arc::new(Alert::begin(key.id, incoming, owner, delivery.at));
+        let alert = Arc::new(Alert::begin(key, incoming, owner, delivery.at));
         self.put(key, Some(&alert));
         Ok(Fold { seen: Arrival::New(key.id), alert, before: None })
     }

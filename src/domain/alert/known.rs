@@ -30,7 +30,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
     incoming::{Arrival, Incoming},
-    labels::{Labels, fingerprint},
+    labels::Labels,
     places::{Key, OwnerId},
 };
 use crate::domain::base::time::Time;
@@ -46,6 +46,8 @@ pub struct Alert {
     pub id: i64,
     /// Its labels: its identity.
     pub labels: Labels,
+    /// The fingerprint of its labels.
+    pub(super) print: u64,
     /// Whether it fires.
     pub firing: bool,
     /// When it began: the earliest of what the senders say.
@@ -74,11 +76,17 @@ pub struct Alert {
 
 impl Alert {
     /// What is known of an alert that was never seen before.
-    pub(super) fn begin(id: i64, incoming: Incoming, owner: OwnerId, now: Time) -> Self {
+    pub(super) fn begin(
+        Key { print, id }: Key,
+        incoming: Incoming,
+        owner: OwnerId,
+        now: Time,
+    ) -> Self {
         let delivered = incoming.firing && incoming.silenced.is_none();
         Self {
             id,
             labels: incoming.labels,
+            print,
             firing: incoming.firing,
             starts_at: incoming.starts_at,
             ends_at: incoming.ends_at.map(|end| end.min(now)),
@@ -95,7 +103,7 @@ impl Alert {
 
     /// The fingerprint that Prometheus and Alertmanager give it.
     pub fn fingerprint(&self) -> u64 {
-        fingerprint(&self.labels)
+        self.print
     }
 
     /// The cluster it is filed under, as the table's keeper numbers them.

@@ -3,7 +3,7 @@
 //! A label set is one allocation, sorted by name, so that a million alerts stay small. Nothing of it
 //! is ever a command, a path or a pattern: labels are compared, never run.
 
-use std::{borrow::Cow, fmt, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -34,19 +34,21 @@ impl Default for Labels {
 impl Labels {
     /// Sorts by name, drops empty values; of a name given twice the last counts.
     pub fn new<N: AsRef<str>, V: AsRef<str>>(pairs: impl IntoIterator<Item = (N, V)>) -> Self {
-        let mut pairs: Vec<(N, V)> = pairs.into_iter().collect();
-        // senders and rows have them in order
-        if !pairs.is_sorted_by(|a, b| a.0.as_ref() < b.0.as_ref()) {
-            pairs.reverse();
-            pairs.sort_by(|a, b| a.0.as_ref().cmp(b.0.as_ref()));
-            pairs.dedup_by(|a, b| a.0.as_ref() == b.0.as_ref());
+        let mut builder = Builder::default();
+        for (name, value) in pairs {
+            builder.push(name, value.as_ref());
         }
-        let pairs = pairs.iter().map(|(name, value)| (name.as_ref(), value.as_ref()));
-        let mut text = String::with_capacity(PACKED_USUAL);
-        for (name, value) in pairs.filter(|(_, value)| !value.is_empty()) {
-            packed::push(&mut text, name, value);
-        }
-        Self { packed: text.into() }
+        builder.finish()
+    }
+
+    /// The set of a text that [`Self::packed`] gave; `None` of any other.
+    pub(super) fn unpack(text: &str) -> Option<Self> {
+        Some(Self::new(packed::Reader::new(text))).filter(|labels| *labels.packed == *text)
+    }
+
+    /// As it is held, and stored.
+    pub(super) fn packed(&self) -> &str {
+        &self.packed
     }
 
     /// Name and value pairs, by name.
@@ -72,6 +74,46 @@ impl Labels {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.packed.is_empty()
+    }
+}
+
+/// Makes a set label by label, as [`Labels::new`] does of all at once.
+#[derive(Debug)]
+pub struct Builder<N> {
+    text: String,
+    last: Option<N>,
+    /// Whether the text is that of a set as it stands: senders and rows have their labels in order.
+    is_tidy: bool,
+}
+
+impl<N> Default for Builder<N> {
+    fn default() -> Self {
+        Self { text: String::with_capacity(PACKED_USUAL), last: None, is_tidy: true }
+    }
+}
+
+impl<N: AsRef<str>> Builder<N> {
+    /// One more label.
+    pub fn push(&mut self, name: N, value: &str) {
+        // names mostly differ in their first byte, which is less than a call of `memcmp` costs
+        let is_next = |last: &N| last.as_ref().bytes().lt(name.as_ref().bytes());
+        self.is_tidy &= !value.is_empty() && self.last.as_ref().is_none_or(is_next);
+        packed::push(&mut self.text, name.as_ref(), value);
+        self.last = Some(name);
+    }
+
+    /// The set.
+    pub fn finish(self) -> Labels {
+        if self.is_tidy {
+            return Labels { packed: self.text.into() };
+        }
+        let mut by_name = BTreeMap::new();
+        by_name.extend(packed::Reader::new(&self.text));
+        let mut text = String::with_capacity(self.text.len());
+        for (name, value) in by_name.into_iter().filter(|(_, value)| !value.is_empty()) {
+            packed::push(&mut text, name, value);
+        }
+        Labels { packed: text.into() }
     }
 }
 
@@ -110,11 +152,11 @@ impl<'de> Deserialize<'de> for Labels {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Labels, A::Error> {
-                let mut pairs: Vec<(Text<'de>, Text<'de>)> = Vec::with_capacity(16);
-                while let Some(pair) = map.next_entry()? {
-                    pairs.push(pair);
+                let mut builder = Builder::default();
+                while let Some((Text(name), Text(value))) = map.next_entry()? {
+                    builder.push(name, &value);
                 }
-                Ok(Labels::new(pairs))
+                Ok(builder.finish())
             }
         }
         from.deserialize_map(Pairs)
@@ -124,12 +166,6 @@ impl<'de> Deserialize<'de> for Labels {
 /// A text that is copied only where it has to be.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
-
-impl AsRef<str> for Text<'_> {
-    fn as_ref(&self) -> &str {
-        &self.0
-    }
-}
 
 /// The fingerprint of Prometheus and Alertmanager: 64-bit FNV-1a over the sorted names and values,
 /// each followed by the byte 255. Not a safe hash: two label sets may share it.

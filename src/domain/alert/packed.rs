@@ -1,77 +1,56 @@
 //! Label sets as one text: a million of them are held at once, and most of a label set is names that
 //! all share.
 //!
-//! Each label is its name and its value. A name that most alerts carry is one character, its place in
-//! [`KNOWN`]; any other is a zero, its length and itself. A value is its length and itself. Lengths are
-//! written in characters of six bits each, so that the whole stays a text. None of it is ever stored.
+//! Each label is its name and its value. A name that most alerts carry is one character, its tag; any
+//! other is a zero, its length and itself. A value is its length and itself. Lengths are written in
+//! characters of six bits each, so that the whole stays a text.
+//!
+//! Rows hold this text. No tag may ever be added or changed without a new format of rows: one label
+//! set would have two texts.
 
-/// Names that Prometheus, Alertmanager and the usual rules give. Sorted by length, then by text, so
-/// that one is found by comparing a few numbers.
-const KNOWN: &[&str] = &[
-    "app",
-    "env",
-    "job",
-    "pod",
-    "host",
-    "node",
-    "team",
-    "zone",
-    "group",
-    "phase",
-    "shard",
-    "stage",
-    "device",
-    "fstype",
-    "reason",
-    "region",
-    "status",
-    "cluster",
-    "replica",
-    "service",
-    "endpoint",
-    "hostname",
-    "instance",
-    "provider",
-    "severity",
-    "alertname",
-    "component",
-    "condition",
-    "container",
-    "daemonset",
-    "interface",
-    "namespace",
-    "datacenter",
-    "deployment",
-    "mountpoint",
-    "prometheus",
-    "environment",
-    "statefulset",
-    "metrics_path",
-    "persistentvolumeclaim",
-];
+macro_rules! known {
+    ($($tag:literal $name:literal,)*) => {
+        fn tag_of(name: &str) -> Option<u8> {
+            match name {
+                $($name => Some($tag),)*
+                _ => None,
+            }
+        }
+
+        fn name_of(tag: u8) -> Option<&'static str> {
+            match tag {
+                $($tag => Some($name),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+// Names that Prometheus, Alertmanager and the usual rules give.
+known! {
+    1 "app", 2 "env", 3 "job", 4 "pod", 5 "host", 6 "node", 7 "team", 8 "zone", 9 "group",
+    10 "phase", 11 "shard", 12 "stage", 13 "device", 14 "fstype", 15 "reason", 16 "region",
+    17 "status", 18 "cluster", 19 "replica", 20 "service", 21 "endpoint", 22 "hostname",
+    23 "instance", 24 "provider", 25 "severity", 26 "alertname", 27 "component", 28 "condition",
+    29 "container", 30 "daemonset", 31 "interface", 32 "namespace", 33 "datacenter",
+    34 "deployment", 35 "mountpoint", 36 "prometheus", 37 "environment", 38 "statefulset",
+    39 "metrics_path", 40 "persistentvolumeclaim",
+}
 
 /// A name that is not among the known ones follows.
-const UNKNOWN: char = '\0';
+const UNKNOWN: u8 = 0;
 
 /// More characters of this length follow.
 const MORE: u8 = 0x40;
 
 /// Writes one label behind what there is.
 pub(super) fn push(to: &mut String, name: &str, value: &str) {
-    let tag = place(name).and_then(|place| u8::try_from(place + 1).ok());
-    to.push(tag.map_or(UNKNOWN, char::from));
+    let tag = tag_of(name);
+    to.push(char::from(tag.unwrap_or(UNKNOWN)));
     if tag.is_none() {
         push_text(to, name);
     }
     push_text(to, value);
-}
-
-fn place(name: &str) -> Option<usize> {
-    let from = KNOWN.partition_point(|known| known.len() < name.len());
-    let mut alike = KNOWN[from..].iter().take_while(|known| known.len() == name.len());
-    // the first byte spares most of the calls that compare texts
-    let first = name.bytes().next();
-    Some(from + alike.position(|known| known.bytes().next() == first && *known == name)?)
 }
 
 #[inline]
@@ -102,7 +81,7 @@ impl<'a> Reader<'a> {
     fn text(&mut self) -> Option<&'a str> {
         let (mut length, mut shift) = (0, 0);
         for (at, byte) in self.rest.bytes().enumerate() {
-            length |= usize::from(byte & 0x3f) << shift;
+            length |= usize::from(byte & 0x3f).checked_shl(shift)?;
             shift += 6;
             if byte & MORE == 0 {
                 let (text, rest) = self.rest.get(at + 1..)?.split_at_checked(length)?;
@@ -121,10 +100,7 @@ impl<'a> Iterator for Reader<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         let (tag, rest) = (*self.rest.as_bytes().first()?, self.rest.get(1..)?);
         self.rest = rest;
-        let name = match usize::from(tag).checked_sub(1) {
-            Some(place) => KNOWN.get(place)?,
-            None => self.text()?,
-        };
+        let name = if tag == UNKNOWN { self.text()? } else { name_of(tag)? };
         Some((name, self.text()?))
     }
 }
@@ -136,17 +112,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_known_names_are_sorted_and_few_enough_for_a_character() {
-        assert!(KNOWN.is_sorted_by_key(|known| (known.len(), known)));
-        assert!(KNOWN.len() < 127 && !KNOWN.contains(&""));
-        assert!(KNOWN.iter().enumerate().all(|(at, known)| place(known) == Some(at)));
-        assert!(KNOWN.windows(2).all(|two| two[0] != two[1]));
+    fn the_tags_are_those_that_rows_were_written_with() {
+        let names: Vec<&str> = (0..=u8::MAX).filter_map(name_of).collect();
+        let written = "app env job pod host node team zone group phase shard stage device fstype reason \
+            region status cluster replica service endpoint hostname instance provider severity \
+            alertname component condition container daemonset interface namespace datacenter \
+            deployment mountpoint prometheus environment statefulset metrics_path \
+            persistentvolumeclaim";
+        assert_eq!(names.join(" "), written);
+        assert!((1..).zip(names).all(|(tag, name)| tag_of(name) == Some(tag)));
     }
 
     #[test]
     fn a_known_name_is_one_character_and_a_short_length_another() {
         let mut packed = String::new();
-        push(&mut packed, KNOWN[0], "x");
+        push(&mut packed, "app", "x");
         assert_eq!(packed, "\u{1}\u{1}x");
     }
 

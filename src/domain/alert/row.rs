@@ -1,12 +1,32 @@
-//! What is kept on disk of an alert: JSON, read for ever.
+//! What is kept on disk of an alert. Every format is read for ever.
+//!
+//! | bytes | |
+//! |---|---|
+//! | 1 | the format, [`FORMAT`] |
+//! | 1 | flags, from the lowest bit on: fires, has an end, silenced, delivered, listed |
+//! | 3 × 8 | start, end and last change: milliseconds since the epoch, least byte first |
+//! | the rest | the labels, [`packed`](super::packed) |
+//!
+//! The first format is JSON, which `quorate store export` shows of all. This one has less than half
+//! the bytes, and keeps its length when an alert ends, so that a database writes it in place.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
-use super::{known::Alert, labels::Labels, places::OwnerId};
+use super::{
+    known::Alert,
+    labels::{Labels, fingerprint},
+    places::OwnerId,
+};
 use crate::domain::base::time::Time;
 
+/// No JSON begins with it.
+const FORMAT: u8 = 2;
+
+/// Bytes before the labels.
+const HEAD: usize = 26;
+
 /// A field that a version did not write yet has its default: what was true of all rows then.
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct Row {
     labels: Labels,
@@ -27,50 +47,62 @@ fn yes() -> bool {
     true
 }
 
-/// Bytes that a row usually has at most; a longer one grows.
-const ROW_USUAL: usize = 512;
+impl Row {
+    fn read(id: i64, row: &[u8]) -> Result<Self, RowError> {
+        match row {
+            [FORMAT, rest @ ..] => Self::unpack(rest).ok_or(RowError::Damaged { id }),
+            _ => serde_json::from_slice(row).map_err(|source| RowError::Unreadable { id, source }),
+        }
+    }
+
+    fn unpack(row: &[u8]) -> Option<Self> {
+        let (flags, mut rest) = row.split_first().filter(|(flags, _)| **flags < 1 << 5)?;
+        let [firing, has_ended, silenced, delivered, listed] =
+            std::array::from_fn(|bit| flags >> bit & 1 == 1);
+        let mut time = || {
+            let bytes;
+            (bytes, rest) = rest.split_first_chunk()?;
+            Some(Time(i64::from_le_bytes(*bytes)))
+        };
+        let (starts_at, end, changed_at) = (time()?, time()?, time()?);
+        // senders may name any millisecond of the last second that there is
+        let is_time = |time: &Time| (Time::MIN.0..Time::MAX.0 + 1000).contains(&time.0);
+        [starts_at, end, changed_at].iter().all(is_time).then_some(())?;
+        let labels = Labels::unpack(str::from_utf8(rest).ok()?)?;
+        let ends_at = has_ended.then_some(end);
+        Some(Self { labels, firing, starts_at, ends_at, changed_at, silenced, delivered, listed })
+    }
+}
 
 impl Alert {
-    /// The row as JSON. The row's number is its key, and not in it.
-    ///
-    /// Written by hand: with serde this is an eighth of all that an alert costs.
+    /// The row. Its number is its key, and not in it.
     pub fn to_row(&self) -> Vec<u8> {
-        let mut json = Vec::with_capacity(ROW_USUAL);
-        json.extend_from_slice(b"{\"labels\":{");
-        for (name, value) in self.labels.iter() {
-            push_text(&mut json, name);
-            json.push(b':');
-            push_text(&mut json, value);
-            json.push(b',');
+        let labels = self.labels.packed().as_bytes();
+        let flags =
+            [self.firing, self.ends_at.is_some(), self.silenced, self.delivered, self.listed];
+        let flags = flags.into_iter().rfold(0, |flags, flag| flags << 1 | u8::from(flag));
+        let mut row = Vec::with_capacity(HEAD + labels.len());
+        row.extend([FORMAT, flags]);
+        for time in [self.starts_at, self.ends_at.unwrap_or_default(), self.changed_at] {
+            row.extend(time.0.to_le_bytes());
         }
-        json.pop_if(|last| *last == b',');
-        json.extend_from_slice(b"},\"firing\":");
-        json.extend_from_slice(if self.firing { b"true" } else { b"false" });
-        push_time(&mut json, ",\"starts_at\":", self.starts_at);
-        if let Some(end) = self.ends_at {
-            push_time(&mut json, ",\"ends_at\":", end);
-        }
-        push_time(&mut json, ",\"changed_at\":", self.changed_at);
-        if self.silenced {
-            json.extend_from_slice(b",\"silenced\":true");
-        }
-        if !self.delivered {
-            json.extend_from_slice(b",\"delivered\":false");
-        }
-        if self.listed {
-            json.extend_from_slice(b",\"listed\":true");
-        }
-        json.push(b'}');
-        json
+        row.extend(labels);
+        row
+    }
+
+    /// What a row says, for people.
+    pub fn row_as_json(id: i64, row: &[u8]) -> Result<serde_json::Value, RowError> {
+        let row = Row::read(id, row)?;
+        serde_json::to_value(row).map_err(|source| RowError::Unreadable { id, source })
     }
 
     /// Reads a row. `seen_at` becomes `now`: repeats are not written, so after a restart nothing
     /// says that a firing alert has not been repeated. It is nobody's until it is filed.
     pub fn from_row(id: i64, row: &[u8], now: Time) -> Result<Self, RowError> {
-        let row: Row =
-            serde_json::from_slice(row).map_err(|source| RowError::Unreadable { id, source })?;
+        let row = Row::read(id, row)?;
         Ok(Self {
             id,
+            print: fingerprint(&row.labels),
             labels: row.labels,
             firing: row.firing,
             starts_at: row.starts_at,
@@ -88,32 +120,6 @@ impl Alert {
     }
 }
 
-fn push_text(json: &mut Vec<u8>, text: &str) {
-    // no early end, so that many bytes are looked at together
-    let is_escaped = |byte: u8| matches!(byte, ..b' ' | b'"' | b'\\');
-    if text.bytes().fold(false, |any, byte| any | is_escaped(byte)) {
-        serde_json::to_writer(json, text).expect("a text is JSON");
-    } else {
-        push_plain(json, text.as_bytes());
-    }
-}
-
-#[inline]
-fn push_time(json: &mut Vec<u8>, key: &str, time: Time) {
-    json.extend_from_slice(key.as_bytes());
-    match time.usual_text() {
-        Some(text) => push_plain(json, &text),
-        None => push_plain(json, time.to_string().as_bytes()),
-    }
-}
-
-#[inline]
-fn push_plain(json: &mut Vec<u8>, text: &[u8]) {
-    json.push(b'"');
-    json.extend_from_slice(text);
-    json.push(b'"');
-}
-
 /// A row that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
@@ -125,6 +131,12 @@ pub enum RowError {
         /// What is wrong with it.
         source: serde_json::Error,
     },
+    /// It names a format, and is not of it.
+    #[error("alert row {id} is damaged")]
+    Damaged {
+        /// The row's number.
+        id: i64,
+    },
 }
 
 #[cfg(test)]
@@ -132,6 +144,35 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    const WRITTEN: &[u8] = b"\x02\x1a\x01\x02\0\0\0\0\0\0\x03\x04\0\0\0\0\0\0\x05\x06\0\0\0\0\0\0\
+        \x1a\x04Down\0\x04rack\x02r1";
+
+    #[test]
+    fn a_row_of_either_format_is_read_and_shown_alike() {
+        let json = br#"{"labels":{"alertname":"Down","rack":"r1"},"firing":false,"listed":true,
+            "starts_at":"1970-01-01T00:00:00.513Z","ends_at":"1970-01-01T00:00:01.027Z",
+            "changed_at":"1970-01-01T00:00:01.541Z"}"#;
+        assert_eq!(Alert::from_row(1, json, Time::MAX).unwrap().to_row(), WRITTEN);
+        let shown = Alert::row_as_json(1, WRITTEN).unwrap();
+        assert_eq!(shown, Alert::row_as_json(1, json).unwrap());
+        assert_eq!(shown["labels"]["rack"], "r1");
+    }
+
+    #[test]
+    fn a_row_that_is_damaged_is_no_alert() {
+        let with = |at: usize, byte: u8| {
+            let mut row = WRITTEN.to_vec();
+            row[at] = byte;
+            row
+        };
+        let (flag, time, tag, order) = (with(1, 0x20), with(9, 1), with(HEAD, 99), with(34, b'Z'));
+        let endless = [&WRITTEN[..=HEAD], &[0x7f; 20]].concat();
+        for row in [&flag, &time, &tag, &order, &endless, &WRITTEN[..9], &WRITTEN[..HEAD + 3]] {
+            let read = Alert::from_row(1, row, Time::MAX);
+            assert!(matches!(read, Err(RowError::Damaged { id: 1 })), "{row:?}: {read:?}");
+        }
+    }
 
     proptest! {
         #[test]
@@ -144,7 +185,7 @@ mod tests {
             let listed = listed || silenced || (firing && !delivered);
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
-                id: 1, labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
+                id: 1, print: fingerprint(&labels), labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
                 silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false,
             };
             prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);

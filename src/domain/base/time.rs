@@ -36,11 +36,6 @@ impl Time {
         Self(self.0.saturating_sub(i64::try_from(span.as_millis()).unwrap_or(i64::MAX)))
     }
 
-    /// As it is shown, where that has the usual form: that of all years from 0 to 9999.
-    pub fn usual_text(self) -> Option<[u8; text::LENGTH]> {
-        text::write(self)
-    }
-
     /// How long before `self` was `earlier`; zero if it was later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))

@@ -7,7 +7,10 @@ use serde::{
     de::{Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
 };
 
-use crate::http::error::shown;
+use crate::{
+    domain::alert::labels::{Builder, Labels},
+    http::error::shown,
+};
 
 /// Alerts in one body. Alertmanager groups of that size are a broken `group_by`; 10 MiB hold a few
 /// more than this.
@@ -19,7 +22,7 @@ pub(super) const LABELS_MAX: usize = 128;
 /// Names and values of one alert's labels together, in bytes: what is kept of an alert, on disk and
 /// in memory (annotations are not). Real ones have a few hundred; hosted Prometheis allow 30 labels
 /// of 3 KiB, and this is room for 128 of half a KiB.
-pub(super) const LABELS_BYTES_MAX: usize = 64 << 10;
+const LABELS_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Default)]
 pub(super) struct Raw<'a> {
@@ -38,19 +41,14 @@ pub(super) struct List<'a> {
 #[derive(Default)]
 pub(super) struct RawAlert<'a> {
     pub(super) status: Option<Scalar<'a>>,
-    pub(super) labels: Option<RawLabels<'a>>,
+    pub(super) labels: Option<RawLabels>,
     pub(super) starts_at: Option<Scalar<'a>>,
     pub(super) ends_at: Option<Scalar<'a>>,
     pub(super) is_no_object: bool,
 }
 
-#[derive(Default)]
-pub(super) struct RawLabels<'a> {
-    pub(super) pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
-    pub(super) count: usize,
-    pub(super) bytes: usize,
-    pub(super) wrong: Option<String>,
-}
+/// An alert's labels, or what is wrong with them.
+pub(super) struct RawLabels(pub(super) Result<Labels, String>);
 
 /// Any JSON value, of which lists and objects do not matter.
 pub(super) enum Scalar<'a> {
@@ -63,6 +61,7 @@ pub(super) enum Scalar<'a> {
 }
 
 impl<'a> Scalar<'a> {
+    #[inline]
     pub(super) fn text(self) -> Option<Cow<'a, str>> {
         match self {
             Self::Text(text) => Some(text),
@@ -150,13 +149,23 @@ fn pass_map<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
 /// A text where none belongs; the default would repeat all of it.
 const TEXT: Unexpected<'_> = Unexpected::Other("a text");
 
-/// A key, borrowed where it holds no escape.
-struct Key<'a>(Cow<'a, str>);
+/// The name of a label, borrowed where it holds no escape.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Key<'a> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(Self(from.deserialize_any(ScalarVisitor)?.text().unwrap_or_default()))
-    }
+/// The keys that are read, of a body and of an alert.
+#[derive(Deserialize)]
+#[serde(field_identifier, rename_all = "camelCase")]
+enum Key {
+    Version,
+    TruncatedAlerts,
+    Alerts,
+    Status,
+    Labels,
+    StartsAt,
+    EndsAt,
+    #[serde(other)]
+    Other,
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
@@ -171,11 +180,11 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut raw = Raw::default();
-                while let Some(Key(key)) = map.next_key()? {
-                    match &*key {
-                        "version" => raw.version = Some(map.next_value()?),
-                        "truncatedAlerts" => raw.truncated = Some(map.next_value()?),
-                        "alerts" => raw.alerts = map.next_value::<Option<List<'de>>>()?,
+                while let Some(key) = map.next_key()? {
+                    match key {
+                        Key::Version => raw.version = Some(map.next_value()?),
+                        Key::TruncatedAlerts => raw.truncated = Some(map.next_value()?),
+                        Key::Alerts => raw.alerts = map.next_value::<Option<List<'de>>>()?,
                         _ => drop(map.next_value::<IgnoredAny>()?),
                     }
                 }
@@ -239,12 +248,12 @@ impl<'de> Visitor<'de> for AlertVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
         let mut alert = RawAlert::default();
-        while let Some(Key(key)) = map.next_key()? {
-            match &*key {
-                "status" => alert.status = Some(map.next_value()?),
-                "labels" => alert.labels = Some(map.next_value()?),
-                "startsAt" => alert.starts_at = Some(map.next_value()?),
-                "endsAt" => alert.ends_at = Some(map.next_value()?),
+        while let Some(key) = map.next_key()? {
+            match key {
+                Key::Status => alert.status = Some(map.next_value()?),
+                Key::Labels => alert.labels = Some(map.next_value()?),
+                Key::StartsAt => alert.starts_at = Some(map.next_value()?),
+                Key::EndsAt => alert.ends_at = Some(map.next_value()?),
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
         }
@@ -263,7 +272,7 @@ impl<'de> Visitor<'de> for AlertVisitor {
         visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64);
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for RawLabels<'a> {
+impl<'de> Deserialize<'de> for RawLabels {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         from.deserialize_any(LabelsVisitor)
     }
@@ -274,46 +283,54 @@ struct LabelsVisitor;
 const NO_LABELS: &str = "must be an object of texts";
 
 impl<'de> Visitor<'de> for LabelsVisitor {
-    type Value = RawLabels<'de>;
+    type Value = RawLabels;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("labels")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut labels = RawLabels { pairs: Vec::with_capacity(16), ..RawLabels::default() };
-        while let Some((Key(name), value)) = map.next_entry::<Key<'de>, Scalar<'de>>()? {
-            labels.count += 1;
+        let (mut labels, mut count, mut bytes, mut wrong) = (Builder::default(), 0, 0, None);
+        while let Some(Name(name)) = map.next_key()? {
+            count += 1;
             // forwarders send ports as numbers, and what they lack as null
-            let text = match value {
+            let text = match map.next_value()? {
                 Scalar::Text(text) => text,
                 Scalar::Number(number) => number.to_string().into(),
                 Scalar::Word(word) => word.into(),
                 Scalar::Null => continue,
                 Scalar::Other => {
-                    labels.wrong =
-                        Some(format!("{:?} is a list or an object, not a text", shown(&name)));
+                    wrong = Some(format!("{:?} is a list or an object, not a text", shown(&name)));
                     continue;
                 }
             };
-            labels.bytes += name.len() + text.len();
+            bytes += name.len() + text.len();
             if name.is_empty() {
-                labels.wrong = Some("a name is empty".into());
-            } else if labels.count <= LABELS_MAX && labels.bytes <= LABELS_BYTES_MAX {
-                labels.pairs.push((name, text));
+                wrong = Some("a name is empty".into());
+            } else if count <= LABELS_MAX && bytes <= LABELS_BYTES_MAX {
+                labels.push(name, &text);
             }
         }
-        Ok(labels)
+        let labels = labels.finish();
+        Ok(RawLabels(match wrong {
+            Some(wrong) => Err(wrong),
+            None if count > LABELS_MAX => Err(format!("{count} labels are more than {LABELS_MAX}")),
+            None if bytes > LABELS_BYTES_MAX => {
+                Err(format!("{bytes} bytes of labels are more than {LABELS_BYTES_MAX}"))
+            }
+            None if labels.is_empty() => Err("at least one is needed".into()),
+            None => Ok(labels),
+        }))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
-        pass_seq(seq).map(|()| RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() })
+        pass_seq(seq).map(|()| RawLabels(Err(NO_LABELS.into())))
     }
 
     fn visit_str<E>(self, _: &str) -> Result<Self::Value, E> {
-        Ok(RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() })
+        Ok(RawLabels(Err(NO_LABELS.into())))
     }
 
-    pass_over!(RawLabels { wrong: Some(NO_LABELS.into()), ..RawLabels::default() };
+    pass_over!(RawLabels(Err(NO_LABELS.into()));
         visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64);
 }

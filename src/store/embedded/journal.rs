@@ -10,9 +10,10 @@ use std::{sync::Arc, time::Instant};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, ffi};
 
 use super::{
+    alerts,
     folder::Folder,
     mark::{Mark, State},
-    schema::{Opened, corrupt, number, unread},
+    schema::{Opened, SCHEMA, corrupt, number, unread},
     write::Write,
 };
 use crate::store::{
@@ -270,18 +271,7 @@ impl Journal {
     }
 
     fn rows(&self, alerts: &[AlertRow], observed: &[ObservedRow]) -> rusqlite::Result<()> {
-        // a third less time than ON CONFLICT, which reads the old row first
-        let mut upsert =
-            self.conn.prepare_cached("INSERT OR REPLACE INTO alerts (id, body) VALUES (?1, ?2)")?;
-        for row in alerts {
-            match &row.body {
-                Some(body) => upsert.execute((row.id, body))?,
-                None => self
-                    .conn
-                    .prepare_cached("DELETE FROM alerts WHERE id = ?1")?
-                    .execute([row.id])?,
-            };
-        }
+        alerts::write(&self.conn, alerts)?;
         for row in observed {
             let mut upsert = self.conn.prepare_cached(
                 "INSERT INTO observed (cluster, body) VALUES (?1, ?2)
@@ -292,12 +282,12 @@ impl Journal {
         Ok(())
     }
 
-    /// Notes with the first write which program writes here: not at the start, because one that
-    /// then refuses what it reads must not hide who wrote it.
+    /// Notes with the first write which program writes here, and in which schema: not at the start,
+    /// because one that then refuses what it reads must not hide who wrote it.
     fn sign(&self) -> rusqlite::Result<()> {
         let Some(version) = &self.version else { return Ok(()) };
-        let sign = "INSERT OR REPLACE INTO meta VALUES ('written_by', ?1)";
-        self.conn.execute(sign, [version]).map(drop)
+        let sign = "INSERT OR REPLACE INTO meta VALUES ('written_by', ?1), ('schema', ?2)";
+        self.conn.execute(sign, (version, SCHEMA)).map(drop)
     }
 
     /// See [`crate::store::Store::compact`].

@@ -8,6 +8,7 @@
 //! there is nothing to lock, and no answer waits for the log to be copied back, because that is
 //! done after the answers. A read waits for the sync before it, which nobody on a hot path does.
 
+mod alerts;
 mod folder;
 mod inspect;
 mod journal;

@@ -10,8 +10,8 @@ use super::{folder::MARK, mark::State};
 use crate::store::StoreError;
 
 /// The highest schema that this program knows. Raise it with every change that an older program
-/// would misread.
-pub(super) const SCHEMA: u32 = 1;
+/// would misread. The tables of 1 are those of 2; its alerts were all JSON.
+pub(super) const SCHEMA: u32 = 2;
 
 // The snapshot has a table of its own: in `head` every append would write it again.
 const TABLES: &str = "

@@ -13,7 +13,7 @@ use super::GENEROUS;
 pub(crate) struct Rows {
     /// `seq|stream|kind|body` of every record.
     pub(crate) journal: Vec<String>,
-    /// `id|body` of every alert.
+    /// `id|body in hex|body` of every alert.
     pub(crate) alerts: Vec<String>,
 }
 
@@ -25,14 +25,19 @@ pub(crate) fn rows(dir: &Path) -> Rows {
     let conn = conn.unwrap();
     let read = |sql: &str| -> Vec<String> {
         let mut statement = conn.prepare(sql).unwrap();
-        let rows = statement.query_map([], |row| row.get(0)).unwrap();
+        let rows = statement.query_map([], |row| {
+            Ok(String::from_utf8_lossy(row.get_ref(0)?.as_bytes()?).into_owned())
+        });
+        let rows = rows.unwrap();
         rows.map(Result::unwrap).collect()
     };
     Rows {
         journal: read(
             "SELECT seq || '|' || stream || '|' || kind || '|' || body FROM journal ORDER BY seq",
         ),
-        alerts: read("SELECT id || '|' || CAST(body AS TEXT) FROM alerts ORDER BY id"),
+        alerts: read(
+            "SELECT id || '|' || hex(body) || '|' || CAST(body AS TEXT) FROM alerts ORDER BY id",
+        ),
     }
 }
 
