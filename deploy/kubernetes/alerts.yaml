@@ -301,6 +301,16 @@ spec:
               What is said from there counts for nothing until that is mended. `quorate clusters {{ $labels.cluster }}`
               names the member and what to look at: mostly `host`, `service` or `data_dir` in quorate's inventory.
 
+        - alert: QuorateDiverged
+          expr: quorate_cluster_warnings{about="diverged"} > 0
+          labels: {severity: critical}
+          annotations:
+            runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratediverged
+            summary: Members of one etcd cluster hold different data; what a client reads depends on whom it asks.
+            description: >-
+              {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member. Save a snapshot of each
+              member before any is replaced.
+
         - alert: QuorateForceNewCluster
           expr: quorate_cluster_warnings{about="force_new_cluster"} > 0
           labels: {severity: critical}

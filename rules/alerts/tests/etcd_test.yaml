@@ -282,7 +282,13 @@ tests:
       - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="certificate"}', values: '0x64'}
       - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="refused"}', values: '0x4 1x60'}
       - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="split"}', values: '0x4 1x2 0x58'}
+      - {series: 'quorate_cluster_warnings{cluster="test", instance="q", about="diverged"}', values: '0x4 1x60'}
     promql_expr_test:
+      - expr: ALERTS{alertname="QuorateDiverged", alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - labels: 'ALERTS{alertname="QuorateDiverged", alertstate="firing", cluster="test", instance="q", about="diverged", severity="critical"}'
+            value: 1
       - expr: ALERTS{alertname="QuorateSplit", alertstate="firing"}
         eval_time: 3m
         exp_samples:

@@ -21,6 +21,8 @@ use crate::domain::{
 pub enum Concern {
     /// Members of two clusters have a leader each.
     Split,
+    /// A voter follows the others, and has other data than they.
+    Diverged,
     /// The cluster cannot be read, so nothing is ever done to it.
     Unread,
     /// A member answers, and does not let us ask.
@@ -41,8 +43,9 @@ pub enum Concern {
 
 impl Concern {
     /// Every concern, in the order of the list.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Split,
+        Self::Diverged,
         Self::Unread,
         Self::Refused,
         Self::Members,
@@ -57,6 +60,7 @@ impl Concern {
     pub fn label(self) -> &'static str {
         match self {
             Self::Split => "split",
+            Self::Diverged => "diverged",
             Self::Unread => "unread",
             Self::Refused => "refused",
             Self::Members => "members",
@@ -87,6 +91,7 @@ pub fn warnings(
 ) -> BTreeSet<Warning> {
     let evidence = &look.evidence;
     let all = unread(look).chain(refusals(look)).chain(members(inventory, look));
+    let all = all.chain(diverged(look, row).into_iter().flatten());
     all.chain(vantages(row)).chain(flags(evidence)).chain(certificates(evidence, now)).collect()
 }
 
@@ -100,6 +105,32 @@ fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
     let about = if is_split { Concern::Split } else { Concern::Unread };
     let never = never.map(|text| Warning { about: Concern::Unread, text });
     never.into_iter().chain(why.map(|text| Warning { about, text }))
+}
+
+/// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only one that an
+/// earlier look has read counts: etcd does not take index and revision of a status at one instant.
+fn diverged(look: &Observation, row: Option<&Observed>) -> Option<impl Iterator<Item = Warning>> {
+    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current)?;
+    let (_, read) = *row?.reads.iter().rfind(|(began, _)| *began < set.began)?;
+    let statuses = move || {
+        set.voters().filter_map(move |(name, listed)| {
+            let status = look.evidence.members.get(name)?.client.value()?;
+            let is_it = status.member_id == listed.id && status.cluster_id == set.cluster_id;
+            is_it.then_some((name, status))
+        })
+    };
+    let having = statuses().filter(|(_, status)| status.revision >= read);
+    let enough = having.map(|(_, status)| status.applied_index).min()?;
+    let lacking = statuses()
+        .filter(move |(_, status)| status.applied_index >= enough && status.revision < read);
+    Some(lacking.map(|(name, _)| {
+        let text = format!(
+            "{name} has applied the same log as the other voters and has not their revision: their data differ, and \
+             each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
+             of each (etcdctl snapshot save), then replace the member whose data you give up"
+        );
+        Warning { about: Concern::Diverged, text }
+    }))
 }
 
 /// Members that let nobody of us ask, those with the same words together. Where the cluster was never

@@ -6,7 +6,8 @@ use super::*;
 use crate::domain::{
     etcd::{
         certificate::Certificate,
-        evidence::Remembered,
+        evidence::{Remembered, Status},
+        reading::Reading,
         verdict::fixtures::{Case, NOW, evidence, id, up, voters},
     },
     inventory::{Member, sample},
@@ -42,6 +43,21 @@ fn of(inventory: &Etcd, case: &Case) -> Vec<String> {
 #[test]
 fn a_cluster_that_is_as_the_inventory_says_needs_no_warning() {
     assert_eq!(of(&inventory(), &healthy()), Vec::<String>::new());
+}
+
+/// Rows: E7, E22.
+#[test]
+fn a_voter_that_has_applied_all_and_lacks_what_was_read_before_is_told_and_one_that_lags_is_not() {
+    let of_m1 = |revision, applied| {
+        let mut case = healthy().seen(&ALL, 90).member("m1", up(revision).leader("m1"));
+        let client = &mut case.evidence.members.get_mut("m1").unwrap().client;
+        let status = Status { applied_index: applied, ..client.value().unwrap().clone() };
+        *client = Reading::known(status, NOW, 1);
+        of(&inventory(), &case).join("\n")
+    };
+    assert!(of_m1(82, 500).starts_with("m1 has applied the same log"));
+    assert_eq!(of_m1(82, 499), "", "it lags");
+    assert_eq!(of_m1(99, 500), "", "a write came between its two numbers");
 }
 
 #[test]
