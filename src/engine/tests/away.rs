@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::bed::{Bed, Setup, said, three};
 use crate::{
     domain::{
+        cell::order::Terms,
         inventory::Mode,
         rules::action::ErrorKind,
         run::{event::Outcome, state::Run},
@@ -114,6 +115,25 @@ async fn the_time_of_what_waits_for_a_member_stands_still_while_its_host_is_away
     bed.patient.set("m3", State::Up);
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
+}
+
+/// The survivor's machine burns while the others are added.
+/// Rows: A2, E6.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_waits_no_longer_for_a_voter_that_people_have_given_up_since() {
+    let patient = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Unavailable);
+    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    let has_joined = async |bed: &Bed| bed.patient.effects_of("etcd.member_promote") == 1;
+    bed.until(900, "one has joined", has_joined).await;
+    bed.pass(60).await;
+    bed.patient.set("m1", State::Unreachable);
+    bed.pass(120).await;
+    assert!(awaited(&bed).await.is_some(), "it may only boot");
+    let (cluster, member) = ("c1".into(), "m1".into());
+    let terms = Terms { despite_data: true, ..Terms::lasting(Duration::from_hours(1)) };
+    bed.command(Order::Attest { cluster, member, said: said(), terms }).await.unwrap();
+    assert!(is_parked(&bed.until_rest(240).await));
 }
 
 /// The old majority may come back with the host: only fresh evidence leads there.

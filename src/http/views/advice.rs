@@ -128,10 +128,17 @@ fn of_rebuilt_member(view: &WhyView) -> Option<String> {
     let run = view.runs.iter().find(|run| run.finished_at.is_none())?;
     let name = &view.losses.iter().find(|loss| loss.run == run.id)?.survivor;
     let member = view.evidence.as_ref()?.members.iter().find(|member| member.name == *name)?;
+    if member.permanence.as_deref() == Some("attested") {
+        return Some(format!(
+            "{name}, on which the cluster was rebuilt, is given up: abandon {} once it has parked. The next repair \
+             starts from the best of those that had joined",
+            run.id
+        ));
+    }
     ["gone", "down"].contains(&member.state.as_str()).then(|| {
         format!(
-            "start {name} on {}, and attest nothing of it: its data is the rebuilt cluster's, even where a reading \
-             above takes it for another cluster's",
+            "start {name} on {}: its data is the rebuilt cluster's, even where a reading above takes it for another \
+             cluster's. Attest it only if that machine is gone for good; then the run waits for it no longer",
             member.host
         )
     })

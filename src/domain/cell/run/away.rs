@@ -136,10 +136,19 @@ impl Draft {
         found.past_return.is_some() && is_away && traits.on_resume != OnResume::Park
     }
 
-    /// Whether the cluster has lost its quorum, which this run does not bring back.
+    /// Whether the cluster has lost its quorum, which this run does not bring back. A rebuild does, unless people have
+    /// given up a voter of what it built.
     fn is_in_the_way(&self, run: &Run) -> bool {
-        run.plan.destroys != Destroys::Data
-            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
+        let Some(judgement) = self.cell.look().map(|look| &look.judgement) else { return false };
+        if run.plan.destroys != Destroys::Data {
+            return judgement.lacks_quorum();
+        }
+        let passed = run.past_return.as_ref().and_then(|step| run.steps.get(step));
+        let is_given_up = |voter| {
+            let word = self.cell.state.attested.get(voter).filter(|word| word.is_given(self.now));
+            word.zip(passed).is_some_and(|(word, passed)| word.at > passed.at)
+        };
+        !judgement.voters_current && judgement.voters.iter().any(is_given_up)
     }
 
     /// Has the time of what waits stand still while a host is away.
