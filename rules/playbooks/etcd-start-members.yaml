@@ -34,6 +34,24 @@ spec:
                 Nobody was started, because of ${m}: ${etcd.members[m].replaced}. If people are restoring the cluster, they start it
                 when all hosts are done. Else stop ${m} and move its data away; then start the others by hand, or
                 `quorate run etcd-start-members --cluster ${cluster.name} --reason …`.
+    - name: units                    # who hangs; and a restore by hand may lie beside the old data, which is then as it was
+      on_error: continue
+      foreach:
+        in: >-
+          etcd.voters.filter(m, (has(etcd.members[m].data) || etcd.members[m].may_run) && !etcd.members[m].serving
+            && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"]))
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: next
+            host.service.look: {member: "${m}"}
+    - name: same_places
+      expect:
+        that: '!steps.units.output.exists(m, has(steps.units.output[m].next.repointed) && !has(etcd.members[m].permanence))'
+        message: >-
+          Nobody was started, because of
+          ${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m, m + ": " + steps.units.output[m].next.repointed).join("; ")}.
+          If people are restoring the cluster, they start it when all hosts are done.
     # Not all that was forgotten shows, as on a machine that was rolled back: then a write may stand in one log alone.
     - name: logs
       on_error: continue
@@ -47,14 +65,6 @@ spec:
           - name: log
             etcd.log: {member: "${m}"}
             retry: {attempts: 2, on: [timeout, unavailable]}
-    - name: earlier                  # who ran and was silent before anybody was started
-      on_error: continue
-      foreach:
-        in: 'etcd.voters.filter(m, etcd.members[m].may_run && !etcd.members[m].serving)'
-        as: m
-        do:
-          - name: silent
-            expect: {that: '!etcd.members[m].serving', message: "${m} answers by now."}
     - name: start
       on_error: continue
       foreach:
@@ -99,7 +109,7 @@ spec:
               running: "${etcd.voters.filter(v, etcd.members[v].may_run
                   || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
-              earlier: "${steps.earlier.output.map(v, v)}"
+              hanging: "${steps.units.output.filter(v, steps.units.output[v].next.hangs)}"
               down: "${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
                   && !(v in steps.start.failed) && !(v in steps.start.output)
                   && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
@@ -143,6 +153,15 @@ spec:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
           No member could be started: the steps above say why. Put that right and start them by hand.
+    - name: enough_started           # those that failed are not waited for
+      when: 'size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))'
+      expect:
+        that: >-
+          size(etcd.voters.filter(m, !has(etcd.members[m].permanence)
+            && !(m in steps.start.failed && steps.start.kind[m] == "tool" && !etcd.members[m].may_run))) >= quorum(size(etcd.voters))
+        message: >-
+          There is no quorum without those that did not start.
+          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Put that right and start them by hand.
     - name: quorum                   # or the proof that those who can come back are too few for one
       wait:
         until: >-

@@ -208,7 +208,34 @@ fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
     etcd.resume(hangs);
 }
 
-/// The same three, all down. From now on the etcd of `m1` begins after 25 s, and that of the others after this command.
+/// `m2` was rolled back and hangs, `m3` lags. Should `m2` wake up while `m1` is out of reach, the two would elect one of their own.
+/// Rows: E7, E19.
+#[test]
+fn one_that_hangs_counts_as_a_vote_against_what_is_known_to_be_acknowledged() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = automatic(&etcd).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m3");
+    let (data, old) = (etcd.member("m2").data.join("member"), etcd.dir().join("old"));
+    copy(&data, &old);
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m3"), "late", 20));
+    etcd.pause("m1");
+    etcd.kill9("m2");
+    copy(&old, &data);
+    let started = || etcd.log("m2").matches("starting etcd server").count();
+    let before = started();
+    etcd.start("m2");
+    eventually(GENEROUS, "it has opened its data", || started() > before);
+    etcd.pause("m2");
+    etcd.resume("m1");
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is refused", || quorate.log().contains("have what was acknowledged"));
+    assert_eq!(etcd.pid("m3"), None);
+    etcd.resume("m2");
+}
+
+/// The three of `write_unseen`, all down. From now on the etcd of `m1` begins after 25 s, and that of the others after this command.
 fn start_slowly(etcd: &Etcd, others: &str) -> Quorate {
     let mut quorate = write_unseen(etcd, GRACE, || etcd.kill9("m1"));
     let real = Tools::find().etcd.display();

@@ -30,8 +30,8 @@ pub struct Election<'a> {
     pub running: BTreeSet<&'a str>,
     /// Who of those answers.
     pub serving: BTreeSet<&'a str>,
-    /// Who ran before anybody was started.
-    pub earlier: BTreeSet<&'a str>,
+    /// Whose process was stopped, or waited for a disk, before anybody was started: its host said so.
+    pub hanging: BTreeSet<&'a str>,
     /// Who is down and is to be started.
     pub down: BTreeSet<&'a str>,
     /// Who is seen to have all that is known to be acknowledged.
@@ -58,7 +58,7 @@ impl<'a> Election<'a> {
         turns.sort_by_key(|one| (Reverse((self.whole.contains(one), self.logs.get(one))), *one));
         // an unread log may be the best of all: it follows the best one that is known
         turns[1..].sort_by_key(|one| self.logs.contains_key(one));
-        let mut voting = self.voting();
+        let mut voting = self.running.clone();
         let mut refusal = None;
         for one in turns {
             let mut with = voting.clone();
@@ -66,7 +66,11 @@ impl<'a> Election<'a> {
             refusal = refusal.or_else(|| {
                 let mut holders = [None].into_iter().chain(self.heeded.iter().copied().map(Some));
                 let holder = holders.find(|holder| self.is_outvoted(*holder, one, &with))?;
-                Some(Outvotes { holder, is_next: voting.len() > self.voters / 2 })
+                Some(Outvotes {
+                    holder,
+                    is_next: voting.iter().filter(|one| !self.is_spared(one)).count()
+                        > self.voters / 2,
+                })
             });
             if one == member {
                 break;
@@ -76,18 +80,16 @@ impl<'a> Election<'a> {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Beside the best log, on a member that answers, one that has been running and could vote would have elected that
-    /// already. If it is silent, it hangs; were it counted, nobody who lags could ever be started in its place.
-    fn voting(&self) -> BTreeSet<&'a str> {
+    /// Whether its vote is left out of the count, for writes that nobody knows to be acknowledged. A leader that loses its
+    /// quorum mostly has such an entry; were one that hangs beside it counted, nobody could ever be started in its place.
+    /// Silence alone does not show that: a member that was restarted without a quorum is silent, and votes.
+    fn is_spared(&self, one: &str) -> bool {
         let best = self.logs.values().max();
         let is_best =
             |one: &&str| self.whole.contains(one) && best.is_some() && self.logs.get(one) == best;
-        let hangs = |one: &str| {
-            self.earlier.contains(one)
-                && !self.serving.contains(one)
-                && self.serving.iter().any(is_best)
-        };
-        self.running.iter().copied().filter(|one| !hangs(one)).collect()
+        self.hanging.contains(one)
+            && !self.serving.contains(one)
+            && self.serving.iter().any(is_best)
     }
 
     /// Whether `one` is among so many of the voting that lack what the holder has that they need no other vote.
@@ -99,7 +101,8 @@ impl<'a> Election<'a> {
                 voter != holder && both.is_none_or(|(own, other)| own < other)
             }
         };
-        lacks(one) && voting.iter().filter(|voter| lacks(voter)).count() > self.voters / 2
+        let counts = |voter: &str| lacks(voter) && (holder.is_none() || !self.is_spared(voter));
+        lacks(one) && voting.iter().filter(|voter| counts(voter)).count() > self.voters / 2
     }
 }
 
@@ -161,12 +164,14 @@ mod tests {
         let mut election =
             Election { running: ["a", "b"].into(), down: ["c"].into(), ..of(&[9, 4, 8]) };
         election.serving.insert("a");
-        assert_eq!(started(&election), "", "it was only just started");
-        election.earlier.insert("b");
+        assert_eq!(started(&election), "", "it is only silent");
+        election.hanging.insert("b");
         for (serving, expected) in [(&["a"][..], "c"), (&["b"], ""), (&[], ""), (&["a", "b"], "")] {
             election.serving = serving.iter().copied().collect();
             assert_eq!(started(&election), expected, "{serving:?}");
         }
+        (election.serving, election.whole) = (["a"].into(), ["a"].into());
+        assert_eq!(started(&election), "", "it may wake up, and both lack what was acknowledged");
     }
 
     proptest! {

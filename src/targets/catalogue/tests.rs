@@ -40,7 +40,7 @@ const GOLDEN: &[&str] = &[
     "etcd.keep_backup(member, snapshot) own files; Rerun",
     "etcd.log(member) nothing; Rerun",
     "etcd.may_force(member) nothing; Rerun",
-    "etcd.may_start(member, voters, logs, running, serving, earlier?, down, whole, heeded) nothing; Rerun",
+    "etcd.may_start(member, voters, logs, running, serving, hanging?, down, whole, heeded) nothing; Rerun",
     "etcd.member_add_learner(member, peers?) membership; Probe",
     "etcd.member_promote(id) membership; Probe",
     "etcd.member_remove(id) membership; Probe final",

@@ -42,16 +42,28 @@ pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
 
 /// What it was given for a setting: in its configuration file, else as an argument or as a variable.
 pub(super) fn setting(process: &Process, name: &str) -> Option<String> {
-    let (proc, argv) = (proc(process), &process.argv);
-    let environment = environment(&proc);
-    let Some(file) = config_file(argv, &environment) else {
-        return given(argv, &environment, name).map(str::to_owned);
-    };
-    let config: serde_yaml::Value = serde_yaml::from_str(&read(&proc, Path::new(file))?).ok()?;
-    config.get(name)?.as_str().map(str::to_owned)
+    let proc = proc(process);
+    setting_among(&process.argv, &environment(&proc), name, |file| read(&proc, file))
 }
 
-/// The same among these.
+/// The same of a start with these.
+pub(super) fn setting_among(
+    argv: &[String],
+    environment: &[String],
+    name: &str,
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<String> {
+    let Some(file) = config_file(argv, environment) else {
+        return given(argv, environment, name).map(str::to_owned);
+    };
+    let text = read(Path::new(file))?;
+    let parse = |text: &str| serde_yaml::from_str::<serde_yaml::Value>(text).ok();
+    // we refuse a file that has a key twice, as `>>` leaves it; etcd takes the last one
+    let last = || text.lines().rfind(|line| line.starts_with(&format!("{name}:")));
+    parse(&text).or_else(|| parse(last()?))?.get(name)?.as_str().map(str::to_owned)
+}
+
+/// The same where there is no configuration file.
 pub(super) fn given<'a>(
     argv: &'a [String],
     environment: &'a [String],

@@ -1,4 +1,4 @@
-//! `--force-new-cluster` in a unit, where no process shows it yet.
+//! `--force-new-cluster` or another data directory in a unit, where no process shows it yet.
 
 use quorate::domain::{inventory::ArgsBy, rules::expr::Value};
 
@@ -32,5 +32,34 @@ fn a_unit_that_was_given_the_flag_is_told_and_not_started() {
         bench.run(&format!("rm -r {folder}"));
         bench.act("host.service.start");
         assert!(!bench.argv().contains("force"));
+    });
+}
+
+/// Somebody restores into a new directory, and has the unit use it.
+/// Rows: E21.
+#[test]
+fn a_unit_that_was_given_another_data_directory_is_told_and_not_started() {
+    let test =
+        "systemd::flagged::a_unit_that_was_given_another_data_directory_is_told_and_not_started";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Debian);
+        assert_eq!(bench.act("host.service.look").get("repointed"), None);
+        bench.act("host.service.stop");
+        bench.run("echo ETCD_DATA_DIR=/var/lib/etcd/restored >>/etc/default/etcd");
+        let look = bench.act("host.service.look");
+        let told = |field| look.get(field).and_then(Value::as_str).map(str::to_owned);
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        for text in
+            [told("repointed"), told("unstartable"), bench.examined(), Some(refused.message)]
+        {
+            assert!(
+                text.as_ref().is_some_and(|text| text.contains("on /var/lib/etcd/restored")),
+                "{text:?}"
+            );
+        }
+        assert_eq!(bench.processes(), "0");
+        bench.run("sed -i /restored/d /etc/default/etcd");
+        bench.act("host.service.start");
     });
 }

@@ -31,10 +31,7 @@ impl MayStart {
                 names("serving", "Those of them that answer."),
                 ArgSpec {
                     required: false,
-                    ..names(
-                        "earlier",
-                        "Those of them that ran before anybody was started: silent beside the best log, these hang.",
-                    )
+                    ..names("hanging", "Those of them that hang, as their hosts show.")
                 },
                 names("down", "Those that are to be started; the better log goes first."),
                 names("whole", "Those that have all that is known to be acknowledged."),
@@ -76,7 +73,7 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
         logs: logs.collect(),
         running: names("running"),
         serving: names("serving"),
-        earlier: names("earlier"),
+        hanging: names("hanging"),
         down: names("down"),
         whole: names("whole"),
         heeded: names("heeded"),

@@ -25,7 +25,10 @@ use crate::{
             files::{self, blocking},
             force, mounts,
             process::{self, Hang},
-            service::{Found, STATUS, disabled, found, left_by, seen_up, systemd, unstartable},
+            service::{
+                Found, STATUS, disabled, failed, found, left_by, repointed, seen_up, systemd,
+                unstartable,
+            },
         },
         http::{self, LATE, Trust},
         knock,
@@ -59,12 +62,14 @@ impl ServiceLook {
                 ("data", Type::Word(DATA)),
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
+                ("repointed", Type::Str),
+                ("failed", Type::Str),
             ]),
             ..ActionSpec::new(
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started, which earlier run left it so, where it is told to force a new cluster, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -127,6 +132,9 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         ),
     };
     let (data, unwritable) = data.unzip();
+    let repointed = if hangs.is_some() { None } else { repointed(member).await? };
+    let unstartable = unstartable(member).await.or_else(|| repointed.clone());
+    let failed = if matches!(found, Found::Runs(_)) { None } else { failed(member).await? };
     let masked = masked(&member.service, STATUS).await?;
     let left_by = left_by(member, on.call.run).await?;
     let disabled = disabled(member).await?;
@@ -139,7 +147,9 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(masked.map(|masked| ("masked", Value::Bool(masked))))
         .chain(left_by.map(|run| ("left_by", Value::str(run))))
         .chain(disabled.map(|disabled| ("disabled", Value::Bool(disabled))))
-        .chain(unstartable(member).await.map(|why| ("unstartable", Value::str(why))))
+        .chain(unstartable.map(|why| ("unstartable", Value::str(why))))
+        .chain(failed.map(|why| ("failed", Value::str(why))))
+        .chain(repointed.map(|why| ("repointed", Value::str(why))))
         .chain(unwritable.flatten().map(|why| ("unwritable", Value::str(why))))
         .chain(data.map(|data| ("data", Value::str(data.label()))));
     Ok(Done { output: Value::map(fields), changed: false })

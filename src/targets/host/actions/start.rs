@@ -276,6 +276,10 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         return Ok(started(&process, false));
     }
     must_be_unused(member).await?;
+    if let Some(why) = service::repointed(member).await? {
+        let message = format!("{} is not started: {why}", member.name);
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+    }
     let at = places.clone();
     let data = blocking(move |_| files::state(&at)).await?;
     if data != DataState::Present && !joins {

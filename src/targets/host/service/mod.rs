@@ -4,18 +4,20 @@
 //! Nobody outside knows which manager it is, and nobody here what a run does with it.
 
 mod command;
+mod holder;
 mod static_pod;
 pub(super) mod systemd;
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     time::{Duration, Instant},
 };
 
-use super::{files, process};
+pub(crate) use self::holder::{hidden, stranger};
+pub(super) use self::holder::{must_be_own, must_be_unused};
+use super::files;
 use crate::domain::{
-    base::id::{MemberName, RunId},
+    base::id::RunId,
     etcd::evidence::Process,
     inventory::{Member, Service},
     rules::{
@@ -34,9 +36,6 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 /// Before a status command that named an unseen process is asked again: time enough for whoever
 /// watches a process that just died to take note.
 const AGAIN: Duration = Duration::from_millis(200);
-
-/// By then an etcd that was started has locked its database.
-const OPENS: Duration = Duration::from_mins(1);
 
 /// What its manager says of a member when it is asked once.
 pub(super) enum Says {
@@ -174,6 +173,12 @@ pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
     }
 }
 
+/// What is to be said where a start would have it run on other data than the inventory names.
+pub(super) async fn repointed(member: &Member) -> Result<Option<String>, Failure> {
+    let Service::Systemd(unit) = &member.service else { return Ok(None) };
+    systemd::repointed(unit, &member.data_dir).await
+}
+
 /// Tells it to end, never by SIGKILL; whether that went well. Of all failures only a timeout leaves open
 /// whether it was told.
 pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
@@ -287,6 +292,12 @@ pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
     }
 }
 
+/// What is to be said where its manager knows that it last ended with an error of its own.
+pub(super) async fn failed(member: &Member) -> Result<Option<String>, Failure> {
+    let Service::Systemd(unit) = &member.service else { return Ok(None) };
+    systemd::failed(unit).await
+}
+
 /// Why its manager could not start it now, where that is known.
 pub(super) async fn unstartable(member: &Member) -> Option<String> {
     match &member.service {
@@ -300,7 +311,7 @@ pub(super) async fn unstartable(member: &Member) -> Option<String> {
 pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Failure> {
     match &member.service {
         Service::Command(_) | Service::StatefulSet(_) => Ok(String::new()),
-        Service::Systemd(unit) => systemd::fits(unit, limit).await,
+        Service::Systemd(unit) => systemd::fits(unit, &member.data_dir, limit).await,
         Service::StaticPod(home) => static_pod::fits(home, limit).await.map(|()| String::new()),
     }
 }
@@ -370,86 +381,6 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
     argv.map(|argv| argv.join(" "))
 }
 
-/// Why a process is none of the member's, whatever its manager says: a running etcd holds the lock on its
-/// database, and nobody holds it. Where there is no database, the process itself has to tell.
-pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Option<String> {
-    let database = member.data_dir.join("member/snap/db");
-    let (at, service) = (database.clone(), member.service.clone());
-    let is_other = files::looked(&at, limit, move |_| {
-        let is_unlike = || process::read(pid).is_some_and(|one| !may_be_of(&service, &one));
-        Ok(is_used(&database).map_or_else(|_| is_unlike(), |used| !used))
-    });
-    let name = &member.name;
-    is_other.await.unwrap_or(false).then(|| match &member.service {
-        Service::Command(_) => format!(
-            "the status command of {name} prints process {pid}, which does not use the data of {name}: a pid \
-             file that is out of date? Let the command print nothing then"
-        ),
-        Service::Systemd(unit) => format!(
-            "{} runs process {pid}, which does not use the data of {name}: either etcd has ended and what \
-             started it has not (stop the unit), or correct `service` or `data_dir` in the inventory",
-            unit.name
-        ),
-        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "the pod of {name} runs process {pid}, which does not use the data of {name}: `data_dir` in the \
-             inventory is the directory on the host, the `hostPath` of its manifest"
-        ),
-    })
-}
-
-/// systemd knows its processes; a command may print a number that was given to another one since.
-fn may_be_of(service: &Service, process: &Process) -> bool {
-    // one that begins or ends shows no arguments
-    let is_like = process.argv.is_empty() || process.argv.iter().any(|word| word.contains("etcd"));
-    matches!(service, Service::Systemd(_)) || is_like
-}
-
-/// Fails where a signal would reach somebody else's process. A person's word that the member is gone says
-/// nothing about that one.
-pub(super) async fn must_be_own(member: &Member, process: &Process) -> Result<(), Failure> {
-    let is_young = process::age(process.pid).is_none_or(|age| age < OPENS);
-    if is_young && may_be_of(&member.service, process) {
-        return Ok(());
-    }
-    let Some(why) = stranger(member, process.pid, STATUS).await else { return Ok(()) };
-    Err(Failure::new(ErrorKind::Conflict, format!("no signal was sent: {why}")))
-}
-
-/// What is wrong where its manager shows no process and one uses the member's data all the same:
-/// locks are seen from everywhere on a host, processes are not.
-pub(crate) async fn hidden(member: &Member, limit: Duration) -> Option<String> {
-    let database = member.data_dir.join("member/snap/db");
-    let at = database.clone();
-    let is_held = files::looked(&at, limit, move |_| Ok(is_used(&database).unwrap_or(false)));
-    let name = &member.name;
-    is_held.await.unwrap_or(false).then(|| match &member.service {
-        Service::Command(_) => format!(
-            "the status command of {name} shows no process, and one holds the lock on its database: it runs, and \
-             quorate does not see it (another pid namespace, as in a container, or /proc mounted with \
-             hidepid): run quorate where it can"
-        ),
-        Service::Systemd(unit) => format!(
-            "{} has no process, and one holds the lock on the database of {name}: it was started by something \
-             else. Stop it, or correct `service` in the inventory",
-            unit.name
-        ),
-        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "no pod runs {name}, and a process holds the lock on its database: it was started by something else. \
-             Stop it, or correct `service` in the inventory"
-        ),
-    })
-}
-
-/// Whether a process has a member's database open: etcd locks it for itself alone, and whoever only reads
-/// it, as we do, shares it.
-fn is_used(database: &Path) -> std::io::Result<bool> {
-    match std::fs::File::open(database)?.try_lock_shared() {
-        Ok(()) => Ok(false),
-        Err(std::fs::TryLockError::WouldBlock) => Ok(true),
-        Err(std::fs::TryLockError::Error(error)) => Err(error),
-    }
-}
-
 /// Fails unless the member's process is gone and stays so, by its manager and by the lock that etcd holds on
 /// its database.
 pub(crate) async fn must_be_gone(member: &Member) -> Result<(), Failure> {
@@ -460,26 +391,6 @@ pub(crate) async fn must_be_gone(member: &Member) -> Result<(), Failure> {
     };
     let message = format!("{} {how}: its data is not touched", member.name);
     Err(Failure::new(ErrorKind::Conflict, message))
-}
-
-/// Fails where a process has the member's database open.
-pub(super) async fn must_be_unused(member: &Member) -> Result<(), Failure> {
-    let (name, database) = (member.name.clone(), member.data_dir.join("member/snap/db"));
-    files::blocking(move |_| unused(&name, &database)).await
-}
-
-fn unused(name: &MemberName, database: &Path) -> Result<(), Failure> {
-    match is_used(database) {
-        Ok(false) => Ok(()),
-        Ok(true) => {
-            let message = format!(
-                "a process that is not shown as that of {name} has its database open: its data is not touched"
-            );
-            Err(Failure::new(ErrorKind::Conflict, message))
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(files::failure("locking", database, &error)),
-    }
 }
 
 /// A process as it is journalled before it is started or stopped.

@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 pub(in crate::targets::host) use self::shown::{Shown, show, systemctl};
 use self::{
     drop_in::{DropIn, blocks, patience},
+    next_start::NextStart,
     running::Last,
 };
 use super::{COMMAND, STATUS, Says, Verb};
@@ -89,7 +90,27 @@ async fn forces_by(
     limit: Duration,
 ) -> Result<Option<String>, Failure> {
     let at = Path::new("/etc/systemd/system").join(shown.id());
-    files::looked(&at, limit, move |_| Ok(next_start::forces(&shown, &inherited))).await
+    files::looked(&at, limit, move |_| Ok(NextStart::of(shown, &inherited).forces())).await
+}
+
+/// What is to be said where a start would have it run on other data than that in this directory. A start has
+/// systemd read the unit's files anew, so this does where they were changed.
+pub(super) async fn repointed(unit: &Unit, data_dir: &Path) -> Result<Option<String>, Failure> {
+    let mut shown = show(unit, STATUS).await?;
+    if shown.get("NeedDaemonReload") == "yes" {
+        systemctl(&["daemon-reload"], STATUS).await?;
+        shown = show(unit, STATUS).await?;
+    }
+    repointed_by(shown, data_dir, STATUS).await
+}
+
+async fn repointed_by(
+    shown: Shown,
+    data_dir: &Path,
+    limit: Duration,
+) -> Result<Option<String>, Failure> {
+    let dir = data_dir.to_owned();
+    files::looked(data_dir, limit, move |_| Ok(NextStart::of(shown, "").repointed(&dir))).await
 }
 
 /// All processes in it: a stop tells each of them to end.
@@ -100,6 +121,11 @@ pub(super) async fn processes(unit: &Unit) -> Result<Vec<u32>, Failure> {
 /// Why none runs, in words that may follow a sentence; empty where that cannot be told.
 pub(super) async fn why(unit: &Unit) -> String {
     show(unit, STATUS).await.map(|shown| shown.why()).unwrap_or_default()
+}
+
+/// What is to be said where it last ended with an error of its own.
+pub(super) async fn failed(unit: &Unit) -> Result<Option<String>, Failure> {
+    Ok(show(unit, STATUS).await?.failed())
 }
 
 /// Has the next starts get these arguments, or the unit's own where there are none; whether that changed
@@ -270,7 +296,7 @@ pub(super) async fn disabled(unit: &Unit) -> Result<bool, Failure> {
 
 /// Fails where a repair could not manage it. It is asked while no run is at work: what a run would have taken
 /// away, somebody has to. It returns what else is to be known, in words that may follow a sentence.
-pub(super) async fn fits(unit: &Unit, limit: Duration) -> Result<String, Failure> {
+pub(super) async fn fits(unit: &Unit, data_dir: &Path, limit: Duration) -> Result<String, Failure> {
     let shown = show(unit, limit).await?;
     let id = shown.id();
     let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
@@ -305,6 +331,8 @@ pub(super) async fn fits(unit: &Unit, limit: Duration) -> Result<String, Failure
         )
     } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
         format!("{id} would be started with --force-new-cluster ({place}): take that out")
+    } else if let Some(why) = repointed_by(shown.clone(), data_dir, limit).await? {
+        why
     } else {
         arguments::possible(unit, &shown).await?;
         return Ok(shown.bound());

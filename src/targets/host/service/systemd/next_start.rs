@@ -5,6 +5,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -14,27 +15,75 @@ use regex::{Captures, Regex};
 use super::shown::Shown;
 use crate::targets::host::force;
 
-/// Where it would be told to start as a cluster of its own, if it would. `inherited`: what systemd gives all its
-/// units, as `show-environment` prints it. Reads files.
-pub(super) fn forces(shown: &Shown, inherited: &str) -> Option<String> {
-    let inherited = inherited.lines().filter_map(|line| line.split_once('='));
-    let inherited =
-        inherited.map(|(name, value)| (name.to_owned(), value.replace("$'", "").replace('\'', "")));
-    let mut variables: BTreeMap<_, _> = inherited.chain(variables(shown)).collect();
-    for unset in shown.get("UnsetEnvironment").split_whitespace() {
-        variables.remove(unset);
+/// What etcd would be started with.
+pub(super) struct NextStart {
+    shown: Shown,
+    argv: Vec<String>,
+    environment: Vec<String>,
+}
+
+impl NextStart {
+    /// `inherited`: what systemd gives all its units, as `show-environment` prints it. Reads files, as all here does.
+    pub(super) fn of(shown: Shown, inherited: &str) -> Self {
+        let inherited = inherited.lines().filter_map(|line| line.split_once('='));
+        let inherited = inherited
+            .map(|(name, value)| (name.to_owned(), value.replace("$'", "").replace('\'', "")));
+        let mut variables: BTreeMap<_, _> = inherited.chain(variables(&shown)).collect();
+        for unset in shown.get("UnsetEnvironment").split_whitespace() {
+            variables.remove(unset);
+        }
+        let argv = command(shown.get("ExecStart"), &mut variables);
+        let environment = variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        Self { shown, argv, environment }
     }
-    let argv = command(shown.get("ExecStart"), &mut variables);
-    let environment: Vec<String> =
-        variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    // before it systemd shows whether it may be missing
-    let folder = Path::new("/").join(shown.get("WorkingDirectory").trim_start_matches(['-', '!']));
-    let place =
-        force::place(&argv, &environment, |file| fs::read_to_string(folder.join(file)).ok())?;
-    Some(format!(
-        "{place} from the next start on; see `systemctl cat {}` and `systemctl show-environment`",
-        shown.id()
-    ))
+
+    /// Where it would be told to start as a cluster of its own, if it would.
+    pub(super) fn forces(&self) -> Option<String> {
+        let place = force::place(&self.argv, &self.environment, |file| self.read(file))?;
+        Some(format!(
+            "{place} from the next start on; see `systemctl cat {}` and `systemctl show-environment`",
+            self.shown.id()
+        ))
+    }
+
+    /// What is to be said where it would run on another directory than this one, as after a restore by hand.
+    pub(super) fn repointed(&self, data_dir: &Path) -> Option<String> {
+        let named =
+            force::setting_among(&self.argv, &self.environment, "data-dir", |file| self.read(file));
+        let named = self.path(Path::new(&named.filter(|named| !named.is_empty())?));
+        let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
+        let is_same =
+            named == data_dir || place(&named).is_some_and(|it| Some(it) == place(data_dir));
+        // the path of a container, or of a unit with mounts of its own, is none of this host's
+        let is_ours = self.sees_as_we_do() || named.join("member").exists();
+        (!is_same && is_ours).then(|| {
+            format!(
+                "{} would start it on {}, and `data_dir` of the inventory is {}: put one of the two right",
+                self.shown.id(),
+                named.display(),
+                data_dir.display()
+            )
+        })
+    }
+
+    fn sees_as_we_do(&self) -> bool {
+        let program =
+            words(self.shown.get("ExecStart")).find_map(|word| word.strip_prefix("path="));
+        program.is_some_and(|program| Path::new(program).ends_with("etcd"))
+            && ["RootDirectory", "RootImage", "BindPaths"]
+                .iter()
+                .all(|key| self.shown.get(key).is_empty())
+    }
+
+    fn path(&self, file: &Path) -> PathBuf {
+        // before it systemd shows whether it may be missing
+        let folder = self.shown.get("WorkingDirectory").trim_start_matches(['-', '!']);
+        Path::new("/").join(folder).join(file)
+    }
+
+    fn read(&self, file: &Path) -> Option<String> {
+        fs::read_to_string(self.path(file)).ok()
+    }
 }
 
 /// The words of a command as `env` or a shell in it would hand them on; what these set is added to the variables.
@@ -127,6 +176,40 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn forces(shown: &Shown, inherited: &str) -> Option<String> {
+        NextStart::of(shown.clone(), inherited).forces()
+    }
+
+    /// Rows: E21.
+    #[test]
+    fn another_data_directory_is_told_wherever_it_is_named_and_that_of_a_container_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let (at, own) = (dir.path().to_str().unwrap(), dir.path().join("own"));
+        fs::create_dir_all(own.join("member")).unwrap();
+        fs::create_dir_all(dir.path().join("restored/member")).unwrap();
+        std::os::unix::fs::symlink("own", dir.path().join("link")).unwrap();
+        fs::write(dir.path().join("etcd.yml"), "data-dir: restored").unwrap();
+        for (program, argv, more, expect) in [
+            ("etcd", "", "", false),
+            ("etcd", "--data-dir=@/own/", "", false),
+            ("etcd", "--data-dir link", "", false),
+            ("etcd", "--data-dir=@/restored", "", true),
+            ("etcd", "--data-dir=@/new", "", true),
+            ("etcd", "", "Environment=ETCD_DATA_DIR=@/restored", true),
+            ("etcd", "--config-file=etcd.yml --data-dir=own", "", true),
+            ("sh", "-c etcd --data-dir=@/restored", "", true),
+            ("podman", "run etcd --data-dir=/etcd-data", "", false),
+            ("etcd", "--data-dir=/etcd-data", "BindPaths=@/own:/etcd-data:rbind", false),
+        ] {
+            let shown = format!(
+                "ExecStart={{ path=/bin/{program} ; argv[]=/bin/{program} {argv} ; ignore_errors=no }}\n\
+                 WorkingDirectory=@\n{more}\n"
+            );
+            let next = NextStart::of(Shown::read(&shown.replace('@', at)), "");
+            assert_eq!(next.repointed(&own).is_some(), expect, "{program} {argv} {more}");
+        }
+    }
 
     #[track_caller]
     fn check(argv: &str, environment: &str, file: &str, expect: bool) {

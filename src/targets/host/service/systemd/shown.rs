@@ -31,7 +31,7 @@ const ASKED: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,Contro
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
     WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf,\
-    RefuseManualStart,RefuseManualStop";
+    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths";
 
 /// What lists units or their files. systemd puts those with a backslash in quotes, as the names of instances
 /// often have one.
@@ -140,6 +140,19 @@ impl Shown {
         }
         let (result, status) = (self.get("Result"), self.get("ExecMainStatus"));
         format!(". systemd says {result}, with {status}: `journalctl -u {id}` says more")
+    }
+
+    /// What is to be said where its program last ended with an error of its own: not by a signal, nor with its host.
+    pub(super) fn failed(&self) -> Option<String> {
+        let (id, status) = (self.id(), self.get("ExecMainStatus"));
+        // a shell or a container's runtime hands a signal on as 128 and its number
+        let is_own = status.parse().is_ok_and(|status: u8| !(128..=192).contains(&status));
+        (self.get("Result") == "exit-code" && is_own).then(|| {
+            format!(
+                "{id} last ended with status {status}. If `journalctl -u {id}` shows that its settings are wrong, put \
+                 them right; then, or if its data was the cause: `systemctl stop {id}; systemctl reset-failed {id}`"
+            )
+        })
     }
 
     /// What systemd stops with it in any case, in words that may follow a sentence; empty where there is none.
