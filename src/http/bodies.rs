@@ -32,7 +32,7 @@ struct Room {
 
 /// A body in memory, for as long as this is kept.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct Buffered {
     bodies: Bodies,
     set_aside: u64,
     /// Its bytes.
@@ -56,7 +56,7 @@ impl Bodies {
         body: Body,
         most: u64,
         size: &mut u64,
-    ) -> Result<Held, Refusal> {
+    ) -> Result<Buffered, Refusal> {
         let announced = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok());
         let announced: Option<u64> = announced.and_then(|value| value.parse().ok());
         *size = announced.unwrap_or_default();
@@ -82,8 +82,8 @@ impl Bodies {
         if came.max(announced) > most { Err(too_large(most)) } else { Ok(held) }
     }
 
-    fn nothing(&self) -> Held {
-        Held { bodies: self.clone(), set_aside: 0, bytes: Vec::new() }
+    fn nothing(&self) -> Buffered {
+        Buffered { bodies: self.clone(), set_aside: 0, bytes: Vec::new() }
     }
 
     fn set_aside(&self, more: u64) -> Result<(), Refusal> {
@@ -98,7 +98,7 @@ impl Bodies {
     }
 }
 
-impl Held {
+impl Buffered {
     /// Lets the bytes go: what was read from them is about as large, and counts on.
     pub(super) fn read_out(&mut self) {
         self.bytes = Vec::new();
@@ -118,7 +118,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for Buffered {
     fn drop(&mut self) {
         self.bodies.0.taken.fetch_sub(self.set_aside, Ordering::AcqRel);
     }
@@ -135,7 +135,7 @@ fn too_large(most: u64) -> Refusal {
 mod tests {
     use super::*;
 
-    async fn read(bodies: &Bodies, size: usize, most: u64) -> Result<Held, Refusal> {
+    async fn read(bodies: &Bodies, size: usize, most: u64) -> Result<Buffered, Refusal> {
         let body = Body::from(vec![b'x'; size]);
         bodies.read(&HeaderMap::new(), body, most, &mut 0).await
     }

@@ -19,13 +19,12 @@ use super::{
 };
 use crate::{
     domain::{
-        alert::Key,
         base::id::{ClusterName, IncidentId, LossId, RunId},
         cell::Cell,
         etcd::loss::LossRecord,
         incident::Incident,
         rules::vocabulary::QUORUM_VERDICTS,
-        run::{event::Outcome, state::Run},
+        run::state::Run,
     },
     engine::{
         alerts::table::{Belongs, Filter},
@@ -158,10 +157,7 @@ pub(super) async fn alerts(
     asked: Asked,
 ) -> Listed<AlertView> {
     let paging = Paging::read(asked)?;
-    let after = paging.after(|after| {
-        let (print, id) = after.split_once('-')?;
-        Some(Key { print: u64::from_str_radix(print, 16).ok()?, id: id.parse().ok()? })
-    })?;
+    let after = paging.after(|after| after.parse().ok())?;
     let firing = match paging.state.as_deref() {
         None => None,
         Some("firing" | "silenced") => Some(true),
@@ -173,10 +169,15 @@ pub(super) async fn alerts(
         name => Belongs::To(name.into()),
     });
     let state = api.handle.state();
-    let filter = Filter { owner, firing, silenced: paging.state.as_deref() == Some("silenced") };
+    let filter = Filter {
+        owner,
+        firing,
+        silenced: paging.state.as_deref() == Some("silenced"),
+        prints: None,
+    };
     let found = state.alerts.page(after, paging.limit(), &filter).await;
-    let items = found.alerts.iter().map(|(_, alert)| AlertView::new(state, alert)).collect();
-    let next = found.next.map(|Key { print, id }| format!("{print:016x}-{id}"));
+    let items = found.alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
+    let next = found.next.map(|id| id.to_string());
     Ok(Json(Page { items, next }))
 }
 
@@ -186,20 +187,24 @@ pub(super) async fn alert(
     Path(print): Path<String>,
 ) -> Result<Json<AlertView>, Refusal> {
     let missing = || Refusal::NotFound(format!("there is no alert {print}"));
-    // alerts are in the order of their fingerprints, so a beginning is a range
     let [least, most] = [format!("{print:0<16}"), format!("{print:f<16}")]
         .map(|it| u64::from_str_radix(&it, 16).ok());
     let (least, most) = least.zip(most).ok_or_else(missing)?;
-    let (state, from) = (api.handle.state(), Key { print: least, id: i64::MIN });
-    let found = state.alerts.page(Some(from), 5, &Filter::default()).await.alerts;
-    let mut found: Vec<_> = found.into_iter().filter(|(key, _)| key.print <= most).collect();
-    found.dedup_by_key(|(key, _)| key.print);
+    let state = api.handle.state();
+    let mut found = if least == most {
+        state.alerts.by_fingerprint(least)
+    } else {
+        let begins_so = Filter { prints: Some(least..=most), ..Filter::default() };
+        state.alerts.page(None, 5, &begins_so).await.alerts
+    };
+    found.sort_by_key(|alert| alert.fingerprint());
+    found.dedup_by_key(|alert| alert.fingerprint());
     match &found[..] {
         [] => Err(missing()),
-        [(_, alert)] => Ok(Json(AlertView::new(state, alert))),
+        [alert] => Ok(Json(AlertView::new(state, alert))),
         several => {
             let all: Vec<_> =
-                several.iter().map(|(key, _)| format!("{:016x}", key.print)).collect();
+                several.iter().map(|alert| format!("{:016x}", alert.fingerprint())).collect();
             Err(Refusal::Usage(format!("several ids begin with {print}: {}", all.join(", "))))
         }
     }
@@ -254,11 +259,7 @@ pub(super) async fn runs(
     let after = paging.after(RunId::parse)?;
     let page = move |state: &Engine| {
         let take = |_: &Cell, one: &Run| {
-            let ended = one.finished.as_ref().map_or(one.state(), |(outcome, ..)| match outcome {
-                Outcome::Parked => "given up",
-                other => other.label(),
-            });
-            let wanted = paging.wants(one.plan.cluster.as_str(), &[one.state(), ended])
+            let wanted = paging.wants(one.plan.cluster.as_str(), &[one.state(), one.word()])
                 && paging.begins(&one.id);
             wanted.then(|| (one.id, RunView::line(one)))
         };

@@ -7,14 +7,20 @@
 //! Cost and memory: a lookup is logarithmic, counts are kept as things change, nothing walks all
 //! alerts for one. An alert of seven labels takes about 350 bytes.
 
-use std::{collections::BTreeMap, ops::Bound, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     delivery::Delivery,
     incoming::{Arrival, Incoming},
     known::Alert,
     labels::{Labels, fingerprint},
-    places::{Key, OwnerId},
+    owner::OwnerId,
+    prints::Prints,
     room::{Bounds, Counts, Full, Share},
 };
 use crate::domain::base::time::Time;
@@ -22,10 +28,10 @@ use crate::domain::base::time::Time;
 /// All alerts that are known.
 #[derive(Clone, Debug, Default)]
 pub struct Alerts {
-    by_key: BTreeMap<Key, Arc<Alert>>,
-    prints: BTreeMap<i64, u64>,
-    /// Numbers and fingerprints. By number a new one goes to the end, which is in the processor's cache.
-    owned: BTreeMap<OwnerId, BTreeMap<i64, u64>>,
+    /// By number: those of one delivery mostly lie together, and a new one goes to the end.
+    rows: BTreeMap<i64, Arc<Alert>>,
+    prints: Prints,
+    owned: BTreeMap<OwnerId, BTreeSet<i64>>,
     /// With an owner, and without.
     shares: [Share; 2],
     bounds: Bounds,
@@ -46,20 +52,20 @@ pub struct Fold {
 impl Alerts {
     /// Takes what was read back ([`Alert::from_row`], [`Alert::filed`]), all of it, whatever the
     /// bounds: it is kept already.
-    pub fn load(filed: impl IntoIterator<Item = (Key, Arc<Alert>)>, bounds: Bounds) -> Self {
-        let filed: Vec<_> = filed.into_iter().collect();
-        let mut alerts = Self { bounds, ..Self::default() };
-        let mut by_owner: BTreeMap<OwnerId, Vec<(i64, u64)>> = BTreeMap::new();
-        for (key, alert) in &filed {
-            by_owner.entry(alert.owner).or_default().push((key.id, key.print));
+    pub fn load(filed: impl IntoIterator<Item = Arc<Alert>>, bounds: Bounds) -> Self {
+        // collected at once: that fills the nodes, which inserting one by one does not
+        let rows = filed.into_iter().map(|alert| (alert.id, alert)).collect();
+        let mut alerts = Self { rows, bounds, ..Self::default() };
+        let mut by_owner: BTreeMap<OwnerId, Vec<i64>> = BTreeMap::new();
+        alerts.prints.reserve(alerts.rows.len());
+        for alert in alerts.rows.values() {
+            by_owner.entry(alert.owner).or_default().push(alert.id);
+            alerts.prints.insert(alert.print, alert.id);
             alerts.shares[alert.owner.share()].add(alert);
         }
-        // collected at once: that fills the nodes, which inserting one by one does not
-        let maps = by_owner.into_iter().map(|(owner, keys)| (owner, keys.into_iter().collect()));
-        alerts.owned = maps.collect();
-        alerts.prints = filed.iter().map(|(key, _)| (key.id, key.print)).collect();
-        alerts.last_id = alerts.prints.last_key_value().map_or(0, |(id, _)| *id);
-        alerts.by_key = filed.into_iter().collect();
+        let sets = by_owner.into_iter().map(|(owner, ids)| (owner, ids.into_iter().collect()));
+        alerts.owned = sets.collect();
+        alerts.last_id = alerts.rows.last_key_value().map_or(0, |(id, _)| *id);
         alerts
     }
 
@@ -118,10 +124,9 @@ impl Alerts {
         let owner = owner(&incoming.labels);
         self.make_room(&incoming.labels, owner, delivery)?;
         self.last_id += 1;
-        let key = Key { print, id: self.last_id };
-        let alert = Arc::new(Alert::begin(key, incoming, owner, delivery.at));
-        self.put(key, Some(&alert));
-        Ok(Fold { seen: Arrival::New(key.id), alert, before: None })
+        let alert = Arc::new(Alert::begin(self.last_id, print, incoming, owner, delivery.at));
+        self.put(alert.id, Some(&alert));
+        Ok(Fold { seen: Arrival::New(alert.id), alert, before: None })
     }
 
     fn change(
@@ -130,16 +135,19 @@ impl Alerts {
         labels: &Labels,
         fold: impl FnOnce(&mut Alert) -> Arrival,
     ) -> Option<Fold> {
-        // open at its end: that is one search of the tree, not two
-        let from = self.by_key.range_mut(*Key::all_of(print).start()..);
-        let (key, place) = from
-            .take_while(|(key, _)| key.print == print)
-            .find(|(_, alert)| alert.labels == *labels)?;
+        let mut ids = self.prints.rows(print);
+        let place = loop {
+            let place = self.rows.get_mut(&ids.next()?)?;
+            if place.labels == *labels {
+                break place;
+            }
+        };
+        drop(ids);
         let mut after = Alert::clone(place);
         let seen = fold(&mut after);
         let before = std::mem::replace(place, Arc::new(after));
-        let (key, alert) = (*key, Arc::clone(place));
-        self.follow(key, Some(&before), Some(&alert));
+        let alert = Arc::clone(place);
+        self.follow(alert.id, Some(&before), Some(&alert));
         Some(Fold { seen, alert, before: Some(before) })
     }
 
@@ -169,25 +177,20 @@ impl Alerts {
 
     /// Takes an alert away.
     pub fn forget(&mut self, id: i64) -> Option<Arc<Alert>> {
-        let key = self.key(id)?;
-        self.put(key, None)
+        self.put(id, None)
     }
 
     /// Puts an alert back as it was before a fold; `None` takes it away.
     pub fn restore(&mut self, id: i64, before: Option<&Arc<Alert>>) {
-        let print = before.map(|alert| alert.fingerprint());
-        let print = print.or_else(|| self.prints.get(&id).copied());
-        if let Some(print) = print {
-            self.put(Key { print, id }, before);
-        }
+        self.put(id, before);
     }
 
     /// Gives an alert another owner; the one it had, where that is a change.
     pub fn assign(&mut self, id: i64, owner: OwnerId) -> Option<OwnerId> {
         let before = self.get(id).filter(|alert| alert.owner != owner)?;
-        let (had, key) = (before.owner, self.key(id)?);
+        let had = before.owner;
         let after = Alert { owner, ..Alert::clone(before) };
-        self.put(key, Some(&Arc::new(after)));
+        self.put(id, Some(&Arc::new(after)));
         Some(had)
     }
 
@@ -195,34 +198,34 @@ impl Alerts {
     /// and where to go on.
     pub fn expired(
         &self,
-        after: Option<Key>,
+        after: Option<i64>,
         most: usize,
         now: Time,
         keep: Duration,
-    ) -> (Vec<i64>, Option<Key>) {
+    ) -> (Vec<i64>, Option<i64>) {
         let is_old = |alert: &Alert| {
             let last = if alert.firing { alert.seen_at } else { alert.changed_at };
             now.since(last) > keep
         };
         let (mut old, mut last, mut count) = (Vec::new(), None, 0);
-        for (key, alert) in self.after(after).take(most) {
-            old.extend(is_old(alert).then_some(key.id));
-            (last, count) = (Some(key), count + 1);
+        for alert in self.after(after).take(most) {
+            old.extend(is_old(alert).then_some(alert.id));
+            (last, count) = (Some(alert.id), count + 1);
         }
         (old, last.filter(|_| count == most))
     }
 
     /// Puts a version in place; everything kept beside it follows.
-    fn put(&mut self, key: Key, after: Option<&Arc<Alert>>) -> Option<Arc<Alert>> {
+    fn put(&mut self, id: i64, after: Option<&Arc<Alert>>) -> Option<Arc<Alert>> {
         let before = match after {
-            Some(alert) => self.by_key.insert(key, Arc::clone(alert)),
-            None => self.by_key.remove(&key),
+            Some(alert) => self.rows.insert(id, Arc::clone(alert)),
+            None => self.rows.remove(&id),
         };
-        self.follow(key, before.as_deref(), after.map(|alert| &**alert));
+        self.follow(id, before.as_deref(), after.map(|alert| &**alert));
         before
     }
 
-    fn follow(&mut self, key: Key, before: Option<&Alert>, after: Option<&Alert>) {
+    fn follow(&mut self, id: i64, before: Option<&Alert>, after: Option<&Alert>) {
         let place = |alert: &Alert| (alert.owner, (!alert.firing).then_some(alert.changed_at));
         if before.map(place) == after.map(place) {
             return;
@@ -238,29 +241,26 @@ impl Alerts {
             return;
         }
         if let Some(owner) = had
-            && let Some(keys) = self.owned.get_mut(&owner)
+            && let Some(ids) = self.owned.get_mut(&owner)
         {
-            keys.remove(&key.id);
-            if keys.is_empty() {
+            ids.remove(&id);
+            if ids.is_empty() {
                 self.owned.remove(&owner);
             }
         }
-        match has {
-            Some(owner) => {
-                self.owned.entry(owner).or_default().insert(key.id, key.print);
-                self.prints.insert(key.id, key.print);
-            }
-            None => drop(self.prints.remove(&key.id)),
+        if let Some(owner) = has {
+            self.owned.entry(owner).or_default().insert(id);
         }
-    }
-
-    fn key(&self, id: i64) -> Option<Key> {
-        Some(Key { print: *self.prints.get(&id)?, id })
+        match (before, after) {
+            (None, Some(new)) => self.prints.insert(new.print, id),
+            (Some(gone), None) => self.prints.remove(gone.print, id),
+            (Some(_), Some(_)) | (None, None) => {}
+        }
     }
 
     /// The alert of this row.
     pub fn get(&self, id: i64) -> Option<&Arc<Alert>> {
-        self.by_key.get(&self.key(id)?)
+        self.rows.get(&id)
     }
 
     /// The alert with these labels.
@@ -270,30 +270,27 @@ impl Alerts {
 
     /// The alerts with this fingerprint: one, save for label sets that share it.
     pub fn by_fingerprint(&self, print: u64) -> impl Iterator<Item = &Arc<Alert>> {
-        self.by_key.range(Key::all_of(print)).map(|(_, alert)| alert)
+        self.prints.rows(print).filter_map(|id| self.rows.get(&id))
     }
 
-    /// All alerts, in no order that means anything, but the same each time.
+    /// All alerts, by number.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Alert>> {
-        self.by_key.values()
+        self.rows.values()
     }
 
     /// All alerts behind this one, in the same order.
-    pub fn after(&self, after: Option<Key>) -> impl Iterator<Item = (Key, &Arc<Alert>)> {
-        self.by_key.range(Key::behind(after)).map(|(key, alert)| (*key, alert))
+    pub fn after(&self, after: Option<i64>) -> impl Iterator<Item = &Arc<Alert>> {
+        self.rows.range(behind(after)).map(|(_, alert)| alert)
     }
 
     /// The alerts of one owner behind this one, by number.
     pub fn owned_by(
         &self,
         owner: OwnerId,
-        after: Option<Key>,
-    ) -> impl Iterator<Item = (Key, &Arc<Alert>)> {
-        let behind =
-            (after.map_or(Bound::Unbounded, |key| Bound::Excluded(key.id)), Bound::Unbounded);
-        let keys = self.owned.get(&owner).into_iter().flat_map(move |keys| keys.range(behind));
-        let keys = keys.map(|(id, print)| Key { print: *print, id: *id });
-        keys.filter_map(|key| Some((key, self.by_key.get(&key)?)))
+        after: Option<i64>,
+    ) -> impl Iterator<Item = &Arc<Alert>> {
+        let ids = self.owned.get(&owner).into_iter().flat_map(move |ids| ids.range(behind(after)));
+        ids.filter_map(|id| self.rows.get(id))
     }
 
     /// Who owns any alert.
@@ -316,13 +313,17 @@ impl Alerts {
 
     /// How many are known, firing or not.
     pub fn len(&self) -> usize {
-        self.by_key.len()
+        self.rows.len()
     }
 
     /// Whether none is known.
     pub fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+        self.rows.is_empty()
     }
+}
+
+fn behind(after: Option<i64>) -> (Bound<i64>, Bound<i64>) {
+    (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }
 
 #[cfg(test)]

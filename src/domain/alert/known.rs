@@ -31,7 +31,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::{
     incoming::{Arrival, Incoming},
     labels::Labels,
-    places::{Key, OwnerId},
+    owner::OwnerId,
 };
 use crate::domain::base::time::Time;
 
@@ -77,7 +77,8 @@ pub struct Alert {
 impl Alert {
     /// What is known of an alert that was never seen before.
     pub(super) fn begin(
-        Key { print, id }: Key,
+        id: i64,
+        print: u64,
         incoming: Incoming,
         owner: OwnerId,
         now: Time,
@@ -111,10 +112,9 @@ impl Alert {
         self.owner
     }
 
-    /// Files it under the cluster that owns it, with its place among all.
-    pub fn filed(self, owner: OwnerId) -> (Key, Arc<Self>) {
-        let key = Key { print: self.fingerprint(), id: self.id };
-        (key, Arc::new(Self { owner, ..self }))
+    /// Files it under the cluster that owns it.
+    pub fn filed(self, owner: OwnerId) -> Arc<Self> {
+        Arc::new(Self { owner, ..self })
     }
 
     /// Whether it must not open an incident, however much it fires.

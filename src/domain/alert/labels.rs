@@ -95,6 +95,10 @@ impl<N> Default for Builder<N> {
 impl<N: AsRef<str>> Builder<N> {
     /// One more label.
     pub fn push(&mut self, name: N, value: &str) {
+        // serde_json reads an object that begins with such a key as something else: no record could hold it
+        if name.as_ref().starts_with("$serde_json::") {
+            return;
+        }
         // names mostly differ in their first byte, which is less than a call of `memcmp` costs
         let is_next = |last: &N| last.as_ref().bytes().lt(name.as_ref().bytes());
         self.is_tidy &= !value.is_empty() && self.last.as_ref().is_none_or(is_next);

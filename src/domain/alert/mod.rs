@@ -9,9 +9,10 @@ mod delivery;
 mod incoming;
 mod known;
 pub mod labels;
+mod owner;
 mod packed;
 mod pattern;
-mod places;
+mod prints;
 mod room;
 mod row;
 #[cfg(test)]
@@ -22,7 +23,7 @@ pub use self::{
     delivery::Delivery,
     incoming::{Arrival, Incoming},
     known::Alert,
-    places::{Key, OwnerId},
+    owner::OwnerId,
     room::{ALERT_BYTES, Bounds, Counts, Full},
     row::RowError,
 };

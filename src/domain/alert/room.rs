@@ -31,7 +31,7 @@ impl Bounds {
         Self { alerts: self.alerts / 4 * 3, bytes: self.bytes / 4 * 3 }
     }
 
-    pub(super) fn have_room(self, held: Held, labels: &Labels) -> bool {
+    pub(super) fn have_room(self, held: Usage, labels: &Labels) -> bool {
         held.count < self.alerts && held.bytes.saturating_add(bytes(labels)) <= self.bytes
     }
 }
@@ -62,12 +62,12 @@ pub struct Counts {
 
 /// What is held.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Held {
+pub(super) struct Usage {
     pub(super) count: usize,
     pub(super) bytes: usize,
 }
 
-impl Add for Held {
+impl Add for Usage {
     type Output = Self;
 
     fn add(self, other: Self) -> Self {
@@ -78,7 +78,7 @@ impl Add for Held {
 /// The alerts that have an owner, or those that have none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Share {
-    pub(super) held: Held,
+    pub(super) held: Usage,
     /// Those that are resolved, by when they were.
     resolved: BTreeSet<(Time, i64)>,
 }

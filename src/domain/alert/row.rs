@@ -7,7 +7,7 @@
 //! | 3 × 8 | start, end and last change: milliseconds since the epoch, least byte first |
 //! | the rest | the labels, [`packed`](super::packed) |
 //!
-//! The first format is JSON, which `quorate store export` shows of all. This one has less than half
+//! The first format was JSON; `quorate store export` shows every row that way. This one has less than half
 //! the bytes, and keeps its length when an alert ends, so that a database writes it in place.
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     known::Alert,
     labels::{Labels, fingerprint},
-    places::OwnerId,
+    owner::OwnerId,
 };
 use crate::domain::base::time::Time;
 
@@ -65,8 +65,7 @@ impl Row {
             Some(Time(i64::from_le_bytes(*bytes)))
         };
         let (starts_at, end, changed_at) = (time()?, time()?, time()?);
-        // senders may name any millisecond of the last second that there is
-        let is_time = |time: &Time| (Time::MIN.0..Time::MAX.0 + 1000).contains(&time.0);
+        let is_time = |time: &Time| (Time::MIN..=Time::MAX).contains(time);
         [starts_at, end, changed_at].iter().all(is_time).then_some(())?;
         let labels = Labels::unpack(str::from_utf8(rest).ok()?)?;
         let ends_at = has_ended.then_some(end);

@@ -47,7 +47,7 @@ fn settle<const N: usize>(alerts: &mut Alerts, listed: [Incoming; N], now: i64) 
         folds.push(alerts.list(&mut delivery, incoming, |_| OURS, asked).unwrap());
     }
     let present: Vec<i64> = folds.iter().map(|fold| fold.alert.id).collect();
-    let missing: Vec<i64> = alerts.owned_by(OURS, None).map(|(key, _)| key.id).collect();
+    let missing: Vec<i64> = alerts.owned_by(OURS, None).map(|alert| alert.id).collect();
     for id in missing.into_iter().filter(|id| !present.contains(id)) {
         folds.extend(alerts.vanish(id, asked, now));
     }
@@ -310,8 +310,8 @@ fn an_alert_of_seven_labels_takes_at_most_400_bytes() {
     assert_eq!(labels.len(), 7);
     // Its own shared block: two counters, and what the allocator adds.
     let block = size_of::<Alert>() + 16 + 8;
-    // Its entries in the maps by key, by number and by owner; nodes of a B-tree are half full at worst.
-    let entries = size_of::<(Key, Arc<Alert>)>() + size_of::<(i64, u64)>() + size_of::<Key>();
+    // Its entries in the maps by number, by fingerprint and by owner; nodes of a B-tree are half full at worst.
+    let entries = size_of::<(i64, Arc<Alert>)>() + size_of::<(i64, u64)>() + size_of::<i64>();
     let bytes = labels.bytes() + block + entries * 2;
     assert!(
         bytes <= 400,

@@ -56,11 +56,9 @@ impl FromStr for Time {
 
     /// RFC 3339, with any offset and any number of decimals (cut to milliseconds).
     fn from_str(text: &str) -> Result<Self, TimeError> {
-        if let Some(time) = text::read(text.as_bytes()) {
-            return Ok(time);
-        }
-        let at = text.parse::<jiff::Timestamp>().map(|at| Self(at.as_millisecond()));
-        at.ok().filter(|at| *at >= Self::MIN).ok_or_else(|| TimeError(text.into()))
+        let unusual = || text.parse::<jiff::Timestamp>().ok().map(|at| Self(at.as_millisecond()));
+        let at = text::read(text.as_bytes()).or_else(unusual);
+        at.filter(|at| (Self::MIN..=Self::MAX).contains(at)).ok_or_else(|| TimeError(text.into()))
     }
 }
 

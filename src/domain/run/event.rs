@@ -55,6 +55,11 @@ impl Outcome {
             Self::Parked => "parked",
         }
     }
+
+    /// What people are told for a label: a run that has ended `parked` waits for nobody any more.
+    pub fn word(label: &str) -> &str {
+        if label == Self::Parked.label() { "given up" } else { label }
+    }
 }
 
 /// Which list an entry stands in.

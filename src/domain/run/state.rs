@@ -423,6 +423,11 @@ impl Run {
             (None, None, None) => "running",
         }
     }
+
+    /// For people: how it ended, or else its state.
+    pub fn word(&self) -> &'static str {
+        self.finished.as_ref().map_or(self.state(), |(outcome, ..)| Outcome::word(outcome.label()))
+    }
 }
 
 impl StepRun {

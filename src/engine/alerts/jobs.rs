@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     domain::{
-        alert::{Incoming, Key, OwnerId},
+        alert::{Incoming, OwnerId},
         base::{id::ClusterName, time::Time},
     },
     store::AlertRow,
@@ -43,7 +43,7 @@ pub(super) struct Jobs {
 /// How far a walk through alerts has come.
 #[derive(Clone, Copy, Debug, Default)]
 struct Walk {
-    after: Option<Key>,
+    after: Option<i64>,
 }
 
 /// A list that is being settled.
@@ -112,19 +112,19 @@ impl Jobs {
 
     fn refile(&mut self, table: &AlertTable, walk: Walk, now: Time) -> Piece {
         let (roll, piece) = (table.roll(), table.piece(None, walk.after));
-        let numbered = piece.iter().map(|(key, alert)| (key, alert, roll.number(&alert.labels)));
-        let moved: Vec<_> = numbered.filter(|(_, alert, owner)| alert.owner() != *owner).collect();
+        let numbered = piece.iter().map(|alert| (alert, roll.number(&alert.labels)));
+        let moved: Vec<_> = numbered.filter(|(alert, owner)| alert.owner() != *owner).collect();
         let mut gathered = Gathered::default();
         let mut alerts = table.write();
-        for (key, alert, owner) in moved {
-            alerts.assign(key.id, owner);
+        for (alert, owner) in moved {
+            alerts.assign(alert.id, owner);
             if let Some(cluster) = roll.name(alert.owner()) {
-                gathered.forgotten(cluster, key.id);
+                gathered.forgotten(cluster, alert.id);
             }
         }
         drop(alerts);
         match piece.last() {
-            Some((last, _)) => self.refile = Some(Walk { after: Some(*last) }),
+            Some(last) => self.refile = Some(Walk { after: Some(last.id) }),
             None => self.hand_out_all(table),
         }
         let hand = gathered.into_handed(now).collect();
@@ -149,11 +149,11 @@ impl Jobs {
             self.listing = Some(listing);
         } else {
             let piece = table.piece(Some(listing.owner), listing.missing.after);
-            let ids = piece.iter().map(|(key, _)| key.id);
+            let ids = piece.iter().map(|alert| alert.id);
             let missing: Vec<i64> = ids.filter(|id| !listing.present.contains(id)).collect();
             merge.vanish(&missing, listing.asked);
-            if let Some((last, _)) = piece.last() {
-                listing.missing.after = Some(*last);
+            if let Some(last) = piece.last() {
+                listing.missing.after = Some(last.id);
                 self.listing = Some(listing);
             }
         }
@@ -172,9 +172,9 @@ impl Jobs {
         let mut alerts = Vec::new();
         for _ in 0..PIECES {
             let piece = table.piece(Some(owner), walk.after);
-            let Some((last, _)) = piece.last() else { break };
-            walk.after = Some(*last);
-            alerts.extend(piece.into_iter().map(|(_, alert)| alert));
+            let Some(last) = piece.last() else { break };
+            walk.after = Some(last.id);
+            alerts.extend(piece);
         }
         if alerts.is_empty() {
             return None;

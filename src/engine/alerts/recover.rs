@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _};
 use super::{limits::Limits, roll::Roll, table::AlertTable};
 use crate::{
     domain::{
-        alert::{Alert, Alerts, Key},
+        alert::{Alert, Alerts},
         base::time::Time,
         incident::owners::Owners,
     },
@@ -37,12 +37,12 @@ pub(super) async fn table(
             Ok(decoded.await.expect("decoding rows does not panic"))
         }
     };
-    let filed: Vec<_> = rows.map(decode).buffer_unordered(DECODED_AT_ONCE).try_concat().await?;
+    let filed: Vec<_> = rows.map(decode).buffered(DECODED_AT_ONCE).try_concat().await?;
     Ok(AlertTable::new(Alerts::load(filed, limits.bounds()), roll))
 }
 
 /// One that cannot be read is named and left out: its sender repeats it.
-fn decode(rows: Vec<AlertRow>, roll: &Roll, now: Time) -> Vec<(Key, Arc<Alert>)> {
+fn decode(rows: Vec<AlertRow>, roll: &Roll, now: Time) -> Vec<Arc<Alert>> {
     let decoded = rows.into_iter().filter_map(|row| {
         let alert = Alert::from_row(row.id, &row.body?, now);
         let failed = |error| tracing::warn!(row.id, error = %chain(&error), "alert left out");

@@ -30,11 +30,11 @@ impl AlertTable {
         let mut after = None;
         loop {
             let piece = self.piece(Some(owner), after);
-            if piece.iter().any(|(_, alert)| alert.delivered || alert.ends_at.is_some()) {
+            if piece.iter().any(|alert| alert.delivered || alert.ends_at.is_some()) {
                 return true;
             }
-            let Some((last, _)) = piece.last() else { return false };
-            after = Some(*last);
+            let Some(last) = piece.last() else { return false };
+            after = Some(last.id);
         }
     }
 }

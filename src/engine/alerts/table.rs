@@ -4,14 +4,17 @@
 //! at a million alerts looks at some, lets go, and goes on. A page is therefore no picture of one
 //! moment; an alert that stays is on exactly one page. What is shown may not be durable yet.
 
-use std::sync::{
-    Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
-    atomic::{AtomicI64, Ordering},
+use std::{
+    ops::RangeInclusive,
+    sync::{
+        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 
 use super::{limits::PIECE, roll::Roll};
 use crate::domain::{
-    alert::{Alert, Alerts, Counts, Key, OwnerId, labels::Labels},
+    alert::{Alert, Alerts, Counts, OwnerId, labels::Labels},
     base::{id::ClusterName, time::Time},
     incident::owners::{Owner, Owners},
 };
@@ -41,6 +44,8 @@ pub struct Filter {
     pub firing: Option<bool>,
     /// Only those that are suppressed.
     pub silenced: bool,
+    /// Only those with one of these fingerprints.
+    pub prints: Option<RangeInclusive<u64>>,
 }
 
 /// Whose alerts are wanted.
@@ -55,10 +60,10 @@ pub enum Belongs {
 /// Some alerts of a list.
 #[derive(Clone, Debug)]
 pub struct Page {
-    /// The alerts, in the order of all.
-    pub alerts: Vec<(Key, Arc<Alert>)>,
+    /// The alerts, by number.
+    pub alerts: Vec<Arc<Alert>>,
     /// What to go on behind; `None` at the end.
-    pub next: Option<Key>,
+    pub next: Option<i64>,
 }
 
 impl AlertTable {
@@ -69,7 +74,7 @@ impl AlertTable {
     }
 
     /// At most `limit` alerts behind `after`. Other tasks get their turn while it looks.
-    pub async fn page(&self, after: Option<Key>, limit: usize, filter: &Filter) -> Page {
+    pub async fn page(&self, after: Option<i64>, limit: usize, filter: &Filter) -> Page {
         let (mut alerts, mut at) = (Vec::new(), after);
         let owner = match &filter.owner {
             None => None,
@@ -82,32 +87,28 @@ impl AlertTable {
         let wants = |alert: &Alert| {
             filter.firing.is_none_or(|firing| alert.firing == firing)
                 && (alert.silenced || !filter.silenced)
+                && filter.prints.as_ref().is_none_or(|prints| prints.contains(&alert.fingerprint()))
         };
         // one more than wanted, to know whether there is a next page
         while alerts.len() <= limit {
             let piece = self.piece(owner, at);
-            let Some((last, _)) = piece.last() else { break };
-            at = Some(*last);
-            alerts.extend(piece.into_iter().filter(|(_, alert)| wants(alert)));
+            let Some(last) = piece.last() else { break };
+            at = Some(last.id);
+            alerts.extend(piece.into_iter().filter(|alert| wants(alert)));
             tokio::task::yield_now().await;
         }
         let more = alerts.len() > limit;
         alerts.truncate(limit);
-        let next = alerts.last().map(|(key, _)| *key).filter(|_| more);
+        let next = alerts.last().map(|alert| alert.id).filter(|_| more);
         Page { alerts, next }
     }
 
     /// Some alerts of an owner, or of all, behind this one.
-    pub(super) fn piece(
-        &self,
-        owner: Option<OwnerId>,
-        after: Option<Key>,
-    ) -> Vec<(Key, Arc<Alert>)> {
+    pub(super) fn piece(&self, owner: Option<OwnerId>, after: Option<i64>) -> Vec<Arc<Alert>> {
         let alerts = self.read();
-        let copy = |(key, alert): (Key, &Arc<Alert>)| (key, Arc::clone(alert));
         match owner {
-            None => alerts.after(after).take(PIECE).map(copy).collect(),
-            Some(owner) => alerts.owned_by(owner, after).take(PIECE).map(copy).collect(),
+            None => alerts.after(after).take(PIECE).cloned().collect(),
+            Some(owner) => alerts.owned_by(owner, after).take(PIECE).cloned().collect(),
         }
     }
 

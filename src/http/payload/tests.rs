@@ -151,3 +151,13 @@ proptest! {
         prop_assert_eq!(delivery.invalid.len(), 1);
     }
 }
+
+#[test]
+fn nothing_is_taken_that_a_record_could_not_hold() {
+    let labels = json!({"$serde_json::private::RawValue": "x", "alertname": "x"});
+    let mut alert = json!({"status": "firing", "startsAt": Time::MAX.to_string()});
+    alert["labels"] = labels;
+    assert_eq!(one(&alert).unwrap().labels.to_string(), r#"{alertname="x"}"#);
+    alert["startsAt"] = "9999-12-30T22:00:00.001Z".into();
+    assert_eq!(one(&alert).unwrap_err().0, "startsAt");
+}

@@ -87,7 +87,7 @@ impl Intake {
     /// The alerts about a cluster.
     pub(super) fn of(&self, cluster: usize) -> Vec<Arc<Alert>> {
         let owner = OwnerId(u32::try_from(cluster).unwrap_or(u32::MAX));
-        self.alerts.owned_by(owner, None).map(|(_, alert)| alert.clone()).collect()
+        self.alerts.owned_by(owner, None).cloned().collect()
     }
 
     /// Whether one that opens an incident fires.

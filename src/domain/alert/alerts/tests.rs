@@ -116,7 +116,7 @@ fn an_alert_that_changes_its_owner_is_counted_and_found_there() {
 
 /// All that can be seen of a table.
 fn picture(alerts: &Alerts) -> impl PartialEq + std::fmt::Debug + use<> {
-    let of = |owner| alerts.owned_by(owner, None).map(|(key, _)| key).collect::<Vec<_>>();
+    let of = |owner| alerts.owned_by(owner, None).map(|alert| alert.id).collect::<Vec<_>>();
     let all: Vec<_> = alerts.iter().map(|alert| Alert::clone(alert)).collect();
     (all, of(OURS), of(OwnerId::NONE), alerts.counts())
 }

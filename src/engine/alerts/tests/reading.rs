@@ -4,15 +4,15 @@ use super::{
     table::{Belongs, Filter},
     *,
 };
-use crate::domain::{alert::Key, incident::owners::Owner};
+use crate::domain::incident::owners::Owner;
 
 /// The names on all pages of so many.
 async fn pages(bed: &Bed, limit: usize, filter: &Filter) -> Vec<String> {
-    let (mut names, mut after): (Vec<String>, Option<Key>) = (Vec::new(), None);
+    let (mut names, mut after): (Vec<String>, Option<i64>) = (Vec::new(), None);
     loop {
         let page = bed.intake.table().page(after, limit, filter).await;
         assert!(page.alerts.len() <= limit);
-        let of = page.alerts.iter().map(|(_, alert)| alert.labels.get("alertname").to_owned());
+        let of = page.alerts.iter().map(|alert| alert.labels.get("alertname").to_owned());
         names.extend(of);
         after = page.next;
         if after.is_none() {

@@ -1,0 +1,65 @@
+//! The numbers of alerts, by their fingerprints.
+//!
+//! The one hash table of `domain`: it is never walked, so nothing depends on its order. Fingerprints are scattered, and
+//! among a million a tree took over a microsecond for each.
+
+use std::collections::BTreeSet;
+
+/// Which rows have which fingerprint.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Prints {
+    #[expect(clippy::disallowed_types, reason = "it is never walked")]
+    first: std::collections::HashMap<u64, i64>,
+    /// Those that came while another one had their place in `first`.
+    further: BTreeSet<(u64, i64)>,
+}
+
+impl Prints {
+    pub(super) fn reserve(&mut self, more: usize) {
+        self.first.reserve(more);
+    }
+
+    pub(super) fn insert(&mut self, print: u64, id: i64) {
+        if *self.first.entry(print).or_insert(id) != id {
+            self.further.insert((print, id));
+        }
+    }
+
+    pub(super) fn remove(&mut self, print: u64, id: i64) {
+        if !self.further.remove(&(print, id)) {
+            self.first.remove(&print);
+        }
+    }
+
+    pub(super) fn rows(&self, print: u64) -> impl Iterator<Item = i64> {
+        let further = self.further.range((print, i64::MIN)..=(print, i64::MAX));
+        self.first.get(&print).copied().into_iter().chain(further.map(|(_, id)| *id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn rows_that_share_a_fingerprint_come_and_go_apart(
+            turns in prop::collection::vec((0..2_u64, 0..4_i64), 0..40),
+        ) {
+            let (mut prints, mut held) = (Prints::default(), BTreeSet::new());
+            for (print, id) in turns {
+                if held.remove(&(print, id)) {
+                    prints.remove(print, id);
+                } else {
+                    held.insert((print, id));
+                    prints.insert(print, id);
+                }
+                let mut found: Vec<_> = (0..2).flat_map(|of| prints.rows(of).map(move |id| (of, id))).collect();
+                found.sort_unstable();
+                prop_assert!(found.iter().eq(&held));
+            }
+        }
+    }
+}
