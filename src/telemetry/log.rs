@@ -5,9 +5,12 @@
 //! names and messages come from outside, and a line break in one would forge a line of its own; what
 //! could is escaped here, for every event and both forms.
 
+mod outlet;
+
 use std::{
     fmt::{self, Debug},
     io::{self, IsTerminal, Write},
+    sync::Mutex,
 };
 
 use tracing::{Subscriber, field::Field};
@@ -21,6 +24,10 @@ use tracing_subscriber::{
     },
     util::SubscriberInitExt,
 };
+
+use self::outlet::Outlet;
+
+const GAP: &str = "lines are missing here: the log took none for too long";
 
 /// How a line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +59,13 @@ pub enum LogError {
 /// Sets up the process's logs; `filter` as in `RUST_LOG` (`info`, `quorate=debug,info`).
 pub fn init(format: Format, filter: &str) -> Result<(), LogError> {
     let ansi = io::stderr().is_terminal();
-    let lines = subscriber(format, filter, ansi, io::stderr)?;
+    let gap: fn(u64) -> String = match format {
+        Format::Text => |count| format!("WARN {GAP} lines={count}\n"),
+        Format::Json => {
+            |count| format!("{{\"level\":\"WARN\",\"message\":\"{GAP}\",\"lines\":{count}}}\n")
+        }
+    };
+    let lines = subscriber(format, filter, ansi, Mutex::new(Outlet::new(io::stderr(), gap)))?;
     lines.try_init().map_err(|_| LogError::Again)
 }
 

@@ -1,0 +1,84 @@
+//! A way out for log lines that nobody waits for longer than a moment.
+//!
+//! A pipe that is not read, or a file on a disk that hangs, would else stop every thread that logs. While the log takes
+//! its lines each is waited for, so that a kill loses none.
+
+use std::{
+    io::{self, Write},
+    sync::mpsc::{Receiver, Sender, channel},
+    thread,
+    time::Duration,
+};
+
+/// How long a line is waited for; those behind one that is late are not.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Lines that may wait: about a megabyte, and more than a repair logs.
+const WAITING_MAX: usize = 4096;
+
+/// Takes one whole line with each write.
+#[derive(Debug)]
+pub(super) struct Outlet {
+    lines: Sender<Vec<u8>>,
+    written: Receiver<()>,
+    waiting: usize,
+    dropped: u64,
+    /// The line that tells of so many that were dropped.
+    gap: fn(u64) -> String,
+}
+
+impl Outlet {
+    pub(super) fn new(mut to: impl Write + Send + 'static, gap: fn(u64) -> String) -> Self {
+        let ((lines, queue), (done, written)) = (channel::<Vec<u8>>(), channel());
+        thread::spawn(move || {
+            for line in queue {
+                to.write_all(&line).ok(); // there is nowhere to say so
+                done.send(()).ok();
+            }
+        });
+        Self { lines, written, waiting: 0, dropped: 0, gap }
+    }
+}
+
+impl Write for Outlet {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.waiting -= self.written.try_iter().count();
+        if self.waiting >= WAITING_MAX {
+            self.dropped += 1;
+            return Ok(line.len());
+        }
+        let gap = Some(std::mem::take(&mut self.dropped)).filter(|count| *count > 0).map(self.gap);
+        let lines = [gap.unwrap_or_default().as_bytes(), line].concat();
+        self.lines.send(lines).map_err(io::Error::other)?;
+        if self.waiting > 0 || self.written.recv_timeout(PATIENCE).is_err() {
+            self.waiting += 1;
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+
+    use super::*;
+
+    /// Rows: E9.
+    #[test]
+    fn a_log_that_nobody_reads_stops_nobody_and_says_what_it_lacks() {
+        let (from, to) = io::pipe().unwrap();
+        let mut log = Outlet::new(to, |count| format!("{count} dropped\n"));
+        log.write_all(("x".repeat(2 << 20) + "\n").as_bytes()).unwrap();
+        for _ in 0..WAITING_MAX + 2 {
+            log.write_all(b"more\n").unwrap();
+        }
+        let mut lines = BufReader::new(from).lines().map(Result::unwrap);
+        assert_eq!(lines.nth(WAITING_MAX - 1).unwrap(), "more");
+        log.write_all(b"last\n").unwrap();
+        drop(log);
+        assert_eq!(lines.collect::<Vec<_>>(), ["3 dropped", "last"]);
+    }
+}
