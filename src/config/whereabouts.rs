@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     ffi::OsString,
+    iter,
     path::{Path, PathBuf},
     sync::{
         Mutex, PoisonError,
@@ -26,11 +27,15 @@ const SILENT: Duration = Duration::from_mins(1);
 
 /// Where each of these lies.
 pub(crate) fn lie<'p>(paths: impl IntoIterator<Item = &'p Path>) -> Vec<PathBuf> {
-    static ASKER: Mutex<Asker> = Mutex::new(Asker::new(follow));
+    // one for each who reads files of clusters at the same time
+    static IDLE: Mutex<Vec<Asker>> = Mutex::new(Vec::new());
+    let idle = || IDLE.lock().unwrap_or_else(PoisonError::into_inner);
     let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let paths: Vec<PathBuf> = paths.into_iter().map(whole).collect();
-    let mut asker = ASKER.lock().unwrap_or_else(PoisonError::into_inner);
-    paths.chunks(TOGETHER).flat_map(|paths| asker.lie(paths)).collect()
+    let mut asker = idle().pop().unwrap_or_else(|| Asker::new(follow));
+    let places = paths.chunks(TOGETHER).flat_map(|paths| asker.lie(paths)).collect();
+    idle().push(asker);
+    places
 }
 
 /// Where it lies.
@@ -114,14 +119,16 @@ impl Asker {
 /// A thread that answers one question after the other, until nobody asks any more.
 fn worker(follow: Follow) -> Worker {
     let ((ask, asked), (tell, told)) = (channel::<Vec<PathBuf>>(), channel());
-    let (mut found, mut since) = (Found::new(), Instant::now());
-    let mut lie = move |paths: Vec<PathBuf>| {
-        if since.elapsed() > FRESH {
-            (found, since) = (Found::new(), Instant::now());
+    let answers = move || {
+        while let Ok(first) = asked.recv() {
+            let (mut found, since) = (Found::new(), Instant::now());
+            let more = || asked.recv_timeout(FRESH.checked_sub(since.elapsed())?).ok();
+            for paths in iter::once(first).chain(iter::from_fn(more)) {
+                // who has stopped waiting asks no more, either
+                tell.send(paths.iter().map(|path| follow(path, &mut found)).collect()).ok();
+            }
         }
-        paths.iter().map(|path| follow(path, &mut found)).collect()
     };
-    let answers = move || asked.iter().all(|paths| tell.send(lie(paths)).is_ok());
     // Where no thread can be had nobody answers, and the paths are compared.
     drop(thread::Builder::new().name("whereabouts".into()).spawn(answers));
     (ask, told)
