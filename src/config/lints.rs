@@ -17,7 +17,7 @@ use crate::{
 };
 
 mod alerts;
-mod doors;
+mod credentials;
 mod inventory;
 mod nodes;
 mod places;
@@ -59,11 +59,13 @@ pub(super) fn check(
             }
             _ => {
                 let folder = Path::new(file).parent().unwrap_or(Path::new(""));
-                doors::check(root, folder, &mut sink);
+                credentials::check(root, folder, &mut sink);
                 for entry in items(root.get("clusters")).iter().chain([root]) {
                     cluster(entry, &mut sink);
-                    entry.get("etcd").inspect(|etcd| doors::check_etcd(etcd, folder, &mut sink));
-                    doors::check_endpoints(entry, folder, &mut sink);
+                    entry
+                        .get("etcd")
+                        .inspect(|etcd| credentials::check_etcd(etcd, folder, &mut sink));
+                    credentials::check_endpoints(entry, folder, &mut sink);
                     inventory.inspect(|it| it.check_cluster(entry, &mut sink));
                 }
             }

@@ -62,7 +62,7 @@ impl Narrator {
     }
 
     /// What a step came to.
-    pub(super) fn tell(
+    pub(super) fn report(
         &self,
         before: &Cell,
         after: &Cell,

@@ -44,7 +44,7 @@ impl Performer {
         let target = target.clone();
         let work = async move {
             for notice in &notices {
-                target.tell(notice).await;
+                target.announce(notice).await;
             }
             Input::Wake
         };
@@ -170,7 +170,7 @@ fn of_run(run: &Run, record: &RunRecord) -> Option<((&'static str, bool), String
 fn node_of(cell: &Cell, run: &Run) -> Option<NodeName> {
     let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
     let subject = incident.and_then(|incident| node(&incident.subject.labels));
-    subject.or_else(|| run.plan.params.get("node")?.as_str().map(NodeName::from))
+    subject.or_else(|| run.plan.nodes.keys().next().cloned())
 }
 
 fn node(labels: &[(String, String)]) -> Option<NodeName> {

@@ -404,7 +404,7 @@ impl Engine {
         self.state.forget(&step.forgotten);
         self.state.publish(&cell);
         self.state.feed.records(name, &step.records, at, last_seq);
-        self.narrator.tell(&before, &cell, &step.records, &step.notes, at);
+        self.narrator.report(&before, &cell, &step.records, &step.notes, at);
         self.performer.notify(name, &target, notices::of(&cell, &step.records, at), &leash);
         self.performer.show(Some(&before), &cell, &target, &leash);
         if !dropped.is_empty() {

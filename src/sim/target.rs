@@ -223,7 +223,7 @@ impl Target for FakeTarget {
         })
     }
 
-    fn tell<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
+    fn announce<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
         Box::pin(async move { self.world().told.push(notice.clone()) })
     }
 

@@ -129,12 +129,12 @@ impl Target for HostsTarget {
         Box::pin(look_at(&self.cluster, hosts, now))
     }
 
-    fn tell<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
+    fn announce<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Some(kubernetes) = &self.kubernetes {
-                kubernetes.tell(&self.cluster, notice).await;
+                kubernetes.announce(&self.cluster, notice).await;
             } else if self.cluster.hosting.is_some() {
-                kubernetes::tell(&self.cluster, notice).await;
+                kubernetes::announce(&self.cluster, notice).await;
             }
         })
     }

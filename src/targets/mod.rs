@@ -171,7 +171,7 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// Tells people beside what it is about, where that can be: it may take long, and fails in silence.
-    fn tell<'a>(&'a self, _notice: &'a notice::Notice) -> BoxFuture<'a, ()> {
+    fn announce<'a>(&'a self, _notice: &'a notice::Notice) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 

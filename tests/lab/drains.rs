@@ -361,7 +361,7 @@ fn people_are_told_beside_the_node(kubernetes: &Kubernetes) {
         is_warning: false,
         at: Time(1_767_323_045_000),
     };
-    wait_for(futures::future::join_all((0..5).map(|_| ours.cluster.tell(&notice))));
+    wait_for(futures::future::join_all((0..5).map(|_| ours.cluster.announce(&notice))));
     let events = kubernetes.get("/apis/events.k8s.io/v1/namespaces/default/events");
     let events = events["items"].as_array().cloned().unwrap_or_default().into_iter();
     let told: Vec<Json> = events.filter(|event| event["reason"] == notice.reason).collect();
@@ -378,7 +378,7 @@ fn people_are_told_beside_the_cluster(kubernetes: &Kubernetes) {
         is_warning: true,
         at: Time(1_767_323_045_000),
     };
-    wait_for(Hands::on(kubernetes).cluster.tell(&notice));
+    wait_for(Hands::on(kubernetes).cluster.announce(&notice));
     let events = kubernetes.get("/apis/events.k8s.io/v1/namespaces/kube-system/events");
     let mut all = events["items"].as_array().into_iter().flatten();
     let told = all.find(|event| event["reason"] == notice.reason);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::grace::Held;
+use super::grace::Progress;
 use crate::domain::{
     base::{id::PlaybookName, time::Time},
     rules::expr::{Value, stored::exact_map},
@@ -24,7 +24,7 @@ pub struct Basis {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,
     /// For how long `confirm` held.
-    pub held: Held,
+    pub held: Progress,
     /// What the response of then said.
     pub answer: Answer,
 }

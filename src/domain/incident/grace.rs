@@ -23,7 +23,7 @@ pub struct Streak {
 
 /// How far a streak has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct Progress {
     /// From its first sample to its last.
     #[serde(with = "time::duration")]
     pub span: Duration,
@@ -34,7 +34,7 @@ pub struct Held {
     pub longest: Duration,
 }
 
-impl Held {
+impl Progress {
     /// Whether that is long enough, and often enough.
     pub fn is_enough(&self, rule: &Grace) -> bool {
         self.span >= rule.r#for && self.samples >= rule.samples
@@ -67,9 +67,9 @@ impl Streak {
     }
 
     /// How far it has come.
-    pub fn held(&self) -> Held {
+    pub fn held(&self) -> Progress {
         let span = self.last.zip(self.first).map(|(last, first)| last.since(first));
-        Held { span: span.unwrap_or_default(), samples: self.count, longest: self.longest }
+        Progress { span: span.unwrap_or_default(), samples: self.count, longest: self.longest }
     }
 
     /// When the running streak would have held for the window; `None` without a streak.

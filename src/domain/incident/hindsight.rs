@@ -7,7 +7,7 @@ use super::{
     basis::{Answer, Basis},
     decision::{Action, Facts, GraceFacts, Reason, decide},
     each::clear,
-    grace::Held,
+    grace::Progress,
     ledger::Ledger,
 };
 use crate::domain::{
@@ -58,7 +58,7 @@ impl Basis {
     /// Of these values, with what the response in force says of them.
     pub fn new(
         mut values: BTreeMap<String, Value>,
-        held: Held,
+        held: Progress,
         response: &Response,
         of: (&Incident, &Ledger),
         now: Time,

@@ -316,8 +316,8 @@ impl Target for GatedTarget {
         self.0.probe(call, before)
     }
 
-    fn tell<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
-        self.0.tell(notice)
+    fn announce<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
+        self.0.announce(notice)
     }
 
     fn renew(&self, run: RunId) -> BoxFuture<'_, ()> {

@@ -32,7 +32,7 @@ const NOTE_MAX: usize = 1024;
 const AGAIN: Duration = Duration::from_secs(5);
 
 /// Tells it, as soon as an API server takes it; at once where it is refused for good.
-pub(super) async fn tell(cluster: &Cluster, notice: &Notice) -> Result<(), Failure> {
+pub(super) async fn announce(cluster: &Cluster, notice: &Notice) -> Result<(), Failure> {
     loop {
         match try_to_tell(cluster, notice).await {
             // also a server that is up again may lack what it needs for a moment

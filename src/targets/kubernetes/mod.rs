@@ -79,8 +79,8 @@ pub(crate) async fn examine(cluster: &Cluster) -> Option<Finding> {
 }
 
 /// Writes an event beside what it is about.
-pub(crate) async fn tell(cluster: &Cluster, notice: &Notice) {
-    if let Err(failure) = events::tell(cluster, notice).await {
+pub(crate) async fn announce(cluster: &Cluster, notice: &Notice) {
+    if let Err(failure) = events::announce(cluster, notice).await {
         tracing::warn!(cluster = %cluster.name, reason = notice.reason, "no event was written: {failure}");
     }
 }
@@ -137,9 +137,9 @@ impl Kubernetes {
     }
 
     /// Writes an event beside what it is about. They go one by one, so that a storm of them holds nobody up.
-    pub(crate) async fn tell(&self, cluster: &Cluster, notice: &Notice) {
+    pub(crate) async fn announce(&self, cluster: &Cluster, notice: &Notice) {
         let _turn = self.telling.lock().await;
-        tell(cluster, notice).await;
+        announce(cluster, notice).await;
     }
 
     async fn leases(&self, ways: &Ways, now: Now<'_>) -> Reading<Vec<Lease>> {

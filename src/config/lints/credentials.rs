@@ -142,7 +142,7 @@ fn unfit(path: &Path, is_url: bool) -> Option<String> {
     match last_secret(&text) {
         "" => Some("it is empty".into()),
         url if is_url && !url.parse().is_ok_and(is_http) => {
-            Some("its last line is no http or https URL".into())
+            Some("its last line is not an http or https URL".into())
         }
         _ => None,
     }
