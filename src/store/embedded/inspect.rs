@@ -212,6 +212,9 @@ impl Inspection {
             let Err(error) = stopped else { break };
             from = from.max(0);
             hole.get_or_insert((from, error));
+            if self.conn.prepare_cached(sql).is_err() {
+                break; // there is no table: no other number would be read either
+            }
             (from, hops) = (from.saturating_add(1), hops + 1);
         }
         if let Some((first, error)) = hole {

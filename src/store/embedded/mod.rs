@@ -93,11 +93,11 @@ impl Embedded {
         let known = mark::read(&side).map_err(failed)?;
         // whoever used the database made the side record as well
         let is_used = fs::metadata(&path).is_ok_and(|file| file.len() > 0);
-        let lacks_mark = is_used && !side.exists();
+        let lacks_mark = is_used && known.is_none();
         let opened = schema::open(&path, version, pages_max, known)?;
         if lacks_mark {
             tracing::warn!(file = %side.display(), last.seq = opened.seq,
-                "this file is missing, so nobody can tell whether the journal has lost its last \
+                "this file is missing or damaged, so nobody can tell whether the journal has lost its last \
                  entries; it counts as whole from now on. Where nobody deleted it on purpose, \
                  compare the journal with a backup (`quorate store check`)");
         }
