@@ -1,9 +1,5 @@
-//! The program: one TLS provider for the whole process, then the command line.
+//! The program.
 
-use std::process::ExitCode;
-
-fn main() -> ExitCode {
-    let installed = rustls::crypto::ring::default_provider().install_default();
-    installed.expect("nothing ran before that could have installed another one");
+fn main() -> std::process::ExitCode {
     quorate::cli::main()
 }

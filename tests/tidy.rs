@@ -48,7 +48,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 const SHOWN: &[(&str, &str)] = &[("engine/tests", "http")];
 
 /// The roots of the library and the program, which are in no layer.
-const ROOTS: &[&str] = &["lib", "main"];
+const ROOTS: &[&str] = &["lib", "main", "main_agent"];
 
 const LINES_MAX: usize = 500;
 

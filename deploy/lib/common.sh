@@ -57,8 +57,14 @@ load_env() {
 
 host_target() { rustc -vV | sed -n 's/^host: //p'; }
 
-# build_release ARGUMENT…: as it is shipped, with all libraries in it. With the target named, build scripts are built as ever.
-build_release() {
+# static_cargo VERB ARGUMENT…: with all libraries in it. With the target named, build scripts are built as ever. Packed,
+# the relocations that each start reads take 13 KB.
+static_cargo() {
     QUORATE_REVISION=${QUORATE_REVISION:-$(git describe --always --dirty 2>/dev/null || echo unknown)} \
-        RUSTFLAGS='-C target-feature=+crt-static' cargo build --locked --release --target "$(host_target)" "$@"
+        RUSTFLAGS='-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs' \
+        cargo "$1" --locked --target "$(host_target)" "${@:2}"
 }
+
+# The two programs as they are shipped; from the root of the repository.
+build_release() { static_cargo build --release "$@"; }
+build_agent() { static_cargo rustc --profile agent "$@" -- -C "link-arg=-Wl,-T,$PWD/deploy/lib/agent.ld"; }

@@ -13,6 +13,19 @@ pub(super) fn version() -> &'static str {
     &TEXT
 }
 
+/// What quorate needs on a host that it reaches over ssh. All other verbs are in the package `quorate`.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version = version(), max_term_width = 100)]
+pub(crate) enum HostVerb {
+    /// Answer a quorate on another machine, over standard input and output. It starts this by itself.
+    Agent(Agent),
+    /// Print the version.
+    Version,
+    /// Started by the agent itself, in place of a tool or a service's command.
+    #[command(hide = true)]
+    Child(Child),
+}
+
 /// Answers Prometheus alerts about quorum and node readiness with repairs it can prove safe.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = version(), max_term_width = 100)]

@@ -33,7 +33,7 @@ use std::{env, process::ExitCode};
 use clap::{CommandFactory as _, Parser};
 
 use self::{
-    args::{Agent, Cli, StoreVerb, Verb},
+    args::{Agent, Cli, HostVerb, StoreVerb, Verb},
     out::Out,
 };
 
@@ -71,23 +71,43 @@ impl Failed {
 
 /// Reads the arguments, does what they say, and answers the exit code.
 pub fn main() -> ExitCode {
+    start(|cli: Cli| match &cli.verb {
+        Verb::Child(child) => local::child(child),
+        _ => ended(run(cli, &mut Out::stdout())),
+    })
+}
+
+/// The same with no verbs but those that a host needs. What only the others use is not linked: the server, the store.
+pub fn main_agent() -> ExitCode {
+    start(|verb| match verb {
+        HostVerb::Agent(agent) => ended(local::agent(&agent)),
+        HostVerb::Version => {
+            version(&mut Out::stdout());
+            ExitCode::SUCCESS
+        }
+        HostVerb::Child(child) => local::child(&child),
+    })
+}
+
+fn start<Args: Parser>(then: impl FnOnce(Args) -> ExitCode) -> ExitCode {
+    let installed = rustls::crypto::ring::default_provider().install_default();
+    installed.expect("nothing ran before that could have installed another one");
     // Each host starts it so, and has no use for the time and the memory that the whole command line takes.
     if env::args_os().skip(1).eq(["agent"]) {
         return ended(local::agent(&Agent { config: None }));
     }
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    match Args::try_parse() {
+        Ok(args) => then(args),
         Err(error) => {
             // help and version are no mistakes; a closed pipe is none of ours
-            let code = u8::try_from(error.exit_code()).unwrap_or(2);
             drop(error.print());
-            return ExitCode::from(code);
+            ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2))
         }
-    };
-    if let Verb::Child(child) = &cli.verb {
-        return local::child(child);
     }
-    ended(run(cli, &mut Out::stdout()))
+}
+
+fn version(out: &mut Out) {
+    out.line(format!("quorate {}", args::version()));
 }
 
 fn ended(result: Result<(), Failed>) -> ExitCode {
@@ -126,7 +146,7 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         Verb::Pod(pod) => local::pod(pod),
         Verb::Idle => local::idle(),
         Verb::Version => {
-            out.line(format!("quorate {}", args::version()));
+            version(out);
             Ok(())
         }
         Verb::Completions { shell } => {

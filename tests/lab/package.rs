@@ -3,7 +3,7 @@
 use std::{fs, process::Command};
 
 use crate::harness::{
-    GENEROUS, Hosts, Layout, Machines, PROGRAM, TestDir, Unit, eventually, repository,
+    AGENT, GENEROUS, Hosts, Layout, Machines, PROGRAM, Shell, TestDir, Unit, eventually, repository,
 };
 
 /// The example with the addresses of these machines, and without what they do not have.
@@ -29,6 +29,16 @@ fn configuration(etcd: &crate::harness::Etcd, hosts: &Hosts) -> String {
     lines.collect::<Vec<_>>().join("\n").replace("data_dir: /var/lib/etcd", &data)
 }
 
+/// Builds a package, and installs it where the harness shows its own program.
+fn install(shell: &Shell, n: u8, args: &[&str]) {
+    let (mut command, dir) = (Command::new(repository("deploy/package")), TestDir::new("package"));
+    let built = command.args(args).arg("--out").arg(dir.path()).output().unwrap();
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+    let package = String::from_utf8(built.stdout).unwrap();
+    shell.write_file(n, "/srv/quorate.deb", fs::read(package.trim()).unwrap());
+    shell.run(n, "umount /usr/bin/quorate && dpkg --install /srv/quorate.deb");
+}
+
 /// Install, write the configuration, start, ask the doctor: that is all there is to a Monday.
 #[test]
 fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
@@ -36,16 +46,10 @@ fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
     Hosts::with(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
-        let (shell, dir) = (machines.shell(), TestDir::new("package"));
-        let mut command = Command::new(repository("deploy/package"));
-        let built = command.args(["--program", PROGRAM, "--out"]).arg(dir.path()).output().unwrap();
-        assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-        let package = String::from_utf8(built.stdout).unwrap();
-
-        // where the harness shows its own program
-        shell.run(1, "umount /usr/bin/quorate");
-        shell.write_file(1, "/srv/quorate.deb", fs::read(package.trim()).unwrap());
-        shell.run(1, "dpkg --install /srv/quorate.deb");
+        let shell = machines.shell();
+        install(shell, 1, &["--program", PROGRAM]);
+        install(shell, 2, &["--agent", "--program", AGENT]);
+        assert!(shell.ask(2, "quorate serve --help").is_err(), "a host has no server");
         let known = shell.config().with_file_name("known_hosts");
         shell.write_file(1, "/etc/quorate/known_hosts", fs::read(known).unwrap());
         shell.write_file(1, "/etc/quorate/quorate.yaml", configuration(&etcd, hosts));
@@ -83,5 +87,6 @@ fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
         );
         assert!(said.contains("quorate"), "{said}");
         shell.run(1, "dpkg --purge quorate && ! systemctl is-active quorate");
+        shell.run(2, "dpkg --purge quorate-agent");
     });
 }

@@ -12,8 +12,13 @@ use std::{
 };
 
 use super::{
-    GENEROUS, Hosts, Shell, TestDir, Tools, claim, daemon::Daemon, eventually, group::Group,
-    quorate::PROGRAM, table, tools::repository,
+    GENEROUS, Hosts, Shell, TestDir, Tools, claim,
+    daemon::Daemon,
+    eventually,
+    group::Group,
+    quorate::{AGENT, PROGRAM},
+    table,
+    tools::repository,
 };
 
 /// The machines of one test, `h1` and on. Dropping them ends them.
@@ -173,6 +178,8 @@ impl Machine {
         let groups: Vec<String> = groups.iter().map(|dir| dir.display().to_string()).collect();
         argv.extend([hosts.host(n), name, groups.join(" ")]);
         argv.extend(programs());
+        // an image is made of the whole program
+        argv.push(format!("{}:/usr/bin/quorate", if has_containers { PROGRAM } else { AGENT }));
         if has_containers {
             argv.splice(..0, ["env", "CONTAINERS=yes"].map(str::to_owned));
             let from = Tools::kubernetes();
@@ -189,7 +196,6 @@ fn programs() -> Vec<String> {
     let etcd = [("etcd", &tools.etcd), ("etcdctl", &tools.etcdctl), ("etcdutl", &tools.etcdutl)];
     let mut programs =
         etcd.map(|(name, path)| format!("{}:/usr/bin/{name}", path.display())).to_vec();
-    programs.push(format!("{PROGRAM}:/usr/bin/quorate"));
     let server = Tools::api_server();
     programs.extend(server.iter().map(|_| format!("{}:/usr/bin/kwok", Tools::kwok().display())));
     programs.extend(server.map(|path| format!("{}:/usr/bin/kube-apiserver", path.display())));

@@ -41,7 +41,7 @@ pub(crate) use self::{
     pods::{Pods, SET},
     ports::{free_port, free_ports},
     prometheus::Prometheus,
-    quorate::{PROGRAM, Quorate, Setup},
+    quorate::{AGENT, PROGRAM, Quorate, Setup},
     relay::Relay,
     shell::Shell,
     slow::SlowLine,

@@ -26,6 +26,8 @@ const AGENTS: &str = "QUORATE_LAB_AGENTS";
 
 /// The program that is tested.
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
+/// What hosts have of it.
+pub(crate) const AGENT: &str = env!("CARGO_BIN_EXE_quorate-agent");
 
 /// A configuration to be started, with one cluster and the shipped rules.
 #[derive(Debug)]
