@@ -6,7 +6,8 @@
 # It ends by SIGTERM, with patience. SIGKILL only for one that a signal stopped, which takes no other: what it had
 # acknowledged, the others have too. What could not be started again is not stopped, and one that waits for its disk
 # is left alone: its next start would wait, too. Its data is not touched; a member that does not come up with it
-# needs to be replaced.
+# needs to be replaced. So on the way back it is only handed to its manager, as one that crashed: a run that parked
+# for it would keep every other repair away.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -32,7 +33,7 @@ spec:
           && (!has(steps.state.output.masked) || !steps.state.output.masked || has(steps.state.output.left_by))
         message: >-
           ${params.member} is not stopped, for it could not be started again: it does not run by now, or it is masked, or its
-          kubelet is down, or it runs with --force-new-cluster, with which its next start throws the other members out. Put that right first.
+          kubelet is down, or its unit names another data directory, or it runs with --force-new-cluster, with which its next start throws the other members out. Put that right first.
 
     - name: ask
       approve: {show: [evidence, commands]}
@@ -55,7 +56,7 @@ spec:
     - name: kill                 # only one that a signal stopped: nobody can tell it to end
       when: 'steps.state.output.hangs'
       host.service.kill: {member: "${params.member}"}
-      undo: [{host.service.start: {member: "${params.member}"}}]
+      undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
     - name: stop                 # asked again where quorate was away meanwhile: by then the quorum may rest on it
       when: >-
         etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
@@ -63,7 +64,7 @@ spec:
         && (has(steps.kill.output) || !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows))
       host.service.stop: {member: "${params.member}"}
       timeout: 3m
-      undo: [{host.service.start: {member: "${params.member}"}}]
+      undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
     - name: stopped
       expect:
         that: 'has(steps.stop.output)'

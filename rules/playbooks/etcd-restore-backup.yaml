@@ -91,7 +91,7 @@ spec:
             timeout: 90s
             undo:
               - host.service.unmask: {member: "${m}"}
-              - host.service.start: {member: "${m}"}
+              - host.service.start: {member: "${m}", ended_by: "${has(self.output.ended_by) ? self.output.ended_by : 'term'}"}
                 when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
           - name: fence_data
             when: 'has(steps.fence_mask.output)'

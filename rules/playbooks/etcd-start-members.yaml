@@ -47,7 +47,9 @@ spec:
             host.service.look: {member: "${m}"}
     - name: same_places
       expect:
-        that: '!steps.units.output.exists(m, has(steps.units.output[m].next.repointed) && !has(etcd.members[m].permanence))'
+        that: >-
+          !steps.units.output.exists(m, has(steps.units.output[m].next.repointed)
+            && !(has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested"))
         message: >-
           Nobody was started, because of
           ${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m, m + ": " + steps.units.output[m].next.repointed).join("; ")}.

@@ -71,5 +71,6 @@ mod survivors;
 mod systemd;
 mod targets;
 mod unasked;
+mod unstartable;
 mod users;
 mod vantages;

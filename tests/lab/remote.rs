@@ -8,7 +8,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually},
     story::{
         CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_run, await_seen,
-        await_verdict, cluster, identities, runs, try_route,
+        await_verdict, cluster, identities, try_route,
     },
 };
 
@@ -305,63 +305,5 @@ fn a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another() {
         assert!(page.contains(&shown), "{page}");
         let page = look_after("umount -l /bin/systemctl && systemctl stop etcd");
         assert!(page.contains("no process"), "{page}");
-    });
-}
-
-/// People restore into new directories, one host after the other: the old data stays as it was.
-/// Rows: E21, E22.
-#[test]
-fn nobody_is_started_while_a_unit_names_another_data_directory() {
-    let test = "remote::nobody_is_started_while_a_unit_names_another_data_directory";
-    Hosts::with(3, test, |hosts| {
-        let machines = Machines::boot_all(hosts);
-        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
-        let revision = etcd.put_many("m1", "k", 5);
-        let setup = automatic(&etcd).on_machines(&etcd, &machines);
-        let quorate = setup.set("/watch/timeout", json!("3s")).start();
-        await_seen(&quorate, revision);
-        machines.shell().run(1, "echo ETCD_DATA_DIR=/var/lib/etcd/restored >>/etc/default/etcd");
-        etcd.names().for_each(|name| etcd.stop(name));
-        alert(&quorate);
-        let said = await_run(&quorate, &["failed"])["failure"].to_string();
-        assert!(
-            said.contains("m1: etcd.service would start it on /var/lib/etcd/restored"),
-            "{said}"
-        );
-        assert!(etcd.names().all(|name| etcd.pid(name).is_none()));
-    });
-}
-
-/// The only one with data has settings that etcd does not take.
-/// Rows: E2, E6.
-#[test]
-fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
-    let test = "remote::no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start";
-    Hosts::with(3, test, |hosts| {
-        let machines = Machines::boot_all(hosts);
-        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
-        let revision = etcd.put_many("m1", "k", 5);
-        let setup = automatic(&etcd).on_machines(&etcd, &machines);
-        let quorate = setup.set("/watch/timeout", json!("3s")).start();
-        await_seen(&quorate, revision);
-        etcd.names().for_each(|name| etcd.stop(name));
-        etcd.wipe("m2");
-        etcd.wipe("m3");
-        let spoil = "echo ETCD_HEARTBEAT_INTERVAL=junk >>/etc/default/etcd; ! systemctl start etcd";
-        machines.shell().run(1, spoil);
-        quorate.cli(&[
-            "attest",
-            CLUSTER,
-            "m1",
-            "--gone",
-            "--despite-data",
-            "--reason",
-            "it does not start",
-        ]);
-        alert(&quorate);
-        let is_refused =
-            || quorate.log().contains("rebuilt on m1, and etcd.service last ended with status 1");
-        eventually(GENEROUS, "it is refused", is_refused);
-        assert!(runs(&quorate).iter().all(|run| run["past_return"].is_null()));
     });
 }

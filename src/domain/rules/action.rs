@@ -189,6 +189,8 @@ pub struct ActionSpec {
     pub replaces_survivor: bool,
     /// Whether its output holds [`Figures`](crate::domain::journal::routine::Figures).
     pub measures: bool,
+    /// The field of its output that has the size of a member's data, in bytes.
+    pub size_in: Option<&'static str>,
     /// Whether it proves that all members hold the same.
     pub proves: bool,
     /// Whether a person has to see it first: a playbook that calls it asks, whatever the mode.
@@ -242,6 +244,7 @@ impl ActionSpec {
             chooses: false,
             replaces_survivor: false,
             measures: false,
+            size_in: None,
             proves: false,
             is_shown: false,
             stays: false,

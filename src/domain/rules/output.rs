@@ -134,6 +134,12 @@ impl StepKind {
         if let Self::Action(action) = self { action.traits.member(args) } else { None }
     }
 
+    /// Bytes of a member's data, of a step that finds them.
+    pub fn size(&self, output: &Json) -> Option<u64> {
+        let Self::Action(action) = self else { return None };
+        output.get(action.traits.size_in.as_deref()?)?.as_u64()
+    }
+
     /// What an `approve` bound its yes to.
     pub fn digest<'o>(&self, output: &'o Json) -> Option<&'o str> {
         output.get("digest")?.as_str().filter(|_| matches!(self, Self::Approve(_)))

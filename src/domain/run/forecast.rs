@@ -80,9 +80,8 @@ fn drilled<'a>(routines: impl Iterator<Item = &'a Routine>) -> Option<Forecast> 
 
 /// The survivor's data is copied and restored, and sent to each other member.
 fn estimated(run: &Run) -> Option<Forecast> {
-    let outputs = run.steps.values().filter_map(|row| row.output());
     let sizes =
-        outputs.filter_map(|output| output.get("data_bytes").or(output.get("bytes"))?.as_u64());
+        run.steps.iter().filter_map(|(path, row)| run.plan.step(path)?.kind.size(row.output()?));
     let (bytes, members) = (sizes.max()?, u32::try_from(run.plan.members.len()).ok()?);
     let moving = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
     let takes = Duration::from_secs(moving).saturating_add(PER_MEMBER * members);

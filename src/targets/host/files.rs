@@ -320,6 +320,11 @@ pub(crate) fn free(path: &Path) -> Result<u64, Failure> {
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 
+/// A file of settings, which its program takes although a comment in it is not UTF-8.
+pub(super) fn read_lossy(path: &Path) -> io::Result<String> {
+    fs::read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;

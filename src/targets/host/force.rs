@@ -10,6 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use super::files;
 use crate::domain::etcd::evidence::Process;
 
 /// The process with where it is told so, if it is.
@@ -106,7 +107,7 @@ fn inside(proc: &Path, file: &Path) -> PathBuf {
 }
 
 fn read(proc: &Path, file: &Path) -> Option<String> {
-    fs::read_to_string(inside(proc, file)).ok()
+    files::read_lossy(&inside(proc, file)).ok()
 }
 
 fn told_to_join(

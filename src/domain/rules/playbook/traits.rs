@@ -51,6 +51,9 @@ pub struct ActionTraits {
     /// Whether its output holds figures that are kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub measures: bool,
+    /// The field of its output that has the size of a member's data, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_in: Option<String>,
     /// Whether no run fails or parks by it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incidental: bool,
@@ -81,6 +84,7 @@ impl From<&ActionSpec> for ActionTraits {
             chooses: spec.chooses,
             replaces_survivor: spec.replaces_survivor,
             measures: spec.measures,
+            size_in: spec.size_in.map(str::to_owned),
             is_incidental: spec.is_incidental,
             takes: takes.collect(),
             times: times(&spec.output),

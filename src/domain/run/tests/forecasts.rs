@@ -8,7 +8,7 @@ use super::{approved, asked, at, begin, breaks, does, journal, parked, resumed, 
 use crate::domain::{
     base::time::Time,
     journal::routine::{Figures, Routine},
-    rules::playbook::model::Destroys,
+    rules::playbook::model::{Destroys, StepKind},
     run::{
         apply::apply,
         event::{Outcome, RunEvent},
@@ -32,7 +32,11 @@ const HOUR: i64 = 3_600_000;
 /// One that has found 1 GiB of data, and asks.
 fn asking(destroys: Destroys) -> Run {
     let mut run = begin(STEPS);
-    Arc::make_mut(&mut run.plan).destroys = destroys;
+    let plan = Arc::make_mut(&mut run.plan);
+    plan.destroys = destroys;
+    if let StepKind::Action(look) = &mut plan.steps[0].kind {
+        look.traits.size_in = Some("data_bytes".into());
+    }
     let (output, released, built) = (json!({"data_bytes": 1 << 30}), None, None);
     let found = RunEvent::StepDone { step: at("size"), output, changed: false, released, built };
     let start = started(&run, "size");

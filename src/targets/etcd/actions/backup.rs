@@ -112,6 +112,7 @@ impl Take {
             args: vec![member(), optional("backup", ArgType::Text, help)],
             output: snapshot::output(),
             replaces_survivor: true,
+            size_in: Some("bytes"),
             is_shown: true,
             timeout: BULK,
             keeps: Some(Keeps::Copy),

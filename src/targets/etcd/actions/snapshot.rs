@@ -60,6 +60,7 @@ impl Snapshot {
             output: output(),
             timeout: BULK,
             keeps: Some(Keeps::Copy),
+            size_in: Some("bytes"),
             ..ActionSpec::new(
                 "etcd.snapshot",
                 Changes::OwnFiles,

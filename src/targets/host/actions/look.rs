@@ -132,7 +132,8 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         ),
     };
     let (data, unwritable) = data.unzip();
-    let repointed = if hangs.is_some() { None } else { repointed(member).await? };
+    let is_readable = matches!(hangs, None | Some(Hang::Signal));
+    let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
     let failed = if matches!(found, Found::Runs(_)) { None } else { failed(member).await? };
     let masked = masked(&member.service, STATUS).await?;

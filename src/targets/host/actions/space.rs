@@ -30,6 +30,7 @@ impl FreeSpace {
                 ("data_free_bytes", Type::Int),
                 ("enough", Type::Bool),
             ]),
+            size_in: Some("data_bytes"),
             ..ActionSpec::new(
                 "host.file.free_space",
                 Changes::Nothing,

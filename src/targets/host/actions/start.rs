@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{args::args_of, data::restored, mask};
+use super::{args::args_of, data::restored, mask, stop::ENDINGS};
 use crate::{
     domain::{
         base::{id::EtcdId, time::Time},
@@ -59,6 +59,11 @@ impl Start {
                     "masked",
                     ArgType::Word(&["refuse", "unmask"]),
                     "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps.",
+                ),
+                optional(
+                    "ended_by",
+                    ArgType::Word(ENDINGS),
+                    "What its host.service.stop gave. After `crash` it is only handed back to its manager, and need not stay up.",
                 ),
             ],
             output: Type::record([("pid", Type::Int), ("started_at", Type::Time)]),
@@ -293,7 +298,11 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         must_not_go_on_alone(on, &places).await?;
     }
     let limit = COMMAND.saturating_sub(began.elapsed()).max(STATUS);
-    let process = match service::start(member, &args, limit).await {
+    let ordered = service::start(member, &args, limit).await;
+    if on.call.text("ended_by") == Some("crash") && ordered.is_ok() && !joins {
+        return Ok(Done { output: Value::map::<&str>([]), changed: true });
+    }
+    let process = match ordered {
         Ok(()) => appeared(member).await?,
         Err(failure) => runs_all_the_same(member, failure).await?,
     };

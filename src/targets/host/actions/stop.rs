@@ -32,6 +32,9 @@ use crate::{
 /// How long a process may take to go after its stop command ended.
 const SETTLE: Duration = Duration::from_secs(30);
 
+/// What may have ended a process that was to be stopped.
+pub(super) const ENDINGS: &[&str] = &["term", "crash", "was_gone"];
+
 /// `host.service.stop`.
 #[derive(Debug)]
 pub(super) struct Stop(ActionSpec);
@@ -40,10 +43,7 @@ impl Stop {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![member()],
-            output: Type::record([
-                ("pid", Type::Int),
-                ("ended_by", Type::Word(&["term", "crash", "was_gone"])),
-            ]),
+            output: Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDINGS))]),
             undo: Some("host.service.start"),
             quiesces: true,
             fences: true,
@@ -102,7 +102,7 @@ pub(super) async fn stopped_before(
     }
     must_be_unused(member).await?;
     let ran = before.get("running").and_then(Value::as_bool).unwrap_or(false);
-    Ok(Probed::Done(stopped(pid, if ran { "term" } else { "was_gone" })))
+    Ok(Probed::Done(stopped(pid, if ran { pid.map_or("crash", |_| "term") } else { "was_gone" })))
 }
 
 /// What is known of a stop while there is a process or may be one; nothing once it is gone for good.
@@ -167,7 +167,9 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
     if !told::is_told(&places, process.pid).await? {
         service::must_be_own(member, &process).await?;
     }
-    hang_up::meanwhile(member, process.pid, end(member, &places, &process)).await
+    let has_crashed = service::has_just_crashed(member, &process).await;
+    let done = hang_up::meanwhile(member, process.pid, end(member, &places, &process)).await?;
+    Ok(if has_crashed { stopped(Some(process.pid), "crash") } else { done })
 }
 
 /// One that crashed and is to be started again, or is being started, is kept from it.

@@ -15,7 +15,7 @@ use std::{
 
 pub(crate) use self::holder::{hidden, stranger};
 pub(super) use self::holder::{must_be_own, must_be_unused};
-use super::files;
+use super::{files, process};
 use crate::domain::{
     base::id::RunId,
     etcd::evidence::Process,
@@ -36,6 +36,9 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 /// Before a status command that named an unseen process is asked again: time enough for whoever
 /// watches a process that just died to take note.
 const AGAIN: Duration = Duration::from_millis(200);
+
+/// An etcd that dies of its settings or of its data has mostly done so by then.
+const YOUNG: Duration = Duration::from_secs(3);
 
 /// What its manager says of a member when it is asked once.
 pub(super) enum Says {
@@ -296,6 +299,12 @@ pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
 pub(super) async fn failed(member: &Member) -> Result<Option<String>, Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(None) };
     systemd::failed(unit).await
+}
+
+/// Whether its manager has started this process a moment ago, in the place of one that crashed.
+pub(super) async fn has_just_crashed(member: &Member, process: &Process) -> bool {
+    let Service::Systemd(unit) = &member.service else { return false };
+    process::age(process.pid).is_none_or(|age| age < YOUNG) && systemd::was_restarted(unit).await
 }
 
 /// Why its manager could not start it now, where that is known.

@@ -194,7 +194,7 @@ pub(super) async fn blocks(shown: &Shown) -> Result<bool, Failure> {
 /// The texts of a unit's files.
 pub(super) fn read<'p>(paths: impl Iterator<Item = &'p Path>) -> Result<Vec<String>, Failure> {
     let read = |path: &Path| {
-        fs::read_to_string(path).map_err(|error| files::failure("reading", path, &error))
+        files::read_lossy(path).map_err(|error| files::failure("reading", path, &error))
     };
     paths.map(read).collect()
 }

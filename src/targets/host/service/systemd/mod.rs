@@ -128,6 +128,11 @@ pub(super) async fn failed(unit: &Unit) -> Result<Option<String>, Failure> {
     Ok(show(unit, STATUS).await?.failed())
 }
 
+/// Whether its last start was systemd's own, after an end.
+pub(super) async fn was_restarted(unit: &Unit) -> bool {
+    show(unit, STATUS).await.is_ok_and(|shown| !matches!(shown.get("NRestarts"), "" | "0"))
+}
+
 /// Has the next starts get these arguments, or the unit's own where there are none; whether that changed
 /// anything.
 pub(super) async fn set_args(

@@ -13,7 +13,7 @@ use std::{
 use regex::{Captures, Regex};
 
 use super::shown::Shown;
-use crate::targets::host::force;
+use crate::targets::host::{files, force};
 
 /// What etcd would be started with.
 pub(super) struct NextStart {
@@ -31,6 +31,12 @@ impl NextStart {
         let mut variables: BTreeMap<_, _> = inherited.chain(variables(&shown)).collect();
         for unset in shown.get("UnsetEnvironment").split_whitespace() {
             variables.remove(unset);
+        }
+        if let state @ [_, ..] =
+            &shown.get("StateDirectory").split_whitespace().collect::<Vec<_>>()[..]
+        {
+            let dirs = format!("/var/lib/{}", state.join(":/var/lib/"));
+            variables.entry("STATE_DIRECTORY".into()).or_insert(dirs);
         }
         let argv = command(shown.get("ExecStart"), &mut variables);
         let environment = variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -50,7 +56,9 @@ impl NextStart {
     pub(super) fn repointed(&self, data_dir: &Path) -> Option<String> {
         let named =
             force::setting_among(&self.argv, &self.environment, "data-dir", |file| self.read(file));
-        let named = self.path(Path::new(&named.filter(|named| !named.is_empty())?));
+        // a variable that is not known here leaves the flag without a value
+        let named = named.filter(|named| !matches!(named.as_str(), "" | "true"))?;
+        let named = self.path(Path::new(&named));
         let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
         let is_same =
             named == data_dir || place(&named).is_some_and(|it| Some(it) == place(data_dir));
@@ -82,14 +90,15 @@ impl NextStart {
     }
 
     fn read(&self, file: &Path) -> Option<String> {
-        fs::read_to_string(self.path(file)).ok()
+        files::read_lossy(&self.path(file)).ok()
     }
 }
 
 /// The words of a command as `env` or a shell in it would hand them on; what these set is added to the variables.
 fn command(text: &str, variables: &mut BTreeMap<String, String>) -> Vec<String> {
-    static NAMED: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"\$+\{?(\w+)(?::?-([^}]*)\}|\})?").expect("it is a pattern"));
+    static NAMED: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"\$+\{?([[:word:]]+)(?::?-([^}]*)\}|\})?").expect("it is a pattern")
+    });
     let mut argv = Vec::new();
     for word in words(text) {
         let value = |named: &Captures<'_>| {
@@ -117,7 +126,7 @@ pub(super) fn variables(shown: &Shown) -> BTreeMap<String, String> {
     // each is followed by `(ignore_errors=…)`, and may hold blanks
     let files = shown.get("EnvironmentFiles").split(" (ignore_errors=");
     let files = files.filter_map(|part| part.get(part.find('/')?..));
-    let texts = files.flat_map(expanded).filter_map(|file| fs::read_to_string(file).ok());
+    let texts = files.flat_map(expanded).filter_map(|file| files::read_lossy(&file).ok());
     let lines: Vec<String> = texts.flat_map(|text| assignments(&text)).collect();
     let pairs = own.chain(lines.iter().map(String::as_str)).filter_map(|one| one.split_once('='));
     let bare = |text: &str| text.trim().trim_matches(QUOTES).to_owned();
@@ -190,6 +199,7 @@ mod tests {
         fs::create_dir_all(dir.path().join("restored/member")).unwrap();
         std::os::unix::fs::symlink("own", dir.path().join("link")).unwrap();
         fs::write(dir.path().join("etcd.yml"), "data-dir: restored").unwrap();
+        fs::write(dir.path().join("latin"), b"# ge\xe4ndert\nETCD_DATA_DIR=restored\n").unwrap();
         for (program, argv, more, expect) in [
             ("etcd", "", "", false),
             ("etcd", "--data-dir=@/own/", "", false),
@@ -199,6 +209,9 @@ mod tests {
             ("etcd", "", "Environment=ETCD_DATA_DIR=@/restored", true),
             ("etcd", "--config-file=etcd.yml --data-dir=own", "", true),
             ("sh", "-c etcd --data-dir=@/restored", "", true),
+            ("etcd", "--data-dir ${OF_SYSTEMD} --name m1", "", false),
+            ("etcd", "--data-dir ${STATE_DIRECTORY}/own", "StateDirectory=../..@", false),
+            ("etcd", "", "EnvironmentFiles=@/latin (ignore_errors=no)", true),
             ("podman", "run etcd --data-dir=/etcd-data", "", false),
             ("etcd", "--data-dir=/etcd-data", "BindPaths=@/own:/etcd-data:rbind", false),
         ] {

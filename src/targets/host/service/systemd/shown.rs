@@ -31,7 +31,7 @@ const ASKED: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,Contro
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
     WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf,\
-    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths";
+    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths,StateDirectory";
 
 /// What lists units or their files. systemd puts those with a backslash in quotes, as the names of instances
 /// often have one.

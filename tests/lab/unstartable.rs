@@ -1,0 +1,133 @@
+//! Members whose units would not bring them back as they were: they name other data, or end at each start.
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, Webhook, eventually},
+    story::{CLUSTER, alert, automatic, await_run, await_seen, runs},
+};
+
+fn seen_over_ssh(machines: &Machines<'_>, unit: Unit) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).by_systemd(unit, machines).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let setup = automatic(&etcd).on_machines(&etcd, machines);
+    let quorate = setup
+        .set("/watch/timeout", json!("3s"))
+        .grace("{for: 7s, samples: 2, max_gap: 7s}")
+        .start();
+    await_seen(&quorate, revision);
+    (etcd, quorate)
+}
+
+/// People restore into new directories, one host after the other: the old data stays as it was.
+/// Rows: E21, E22.
+#[test]
+fn nobody_is_started_while_a_unit_names_another_data_directory() {
+    let test = "unstartable::nobody_is_started_while_a_unit_names_another_data_directory";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        machines.shell().run(1, "echo ETCD_DATA_DIR=/var/lib/etcd/restored >>/etc/default/etcd");
+        etcd.names().for_each(|name| etcd.stop(name));
+        alert(&quorate);
+        let said = await_run(&quorate, &["failed"])["failure"].to_string();
+        assert!(
+            said.contains("m1: etcd.service would start it on /var/lib/etcd/restored"),
+            "{said}"
+        );
+        assert!(etcd.names().all(|name| etcd.pid(name).is_none()));
+    });
+}
+
+/// The only one with data has settings that etcd does not take.
+/// Rows: E2, E6.
+#[test]
+fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
+    let test = "unstartable::no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        etcd.names().for_each(|name| etcd.stop(name));
+        etcd.wipe("m2");
+        etcd.wipe("m3");
+        let spoil = "echo ETCD_HEARTBEAT_INTERVAL=junk >>/etc/default/etcd; ! systemctl start etcd";
+        machines.shell().run(1, spoil);
+        quorate.cli(&[
+            "attest",
+            CLUSTER,
+            "m1",
+            "--gone",
+            "--despite-data",
+            "--reason",
+            "it does not start",
+        ]);
+        alert(&quorate);
+        let is_refused =
+            || quorate.log().contains("rebuilt on m1, and etcd.service last ended with status 1");
+        eventually(GENEROUS, "it is refused", is_refused);
+        assert!(runs(&quorate).iter().all(|run| run["past_return"].is_null()));
+    });
+}
+
+/// Its database is damaged, and systemd starts it again and again.
+/// Rows: E2, E6.
+#[test]
+fn a_member_that_keeps_crashing_vetoes_no_rebuild() {
+    Hosts::with(3, "unstartable::a_member_that_keeps_crashing_vetoes_no_rebuild", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Tarball);
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        etcd.stop("m2");
+        let db = etcd.member("m2").data.join("member/snap/db");
+        let spoil = format!("dd if=/dev/zero of={} bs=4k count=8 conv=notrunc", db.display());
+        machines.shell().run(2, &format!("{spoil} && systemctl start --no-block etcd"));
+        let word = ["attest", CLUSTER, "m2", "--gone", "--despite-data", "--reason", "it panics"];
+        eventually(GENEROUS, "the word is taken", || quorate.cli(&word).code == 0);
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        quorate.cli(&["approve", run["id"].as_str().unwrap(), "--reason", "m1 has it all"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(etcd.count_keys("m2", "k"), Some(5));
+    });
+}
+
+/// People move the data of the majority to new disks.
+/// Rows: E21, E22.
+#[test]
+fn data_that_was_moved_with_its_unit_is_not_rebuilt_over() {
+    Hosts::with(3, "unstartable::data_that_was_moved_with_its_unit_is_not_rebuilt_over", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        for (n, name) in [(2, "m2"), (3, "m3")] {
+            etcd.stop(name);
+            let (data, named) = (etcd.member(name).data.display(), "ETCD_DATA_DIR=/srv/etcd");
+            machines
+                .shell()
+                .run(n, &format!("mv {data} /srv/etcd; echo {named} >>/etc/default/etcd"));
+        }
+        alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("may only have been moved"), "{run}");
+    });
+}
+
+/// Parked, the run would keep every other repair away.
+/// Rows: E10.
+#[test]
+fn a_restart_whose_member_does_not_come_up_ends() {
+    Hosts::with(3, "unstartable::a_restart_whose_member_does_not_come_up_ends", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        etcd.pause("m3");
+        let fails = "mkdir -p /run/systemd/system/etcd.service.d && cd /run/systemd/system/etcd.service.d \
+            && printf '[Service]\\nExecStartPre=/bin/false\\n' >fails.conf && systemctl daemon-reload";
+        machines.shell().run(3, fails);
+        let down = Webhook::firing("etcdMembersDown", "2026-11-21T05:00:00Z");
+        assert_eq!(quorate.receive(&down.label("cluster", CLUSTER)).code, 200);
+        eventually(GENEROUS, "the restart has failed", || {
+            let mut runs = runs(&quorate).into_iter();
+            runs.any(|run| run["playbook"] == "etcd-restart-member" && run["state"] == "failed")
+        });
+    });
+}
