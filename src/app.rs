@@ -225,6 +225,12 @@ pub fn raise_open_files() {
     }
 }
 
+/// From now on SIGHUP ends nothing: tokio never takes a handler away. Reading a large inventory takes a while.
+pub fn survive_hangups() -> std::io::Result<()> {
+    let runtime = runtime::Builder::new_current_thread().enable_io().build()?;
+    runtime.block_on(async { signal(SignalKind::hangup()).map(drop) })
+}
+
 /// Serves until SIGTERM or SIGINT; SIGHUP reloads.
 ///
 /// Cells have threads of their own: thousands of looks keep theirs busy with handshakes, and in one queue with

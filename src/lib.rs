@@ -47,7 +47,8 @@
 //! | 5 | [`app`] | the composition root |
 //! | 6 | [`cli`] | the verbs, and the only printing |
 //!
-//! A test checks the layers (`tests/tidy.rs`); lints deny clocks, files and `HashMap` in `domain`.
+//! A test checks the layers (`tests/tidy.rs`); lints deny clocks, files and `HashMap` in `domain`, save for one
+//! index of alerts that is never walked.
 //!
 //! # The rooms
 //!
@@ -79,14 +80,14 @@
 //!   [snapshot](domain::journal::snapshot) on; a step without a
 //!   result is in doubt, and its action is asked before anything is repeated ([`domain::run::next`]
 //!   says so, [`domain::cell::run`] does it).
-//! - *Where does a new action go?* One file in the room of its system (`targets/*/actions`) with its
+//! - *Where does a new action go?* One file in the room of its system (`targets/*/actions`, else `targets/actions`) with its
 //!   row, what it reads before, what it does, what a probe finds and what a person would type; one
 //!   line in that room's list. [`targets::catalogue`], `check`, plans and approvals follow from the
-//!   row; the modelled world wants one of the same name.
+//!   row; `sim/model` wants one of the same name. A new room is named in `targets/catalogue.rs`.
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
 //!   implementation of [`domain::cell::fault::FaultDomain`], and a word in
 //!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
-//!   choose for it.
+//!   choose for it. What holds for one domain alone, as for a drain in `domain/cell/run/cancel.rs`, passes a new one by.
 //!   Evidence that no look brings yet is a new input (below) from a method of [`targets::Target`], as
 //!   `domain/cell/nodes.rs` has it; expressions know it by `domain/rules/{vocabulary,bindings}.rs`.
 //! - *Where does a new input go?* A variant of [`domain::cell::input::Input`], and an arm in

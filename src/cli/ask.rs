@@ -158,9 +158,12 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
             let reason = one["decision"]["reason"].as_str().and_then(Reason::parse);
             Reason::rank(reason, one["phase"] == "repairing")
         });
-        let first = first.or_else(|| all().next());
+        // a loss that nobody has settled goes before a later incident that is over
+        let unsettled = [("cluster", id.as_str()), ("state", "possible"), ("limit", "1")];
+        let losses = asker.get(&["losses"], &unsettled)?;
+        let first = first.or(losses["items"].get(0)).or_else(|| all().next());
         match first.and_then(|one| one["id"].as_str()) {
-            Some(incident) => incident.clone_into(&mut id),
+            Some(first) => first.clone_into(&mut id),
             None => {
                 return print(cluster, shown, out, |view| story::cluster::text(&view)).map(drop);
             }

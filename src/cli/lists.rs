@@ -101,7 +101,7 @@ pub(super) fn runs(items: &[RunView]) -> String {
             one.id.to_string(),
             one.cluster.to_string(),
             one.playbook.to_string(),
-            super::story::run::state(one),
+            one.word().into(),
             time(one.started_at),
             one.finished_at.map_or(NONE.into(), time),
             one.failure.as_ref().map_or(String::new(), |failure| failure.message.clone()),

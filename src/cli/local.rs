@@ -49,6 +49,7 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
         LogFormat::Json => log::Format::Json,
     };
     log::init(format, &serve.log).map_err(|error| Failed::Usage(error.to_string()))?;
+    app::survive_hangups().map_err(|error| Failed::No(error.to_string()))?;
     app::raise_open_files();
     let file = configuration(serve.config.as_deref()).map(Path::to_owned);
     let (config, rules) = valid(config::open(file.as_deref(), Path::new("."), &catalogue()))?;

@@ -89,6 +89,13 @@ impl Engine {
         for name in gone.collect::<Vec<_>>() {
             let Some(slot) = self.slots.get_mut(&name) else { continue };
             slot.following = None;
+            let (state, now) = (&slot.cell.state, self.clock.now());
+            if !slot.cell.setup.is_retired
+                && (state.pause(now).is_some() || state.open_loss().is_some())
+            {
+                tracing::warn!(cluster = %name, "this cluster is taken out while it is paused or has an open \
+                    loss: if it was only renamed, neither holds a repair back under the new name");
+            }
             let cluster = slot.cell.inventory().clone();
             let setup = recover::setup(settings, cluster, &slot.target);
             let setup = Setup { is_retired: true, ..setup };

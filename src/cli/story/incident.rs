@@ -1,7 +1,7 @@
 //! An incident with its timeline.
 
 use super::{Page, at, labels};
-use crate::http::views::IncidentView;
+use crate::{domain::run::event::Outcome, http::views::IncidentView};
 
 pub(in crate::cli) fn text(view: &IncidentView) -> String {
     let mut page = Page::default();
@@ -39,7 +39,7 @@ pub(super) fn facts(view: &IncidentView, page: &mut Page) {
         page.field("", &decision.text);
     }
     for run in &view.runs {
-        let outcome = run.outcome.as_deref().unwrap_or("under way");
+        let outcome = run.outcome.as_deref().map_or("under way", Outcome::word);
         page.field("run", format!("{} {}: {outcome}", run.id, run.playbook));
     }
 }

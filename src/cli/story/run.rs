@@ -76,7 +76,7 @@ pub(super) fn facts(view: &RunView, page: &mut Page) {
     page.field("playbook", view.playbook.to_string());
     page.field("cluster", view.cluster.to_string());
     page.maybe("incident", view.incident.map(|incident| incident.to_string()));
-    page.field("state", state(view));
+    page.field("state", view.word());
     page.field("mode", format!("{}, by {}", view.mode, view.by));
     page.field("started", at(view.started_at));
     page.maybe("ended", view.finished_at.map(at));
@@ -91,14 +91,6 @@ pub(super) fn facts(view: &RunView, page: &mut Page) {
         }),
     );
     page.maybe("denied", view.denied.as_ref().map(|no| format!("by {}: {}", no.by, no.reason)));
-}
-
-/// How it ended, or how it stands. One that ended `parked` waits for nobody any more.
-pub(in crate::cli) fn state(view: &RunView) -> String {
-    match view.outcome.as_deref() {
-        Some("parked") => "given up".into(),
-        outcome => outcome.unwrap_or(&view.state).into(),
-    }
 }
 
 /// A sign that can be read without colours.

@@ -53,8 +53,13 @@ impl<'c> Aim<'c> {
 
     /// Whether its response has a person asked before this playbook, whatever the cluster's mode.
     pub(super) fn always_asks(&self, plan: &Plan) -> bool {
+        self.has_rung(plan, Mode::Propose)
+    }
+
+    /// Whether its response gives this playbook this mode of its own.
+    pub(super) fn has_rung(&self, plan: &Plan, mode: Mode) -> bool {
         let mut rungs = self.response.iter().flat_map(|response| &response.ladder);
-        rungs.any(|rung| rung.playbook == plan.playbook && rung.mode == Some(Mode::Propose))
+        rungs.any(|rung| rung.playbook == plan.playbook && rung.mode == Some(mode))
     }
 
     /// What its fault domain has against it; `by_person`: without what a person weighs.
@@ -94,12 +99,13 @@ impl<'c> Aim<'c> {
 
     /// How it stands, a line for people; none where the lines about etcd say it.
     pub(super) fn evidence(&self, cell: &Cell) -> Option<String> {
-        let (verdict, why) = match self.about {
+        let whole = match self.about {
             About::Etcd => return None,
-            About::Node | About::Api | About::Network => self.domain().verdict(cell, &self.subject),
+            About::Api => "API servers",
+            About::Node | About::Network => "nodes",
         };
+        let (verdict, why) = self.domain().verdict(cell, &self.subject);
         let mut names = self.subject.labels.iter().map(|(label, name)| format!("{label} {name}"));
-        let whole = if self.about == About::Api { "API servers" } else { "nodes" };
         Some(format!("{}: {verdict}: {why}", names.next().unwrap_or_else(|| whole.into())))
     }
 }

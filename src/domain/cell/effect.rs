@@ -113,6 +113,8 @@ pub struct CallWanted {
     pub timeout: Duration,
     /// What acts does not begin after this: what it was allowed by would be too old.
     pub begin_by: Option<Time>,
+    /// It does not begin where its record became durable only after this time; for its turn it may wait longer.
+    pub stale_at: Option<Time>,
 }
 
 /// What is asked of an action.

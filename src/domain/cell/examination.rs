@@ -1,7 +1,7 @@
 //! When a cell has what a repair needs tried: after a start, once an hour, and when somebody asks. Never
 //! unasked while something is wrong: then there is better to do.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     Cell, Draft, Examination,
@@ -49,7 +49,7 @@ impl Cell {
         let unfit = unfit.map(|one| bad(Capability::Inventory, &one.text));
         let deaf = "no response is loaded, so no alert leads to anything: see `rules` in the configuration";
         let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
-        Some((*at, found.iter().cloned().chain(unfit).chain(deaf).collect()))
+        Some((*at, found.iter().chain(unfit).chain(deaf).collect()))
     }
 
     /// The members that take part in the cluster while no run is at work on it: whatever a run left there is left
@@ -116,7 +116,7 @@ impl Draft {
         if began < seen_from {
             return; // it was that of another entry: the next one is due already
         }
-        examination.last = Some((now, found.into()));
+        examination.last = Some((now, Arc::new(found.into())));
         // what somebody mended meanwhile is for the next one to see
         let (waiting, later): (Vec<_>, Vec<_>) =
             examination.waiting().into_iter().partition(|(_, since)| *since <= began);

@@ -48,6 +48,9 @@ impl Cell {
         // who lets a set go that lacks members has their pods begin a second cluster
         let is_held = self.inventory().etcd.stateful_set().is_some()
             && missing.keys().any(|member| !self.is_in(run, member));
+        let mut missing = Vec::from_iter(missing);
+        // nobody can join before those run that have the data
+        missing.sort_by_key(|(member, _)| !self.is_in(run, member));
         let missing = missing.iter().map(|(member, why)| self.missing(run, member, why, now));
         armed.filter(|_| !is_held).chain(missing).collect()
     }

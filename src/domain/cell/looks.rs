@@ -18,7 +18,7 @@ use crate::domain::{
         ended::Unled,
         evidence::{Evidence, Observed},
         observation::Observation,
-        warnings::{Concern, Warning, warnings},
+        warnings::{Concern, Warning, diverged, warnings},
     },
     run::state::Run,
 };
@@ -203,10 +203,11 @@ impl Draft {
         let ended = sight.observed.as_ref().and_then(|row| Some(row.ended.as_ref()?.at));
         sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
         sight.tools = looked.tools.clone().or(sight.tools.take());
+        let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
         self.observe(&mut look);
         look.weigh(self.cell.known()); // this look may be the one that shows the end of the writes
         if !looked.is_shallow {
-            self.warn(&look);
+            self.warn(&look, read_before);
             self.tend_claims(&look);
             self.time_next_full(&look, asked);
         }
@@ -233,12 +234,13 @@ impl Draft {
     }
 
     /// Takes in what a full look found wrong, and notes what is new or over.
-    fn warn(&mut self, look: &Observation) {
+    fn warn(&mut self, look: &Observation, read_before: Option<i64>) {
         let setup = self.cell.setup.clone();
         let other = self.cell.claimed_by_another(look).map(ToString::to_string);
         let blocked = self.cell.blocked_by(look);
         let sight = &mut self.cell.sight;
         let mut found = warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.now);
+        found.extend(diverged(look, read_before, &sight.warnings));
         found.extend(other.map(|text| Warning { about: Concern::Claimed, text }));
         found.extend(blocked.map(|text| Warning { about: Concern::Blocked, text }));
         let before = std::mem::replace(&mut sight.warnings, found);
@@ -269,6 +271,21 @@ impl Draft {
     /// Draws the verdict from readings, with what the open run quiesced.
     pub(super) fn judge(&self, evidence: Evidence) -> Observation {
         Observation::judge(evidence, &self.cell.quiesced(), self.cell.known(), self.now)
+    }
+
+    /// Takes in a look of a run that has promoted somebody. The leader may be lost before the cell's own next look, and
+    /// a voter with the only data would be known as a learner.
+    pub(super) fn keep_new_voters(&mut self, look: &Observation) {
+        let read = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+        let is_news = read.zip(self.cell.sight.observed.as_ref()).is_some_and(|(read, row)| {
+            let is_new = |id| row.voters.voters().all(|(_, known)| known.id != id);
+            read.began >= row.at && read.voters().any(|(_, one)| is_new(one.id))
+        });
+        if is_news {
+            self.observe(&mut look.clone());
+            self.cell.sight.seen_from = self.now;
+            self.look_soon();
+        }
     }
 
     /// The observed row after this look, where it changed.

@@ -100,7 +100,7 @@ use crate::domain::{
         time::Time,
     },
     etcd::{
-        capability::Finding,
+        capability::Findings,
         evidence::{Observed, Quiesced, Ways},
         loss::{LossRecord, Writes},
         observation::{Known, Observation},
@@ -142,7 +142,7 @@ pub struct Cell {
 #[derive(Clone, Debug, Default)]
 pub struct Examination {
     /// When that was, and what was found.
-    pub last: Option<(Time, Arc<[Finding]>)>,
+    pub last: Option<(Time, Arc<Findings>)>,
     /// Since when one is under way.
     under_way: Option<Time>,
     /// Whether the last one was made during an incident: what it found may have passed with that.
@@ -184,6 +184,8 @@ pub struct Sight {
     pub warnings: BTreeSet<Warning>,
     /// How the members are asked; another way has its no yet to earn.
     ways: Arc<Ways>,
+    /// The row as it was before they were asked in another way; it counts until a leader is read again.
+    earned: Option<Arc<Observed>>,
     /// Full looks that are still made early while some vantage has yet to be heard.
     eager: u32,
     /// Looks in a row that found no more need for a run that has not passed the point of no return.
@@ -193,7 +195,7 @@ pub struct Sight {
     /// Why the last look brought nothing, where it did.
     pub failed: Option<String>,
     looking: Option<Time>,
-    /// Looks that began earlier were at another inventory entry.
+    /// Looks that began earlier were at another inventory entry, or at other voters.
     seen_from: Time,
     look_due: Time,
     full_due: Time,
@@ -250,6 +252,7 @@ impl Cell {
             away: BTreeMap::new(),
             warnings: BTreeSet::new(),
             ways: Arc::default(),
+            earned: None,
             eager: 0,
             needless: 0,
             without_quorum: None,
@@ -410,7 +413,7 @@ impl Draft {
             Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
             Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
             Input::Reload(setup) => self.reload(setup.clone()),
-            Input::Started => self.close_orphans(),
+            Input::Started => self.started(),
             Input::Compacted(rested) => {
                 self.cell.state.keep_in_brief(&rested.incidents, &rested.runs);
             }

@@ -105,7 +105,7 @@ impl Draft {
     ) -> Result<String, OrderError> {
         let found = self.run(run)?;
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_asking()) else {
-            return Err(conflict(found, format!("{run} asks nothing: it is {}", found.state())));
+            return Err(conflict(found, format!("{run} asks nothing: it is {}", found.word())));
         };
         if ask.until <= self.now {
             let text = format!("the question ended unanswered at {}", ask.until);
@@ -172,7 +172,7 @@ impl Draft {
         if found.parked.is_some() {
             return Ok(found);
         }
-        Err(conflict(found, format!("{run} is not parked: it is {}", found.state())))
+        Err(conflict(found, format!("{run} is not parked: it is {}", found.word())))
     }
 
     /// Adds an event of a run.

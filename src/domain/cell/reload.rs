@@ -39,11 +39,27 @@ impl Sight {
         self.eager = EAGER;
         self.ways = Arc::new(ways(cluster));
         if let Some(row) = &mut self.observed {
+            // a member that is down earns nothing anew: an entry that is put back has what it had
+            let earned =
+                self.earned.take().filter(|earned| earned.voters.began == row.voters.began);
+            let mut earned = earned.unwrap_or_else(|| row.clone());
+            Arc::make_mut(&mut earned).name_by(&cluster.etcd.members, &self.ways);
             let row = Arc::make_mut(row);
             row.name_by(&cluster.etcd.members, &self.ways);
             row.vantages.retain(|name, _| row.ways.get(name) == self.ways.get(name));
             row.former.retain(|name, _| row.ways.get(name) == self.ways.get(name));
+            for (name, _) in
+                self.ways.iter().filter(|(name, way)| earned.ways.get(*name) == Some(way))
+            {
+                if let Some(had) = earned.vantages.get(name) {
+                    row.vantages.get_or_insert_with(name.clone(), || had.clone());
+                }
+                if let Some(had) = earned.former.get(name) {
+                    row.former.get_or_insert_with(name.clone(), || had.clone());
+                }
+            }
             row.ways.clone_from(&self.ways);
+            self.earned = Some(earned).filter(|earned| earned.ways != self.ways);
         }
     }
 }
@@ -52,7 +68,23 @@ impl Sight {
 /// earned their no, and one that never answers costs no more than that.
 const EAGER: u32 = 6;
 
+/// Whether anything is elsewhere, or reached in another way. On a host that is new no run has done anything.
+fn has_moved(old: &Cluster, new: &Cluster) -> bool {
+    old.etcd.members != new.etcd.members
+        || old.etcd.backups.dir != new.etcd.backups.dir
+        || old.hosts.iter().any(|(name, host)| new.hosts.get(name) != Some(host))
+}
+
 impl Draft {
+    /// The configuration may have changed while no quorate ran.
+    pub(super) fn started(&mut self) {
+        let run = self.cell.state.open_run().filter(|_| !self.cell.setup.is_retired);
+        if run.is_some_and(|run| !run.plan.fits(self.cell.inventory())) {
+            self.park_run_of_another_entry();
+        }
+        self.close_orphans();
+    }
+
     pub(super) fn reload(&mut self, setup: Arc<Setup>) {
         let before = std::mem::replace(&mut self.cell.setup, setup);
         let rules = |id: IncidentId, draft: &Self| {
@@ -76,11 +108,8 @@ impl Draft {
             self.cell.sight.ask(&self.cell.setup.cluster);
             self.forget_readings();
         }
-        let (old, new) = (&before.cluster, &self.cell.setup.cluster);
-        // on a host that is new no run has done anything
-        let has_moved = old.hosts.iter().any(|(name, host)| new.hosts.get(name) != Some(host));
-        if !before.is_retired && !self.cell.setup.is_retired && (old.etcd != new.etcd || has_moved)
-        {
+        let setup = &self.cell.setup;
+        if !before.is_retired && !setup.is_retired && has_moved(&before.cluster, &setup.cluster) {
             self.park_run_of_another_entry();
         }
         self.refuse_if_retired();
@@ -125,7 +154,7 @@ impl Draft {
 
     /// Closes incidents that nothing can answer any more: their response is not loaded, or their
     /// cluster not in the inventory.
-    pub(super) fn close_orphans(&mut self) {
+    fn close_orphans(&mut self) {
         for id in self.open_ids() {
             let Some(incident) = self.incident(id) else { continue };
             let response = incident.subject.response.clone();

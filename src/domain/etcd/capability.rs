@@ -109,3 +109,40 @@ impl Finding {
         Self { what, of: of.to_string(), ok, text }
     }
 }
+
+/// Findings as a cell keeps them, in one text: a string for each field took a tenth of the memory of 10,000 clusters.
+#[derive(Clone, Debug)]
+pub struct Findings {
+    /// What, whether it is good, and the lengths of its two texts.
+    rows: Box<[(Capability, bool, [u16; 2])]>,
+    texts: Box<str>,
+}
+
+impl From<&[Finding]> for Findings {
+    /// Of each text the first 64 KiB.
+    fn from(found: &[Finding]) -> Self {
+        let mut texts = String::new();
+        let mut add = |text: &String| {
+            let length = text.floor_char_boundary(u16::MAX.into());
+            texts.push_str(&text[..length]);
+            u16::try_from(length).expect("it was cut to that")
+        };
+        let rows = found.iter().map(|one| (one.what, one.ok, [&one.of, &one.text].map(&mut add)));
+        Self { rows: rows.collect(), texts: texts.into() }
+    }
+}
+
+impl Findings {
+    /// In their order.
+    pub fn iter(&self) -> impl Iterator<Item = Finding> {
+        let mut rest = &*self.texts;
+        self.rows.iter().map(move |&(what, ok, lengths)| {
+            let [of, text] = lengths.map(|length| {
+                let text;
+                (text, rest) = rest.split_at(length.into());
+                text.to_owned()
+            });
+            Finding { what, of, ok, text }
+        })
+    }
+}

@@ -91,7 +91,6 @@ pub fn warnings(
 ) -> BTreeSet<Warning> {
     let evidence = &look.evidence;
     let all = unread(look).chain(refusals(look)).chain(members(inventory, look));
-    let all = all.chain(diverged(look, row).into_iter().flatten());
     all.chain(vantages(row)).chain(flags(evidence)).chain(certificates(evidence, now)).collect()
 }
 
@@ -107,30 +106,37 @@ fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
     never.into_iter().chain(why.map(|text| Warning { about, text }))
 }
 
-/// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only one that an
-/// earlier look has read counts: etcd does not take index and revision of a status at one instant.
-fn diverged(look: &Observation, row: Option<&Observed>) -> Option<impl Iterator<Item = Warning>> {
-    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current)?;
-    let (_, read) = *row?.reads.iter().rfind(|(began, _)| *began < set.began)?;
-    let statuses = move || {
-        set.voters().filter_map(move |(name, listed)| {
-            let status = look.evidence.members.get(name)?.client.value()?;
-            let is_it = status.member_id == listed.id && status.cluster_id == set.cluster_id;
-            is_it.then_some((name, status))
-        })
+/// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
+/// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
+/// `told` stands until all voters are seen alike, or that member is replaced.
+pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>) -> Vec<Warning> {
+    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+    let Some((set, read)) = set.zip(read) else {
+        return told.iter().filter(|one| one.about == Concern::Diverged).cloned().collect();
     };
-    let having = statuses().filter(|(_, status)| status.revision >= read);
-    let enough = having.map(|(_, status)| status.applied_index).min()?;
-    let lacking = statuses()
-        .filter(move |(_, status)| status.applied_index >= enough && status.revision < read);
-    Some(lacking.map(|(name, _)| {
+    let stands = |name, id| {
+        let status = look.evidence.members.get(name)?.client.value()?;
+        let is_it = status.member_id == id && status.cluster_id == set.cluster_id;
+        is_it.then_some((status.applied_index, status.revision))
+    };
+    let all: Vec<_> = set.voters().map(|(name, listed)| stands(name, listed.id)).collect();
+    if all.iter().all(|one| one.is_some() && *one == all[0]) {
+        return Vec::new();
+    }
+    let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
+    let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
         let text = format!(
-            "{name} has applied the same log as the other voters and has not their revision: their data differ, and \
-             each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
-             of each (etcdctl snapshot save), then replace the member whose data you give up"
+            "{name} has applied the same log as the other voters and lacks their revision (member {}): their data differ, \
+             and each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
+             of each (etcdctl snapshot save), then replace the member whose data you give up",
+            listed.id
         );
-        Warning { about: Concern::Diverged, text }
-    }))
+        let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
+            applied >= *enough && revision < read
+        });
+        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || told.contains(it))
+    });
+    warn.collect()
 }
 
 /// Members that let nobody of us ask, those with the same words together. Where the cluster was never

@@ -30,7 +30,11 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
             said.push(format!("Before that, step {path}: {message}"));
         }
     }
-    let back = if run.past_return.is_none() { " and have what it did taken back" } else { "" };
+    let back = match (&run.past_return, &run.unwind) {
+        (None, None) => " and have what it did taken back",
+        (None, Some(_)) => "; what could not be taken back is then left to you",
+        (Some(_), _) => "",
+    };
     let id = run.id;
     said.push(format!(
         "{LOOK}, then `quorate resume {id} --reason …` to try again, or \

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::path::Path;
 use crate::domain::{
@@ -79,6 +80,9 @@ pub struct Plan {
     /// under the same name, and is not the one to repair.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub nodes: BTreeMap<NodeName, Arc<str>>,
+    /// Digest of where those members were: see [`Plan::fits`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub places: Option<String>,
     /// What a person settled who dispatched it; `None` where a response did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ordered: Option<Ordered>,
@@ -110,13 +114,40 @@ impl Plan {
             members: inventory.etcd.members.iter().map(|member| member.name.clone()).collect(),
             hosts: inventory.hosts.keys().cloned().collect(),
             nodes: named(&playbook.params, &given, nodes),
+            places: None,
             ordered: None,
             steps: playbook.steps.clone(),
             verify: playbook.verify.clone(),
         };
         plan.params = plan.accept(&playbook.name, &playbook.params, given)?;
         plan.destroyed = playbook.destroyed(&plan.params);
+        plan.places = Some(plan.places_in(inventory));
         Ok(plan)
+    }
+
+    /// Whether this entry has the plan's members, their data and their backups where they were when it was made.
+    pub fn fits(&self, inventory: &Cluster) -> bool {
+        self.places.as_ref().is_none_or(|places| *places == self.places_in(inventory))
+    }
+
+    /// Of plain texts alone: another version of quorate has to come to the same.
+    fn places_in(&self, inventory: &Cluster) -> String {
+        let mut digest = Sha256::new();
+        let mut add = |text: &str| digest.update([text, "\0"].concat());
+        add(&inventory.etcd.backups.dir.to_string_lossy());
+        let named = |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
+        for member in self.members.iter().filter_map(named) {
+            let address =
+                inventory.hosts.get(&member.host).and_then(|host| host.address.as_deref());
+            for text in [&member.peer, member.host.as_str(), address.unwrap_or_default()] {
+                add(text);
+            }
+            member.dirs().for_each(|dir| add(&dir.to_string_lossy()));
+        }
+        format!(
+            "{:016x}",
+            digest.finalize().first_chunk().map_or(0, |head| u64::from_be_bytes(*head))
+        )
     }
 
     /// What is given for these parameters, with the defaults of what is not, held against the plan's

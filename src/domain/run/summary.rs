@@ -106,6 +106,7 @@ impl From<Summary> for Run {
             members: Vec::new(),
             hosts: Vec::new(),
             nodes: BTreeMap::new(),
+            places: None,
             ordered: None,
             steps: Vec::new(),
             verify: None,

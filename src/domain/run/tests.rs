@@ -97,6 +97,7 @@ fn plan_of(playbook: &Playbook) -> Plan {
         members: vec!["m1".into(), "m2".into(), "m3".into()],
         hosts: vec!["h1".into()],
         nodes: [].into(),
+        places: None,
         ordered: None,
         steps: playbook.steps.clone(),
         verify: playbook.verify.clone(),

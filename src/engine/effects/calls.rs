@@ -36,7 +36,8 @@ impl Performer {
         wanted: CallWanted,
         leash: &Leash,
     ) {
-        let CallWanted { key, call, what, timeout, begin_by } = wanted;
+        let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
+        let is_stale = stale_at.is_some_and(|at| self.clock.now() > at);
         let (events, name, metrics) = (self.events.clone(), name.clone(), self.metrics.clone());
         let cut = self.cuts.note(&key);
         let turn = Turn {
@@ -52,6 +53,11 @@ impl Performer {
         };
         self.calls.spawn(async move {
             let work = async {
+                if is_stale {
+                    return Answered::Unbegun(
+                        "it did not begin: its record took too long to write".into(),
+                    );
+                }
                 if begin_by.is_some() {
                     // the way there may take longer than what allows it is new
                     let reach = AssertUnwindSafe(async { target.reach(&call).await });

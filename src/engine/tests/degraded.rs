@@ -179,3 +179,31 @@ async fn a_learner_that_ended_is_not_waited_for() {
     let why = bed.until_rest(240).await.parked.unwrap().why;
     assert!(why.contains("ended before it had caught up"), "{why}");
 }
+
+/// The disk hangs at one commit after the other. Meanwhile the member goes on, and the quorum comes to rest on it.
+/// Rows: E9, E10.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_came_back_while_the_disk_hung_is_not_restarted() {
+    for commits in 1.. {
+        let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.patient.set("m3", State::Hung);
+        bed.alert("etcdMembersDown", &[], true).await;
+        let run = bed.until_asked().await;
+        bed.gate.shut_after(commits, false);
+        bed.approve(&run, None).await.unwrap();
+        bed.gate.shuts().await;
+        bed.pass(1).await;
+        if bed.patient.effects_of("host.service.kill") > 0 {
+            assert!(commits > 1);
+            return;
+        }
+        bed.patient.set("m3", State::Up);
+        bed.patient.set("m2", State::Stopped);
+        bed.pass(15).await;
+        bed.store.release();
+        bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+        let calls = bed.patient.calls();
+        let ends = |action: &str| ["host.service.kill", "host.service.stop"].contains(&action);
+        assert!(!calls.iter().any(|(action, _)| ends(action)), "after {commits}: {calls:?}");
+    }
+}

@@ -148,6 +148,19 @@ async fn a_pause_after_the_yes_is_kept_at_the_point_of_no_return() {
     assert!(run.past_return.is_none() && bed.patient.runs("m1"));
 }
 
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_pause_turns_a_rebuild_back_before_its_next_action() {
+    let bed =
+        Bed::seen(three().fail("etcd.snapshot", 1, ErrorKind::Timeout), Setup::new(Mode::Auto))
+            .await;
+    bed.lose_majority().await;
+    bed.until(600, "a run", async |bed| !bed.runs().await.is_empty()).await;
+    bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
+    assert_eq!(outcome(&bed.until_rest(300).await), Some(Outcome::Cancelled));
+    assert_eq!(bed.patient.effects_of("host.service.stop"), 0);
+}
+
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
 async fn a_parked_run_waits_for_a_person_who_resumes_or_abandons_it() {
@@ -250,7 +263,7 @@ async fn a_member_that_was_not_fenced_keeps_its_data_and_is_left_out() {
     assert!(note.contains("old data") && note.contains("compared with nothing"), "{note}");
 }
 
-/// The last look before the point of no return refuses, and somebody has taken the survivor's mask away.
+/// It turns back right before the point of no return, and somebody has taken the survivor's mask away.
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
 async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() {
@@ -283,7 +296,7 @@ async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() 
             assert_eq!(bed.patient.data("m1"), served, "what clients wrote stays where it is");
             assert_eq!(after.len(), 2, "nothing else is taken back: {after:?}");
         } else {
-            assert_eq!(outcome(&run), Some(Outcome::Undone));
+            assert_eq!(outcome(&run), Some(Outcome::Cancelled));
             assert!(bed.patient.runs("m1"));
         }
     }

@@ -140,3 +140,62 @@ async fn a_cluster_that_goes_parks_its_run_and_one_that_comes_back_goes_on() {
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until_asked().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_run_parks_for_other_places_and_for_no_other_setting() {
+    let bed = asking().await;
+    let (cluster, target) = bed.clusters[0].clone();
+    let mut cluster = Cluster::clone(&cluster);
+    cluster.etcd.write_rate_max = Some(77);
+    bed.reload_clusters(vec![(Arc::new(cluster.clone()), target.clone())]).await;
+    let run = bed.runs().await.swap_remove(0);
+    assert!(run.parked.is_none() && run.plan.fits(&cluster));
+    cluster.etcd.members[0].data_dir.push("elsewhere");
+    assert!(!run.plan.fits(&cluster));
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+    assert!(bed.runs().await[0].parked.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_parks_also_where_its_entry_was_changed_while_quorate_was_down() {
+    let mut bed = asking().await;
+    bed.setup.members.pop();
+    let bed = bed.crash().await;
+    bed.pass(1).await;
+    let why = bed.runs().await.swap_remove(0).parked.unwrap().why;
+    assert!(why.contains("other members, hosts or places"), "{why}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_that_nobody_was_asked_about_turns_back_when_the_mode_becomes_propose() {
+    let late = Fault::new(Ask::Act, "etcd.data_copy", Wrong::Late(Duration::from_secs(30)));
+    let bed = Bed::seen(three().fault(late), Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(600, "the survivor is stopped", async |bed| !bed.patient.runs("m1")).await;
+    let (cluster, target) = bed.clusters[0].clone();
+    let cluster = Cluster { mode: Mode::Propose, ..Cluster::clone(&cluster) };
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+    bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    assert_eq!(bed.runs().await[0].state(), "cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_entry_that_is_put_back_during_an_outage_has_what_it_had_earned() {
+    for was_missing in [false, true] {
+        let mut bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+        let right = bed.clusters.clone();
+        bed.lose_majority().await;
+        bed.pass(15).await;
+        if was_missing {
+            bed.setup.names_first = false;
+            bed = bed.restart().await;
+        } else {
+            let mut wrong = Cluster::clone(&right[0].0);
+            wrong.etcd.members.iter_mut().for_each(|member| member.data_dir.push("typo"));
+            bed.reload_clusters(vec![(Arc::new(wrong), right[0].1.clone())]).await;
+        }
+        bed.pass(10).await;
+        bed.reload_clusters(right).await;
+        assert_eq!(bed.until_rest(900).await.state(), "succeeded");
+    }
+}

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::bed::{Bed, Setup, said, three};
+use super::bed::{Bed, QUORUM, Setup, said, three};
 use crate::{
     domain::{
         cell::order::ByHand,
@@ -335,6 +335,7 @@ async fn a_fenced_host_that_fell_silent_is_not_taken_for_empty_on_anybody_s_word
         let slow = Fault::new(Ask::Act, "etcd.restore", Wrong::Late(Duration::from_mins(1)));
         let bed = Bed::seen(three().fault(slow), Setup::new(Mode::Propose)).await;
         bed.stop_majority(3600).await;
+        bed.alert(QUORUM, &[], true).await;
         bed.alert("etcdMembersDown", &[], true).await;
         bed.approve(&bed.until_asked().await, None).await.unwrap();
         bed.until(900, "they are fenced", async |bed| {
@@ -396,4 +397,43 @@ async fn a_member_that_lags_is_started_beside_one_that_has_everything_while_the_
     let run = bed.until_rest(900).await;
     assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-start-members", "succeeded"));
     assert!(run.step("start[m2].outvoted").is_some_and(|step| step.output().is_some()));
+}
+
+/// The disk hangs at one commit after the other, until the first member's data is out.
+/// Rows: E7, E9.
+#[tokio::test(start_paused = true)]
+async fn a_majority_that_came_back_while_the_disk_hung_is_not_stopped() {
+    for commits in 1.. {
+        let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.stop_majority(3600).await;
+        bed.alert(QUORUM, &[], true).await;
+        let run = bed.until_asked().await;
+        bed.gate.shut_after(commits, false);
+        bed.approve(&run, None).await.unwrap();
+        bed.gate.shuts().await;
+        bed.pass(1).await;
+        if bed.patient.effects_of("etcd.data_out") > 0 {
+            assert!(commits > 3, "the fence was met");
+            return;
+        }
+        let were = harm(&bed.patient);
+        bed.patient.set("m2", State::Up);
+        bed.patient.set("m3", State::Up);
+        bed.pass(15).await;
+        bed.store.release();
+        assert_eq!(bed.until_rest(600).await.state(), "cancelled", "after {commits}");
+        assert_eq!(harm(&bed.patient), were, "after {commits}");
+    }
+}
+
+/// Rows: E6.
+#[tokio::test(start_paused = true)]
+async fn a_voter_is_known_as_one_when_the_run_has_seen_it_vote() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.gate.shut_after_record("rejoin[m3].stray");
+    bed.lose_majority().await;
+    bed.gate.shuts().await;
+    let row = bed.handle.state().cell("c1").unwrap().sight.observed.clone().unwrap();
+    let voters: Vec<_> = row.voters.voters().map(|(name, _)| name.as_str()).collect();
+    assert_eq!(voters, ["m1", "m2"]);
 }

@@ -64,7 +64,7 @@ fn of_decision(decision: &DecisionView) -> String {
 }
 
 fn of_run(run: &RunView) -> String {
-    let end = match (run.state.as_str(), &run.failure) {
+    let end = match (run.word(), &run.failure) {
         ("awaiting_approval", _) => "waits for a person's answer".into(),
         ("parked", _) => "is parked: a person must look".into(),
         ("succeeded", _) => {
@@ -167,7 +167,8 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
         next.push(format!("see what it may have left changed: quorate runs {}", run.id));
     }
     for left in &run.leftovers {
-        next.push(format!("by hand: {}: {}", left.what, left.commands.join(" ; ")));
+        next.push(format!("by hand: {}", left.what));
+        next.extend(left.commands.iter().map(|command| format!("  {command}")));
     }
     let notes = run.steps.iter().filter_map(StepView::note);
     next.extend(notes.flat_map(str::lines).map(str::to_owned));

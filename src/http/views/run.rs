@@ -21,7 +21,7 @@ use crate::domain::{
         playbook::model::{ActionCall, Entry, Step, StepKind},
     },
     run::{
-        event::{EntryKey, List},
+        event::{EntryKey, List, Outcome},
         path::Path,
         state::{Run, Stage, StepRun},
     },
@@ -183,6 +183,11 @@ impl From<&Failure> for FailureView {
 }
 
 impl RunView {
+    /// For people: how it ended, or else its state.
+    pub fn word(&self) -> &str {
+        self.outcome.as_deref().map_or(&self.state, Outcome::word)
+    }
+
     /// The line of a list.
     pub fn line(run: &Run) -> Self {
         let finished = run.finished.as_ref();

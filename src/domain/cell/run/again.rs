@@ -5,9 +5,12 @@
 
 use std::time::Duration;
 
-use super::{Draft, Moved, cancel::gives_back};
+use super::{AGE_MAX, Draft, Moved, cancel::gives_back};
 use crate::domain::{
-    base::id::{MemberName, RunId},
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
     cell::{effect::Place, variables::missing},
     inventory::Member,
     rules::{
@@ -60,6 +63,35 @@ impl Draft {
         None
     }
 
+    /// That quorate or its disk stood still is a break, too. No member is taken down on an old look, nor by a record that
+    /// takes longer than until this time to write. `Err`: come again.
+    pub(super) fn fence_by(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        call: &ActionCall,
+    ) -> Result<Option<Time>, Moved> {
+        if !call.traits.fences
+            || at.step.irreversible
+            || self.cell.aim_of(run).about.is_of_kubernetes()
+        {
+            return Ok(None);
+        }
+        let driving = &mut self.cell.driving;
+        // once: what is read before a step may take that long each time
+        if driving.dated.insert(at.path.clone()) && self.now.since(driving.seen_until) > AGE_MAX {
+            driving.under_way.remove(&Place::Step(at.path.clone()));
+            driving.is_taken_up = true;
+            self.forget_readings();
+            return Err(true);
+        }
+        let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.clone());
+        if gives_back(run) && look.is_some_and(|look| self.give_back(run.id, &look)) {
+            return Err(true);
+        }
+        Ok(Some(self.now.after(AGE_MAX)))
+    }
+
     /// A run destroys data only where the host of each member that it has fenced answers: on one that quorate cannot ask
     /// people may have built a cluster, and no word on its member was about that. `Err`: come again.
     pub(super) fn may_pass_return(&mut self, run: &Run, at: &At<'_>) -> Result<(), Moved> {
@@ -97,7 +129,8 @@ impl Draft {
         }
         let rows =
             || run.steps.iter().filter_map(|(path, row)| Some((path, row, run.plan.step(path)?)));
-        let begun = rows().filter(|(_, row, step)| row.started && changes(step));
+        let begun = rows()
+            .filter(|(_, row, step)| row.started && row.stage != Stage::Disproved && changes(step));
         let last = begun.map(|(_, row, _)| row.order).max();
         let done = rows().filter(|(_, row, step)| row.output().is_some() && changes(step));
         let last_done = done.map(|(_, row, _)| row.order).max();

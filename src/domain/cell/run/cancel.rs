@@ -1,6 +1,6 @@
 //! What ends a run before its point of no return although none of its steps has failed.
 
-use super::Draft;
+use super::{Draft, Moved};
 use crate::domain::{
     api_server::verdict::Verdict,
     base::id::RunId,
@@ -139,10 +139,13 @@ impl Draft {
         self.why_unwanted(run).or_else(|| is_draining.then(is_in_the_way)?)
     }
 
-    /// Why such a run is not wanted any more, whoever said yes: the cluster was paused or is only observed, or the node
-    /// that it takes away is back. Only a person drains one that is well.
+    /// Why such a run, or one that destroys something, is not wanted any more, whoever said yes: the cluster was paused
+    /// or is only observed, or the node that it takes away is back. Only a person drains one that is well.
     pub(super) fn why_unwanted(&self, run: &Run) -> Option<String> {
-        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
+        let aim = self.cell.aim_of(run);
+        if !aim.about.is_of_kubernetes() && run.plan.destroys == Destroys::Nothing {
+            return None;
+        }
         let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
         let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
         let is_observed = self.cell.inventory().mode == Mode::Observe;
@@ -153,6 +156,24 @@ impl Draft {
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
             && aim.domain().is_back(&self.cell, None, &aim.subject);
         pause.or_else(|| is_back.then(|| aim.domain().came_back().to_owned()))
+    }
+
+    /// A run that must not pass its point of no return does not work its way there: whoever has paused the cluster
+    /// may be at its members.
+    pub(super) fn may_approach(&mut self, run: &Run) -> Result<(), Moved> {
+        if run.past_return.is_some() || self.cell.aim_of(run).about.is_of_kubernetes() {
+            return Ok(());
+        }
+        let is_to_ask = run.plan.destroys != Destroys::Nothing
+            && run.incident.is_some()
+            && run.consent().is_none()
+            && !self.cell.aim_of(run).has_rung(&run.plan, Mode::Auto)
+            && (run.mode.into(), self.cell.inventory().mode) == (Mode::Auto, Mode::Propose);
+        let asks =
+            || is_to_ask.then(|| "the mode is `propose` by now: the next run asks".to_owned());
+        let Some(why) = self.why_unwanted(run).or_else(asks) else { return Ok(()) };
+        self.cancel(run.id, &why);
+        Err(true)
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not

@@ -17,7 +17,7 @@ use crate::domain::{
 #[derive(Clone, Debug, Default)]
 pub struct Driving {
     pub(super) run: Option<RunId>,
-    /// Whether it had begun before a restart or a resume, and has taken no member down since.
+    /// Whether it had begun before a restart, a resume or a standstill, and has taken no member down since.
     pub(super) is_taken_up: bool,
     /// Turns since it last had nothing to do.
     pub(super) turns: usize,
@@ -27,6 +27,10 @@ pub struct Driving {
     pub(super) checked: BTreeSet<Path>,
     /// The last look for this run; it may have brought nothing.
     pub(super) look: Option<RunObservation>,
+    /// Until when its last look, whatever it has done since, says how the cluster stood.
+    pub(super) seen_until: Time,
+    /// Steps for which the age of that look was checked.
+    pub(super) dated: BTreeSet<Path>,
     /// When the look that is under way was asked for.
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.

@@ -119,8 +119,8 @@ pub(in crate::domain::cell) fn start_commands(run: &Run, cell: &Cell, member: &s
         return Vec::new();
     }
     let begun = run.past_return.as_ref().and_then(|path| run.steps.get(path));
-    let args = begun.map(|row| args_of(&row.args));
-    let own = args.filter(|args| args.get("member").and_then(Value::as_str) == Some(member));
+    let own = begun.filter(|row| action.traits.member(&row.args) == Some(member));
+    let own = own.map(|row| args_of(&row.args));
     let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
     let (action, run) = (action.action.clone(), run.id);
     cell.setup.commands.commands(&Call::new(action, args, run, Time(0)))

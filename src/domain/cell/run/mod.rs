@@ -255,6 +255,7 @@ impl Draft {
             }
             (UnderWay::Acting, Answered::Unbegun(why)) => {
                 self.forget_readings();
+                self.cell.driving.is_taken_up = true;
                 self.unbegun(run, place, why);
             }
             (UnderWay::Probing(call), Answered::Probed(probed)) => {

@@ -68,10 +68,15 @@ impl Draft {
         };
         let look = looked.evidence.clone().map(|evidence| {
             let mut look = self.judge(evidence);
+            let has_changed_members = run.has_changed(|changes| changes == Changes::Membership);
+            if has_changed_members {
+                self.keep_new_voters(&look);
+            }
+            // one that is later than its limit has lain somewhere
+            let limit = looked.began.after(self.cell.inventory().probe_timeout);
+            self.cell.driving.seen_until = self.now.min(limit);
             // who was added or promoted since the last list that we know would be taken for a stranger
-            if run.past_return.is_some()
-                || run.has_changed(|changes| changes == Changes::Membership)
-            {
+            if run.past_return.is_some() || has_changed_members {
                 look.judgement.trust_only_a_current_list();
             }
             Arc::new(look)

@@ -61,8 +61,8 @@ impl Draft {
         }
         match &at.step.kind {
             StepKind::Action(call) => {
-                let may =
-                    self.may_go_on(run, at, call).and_then(|()| self.may_pass_return(run, at));
+                let may = self.may_approach(run).and_then(|()| self.may_go_on(run, at, call));
+                let may = may.and_then(|()| self.may_pass_return(run, at));
                 let may = may.and_then(|()| self.may_change(run, at, call));
                 match may.and_then(|()| self.may_fence(run, at, call)) {
                     Ok(()) => self.prepare(run, at, call),
@@ -197,6 +197,10 @@ impl Draft {
             // the disk and its turn may take long: what was looked at must not grow old meanwhile
             begin_by = self.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX));
         }
+        let stale_at = match self.fence_by(run, at, action) {
+            Ok(by) => by,
+            Err(moved) => return moved,
+        };
         let quiesced = if action.traits.quiesces {
             let Some(quiesced) = self.quiesced_by(run, call) else { return false };
             quiesced
@@ -219,7 +223,7 @@ impl Draft {
         self.record(run.id, started);
         let (key, what) = (CallKey { run: run.id, place }, Ask::Act(before.clone()));
         let (call, timeout) = (call.clone(), at.step.timeout);
-        self.want(CallWanted { key, call, what, timeout, begin_by });
+        self.want(CallWanted { key, call, what, timeout, begin_by, stale_at });
         true
     }
 
@@ -233,7 +237,7 @@ impl Draft {
         timeout: Duration,
     ) {
         let (key, call) = (CallKey { run, place }, call.clone());
-        self.want(CallWanted { key, call, what, timeout, begin_by: None });
+        self.want(CallWanted { key, call, what, timeout, begin_by: None, stale_at: None });
     }
 
     fn want(&mut self, wanted: CallWanted) {

@@ -28,15 +28,18 @@ fn inventory() -> Etcd {
     sample::cluster_of("c1", members.into()).etcd
 }
 
-fn of(inventory: &Etcd, case: &Case) -> Vec<String> {
-    let look = Observation {
+fn observation(case: &Case) -> Observation {
+    Observation {
         evidence: case.evidence.clone(),
         remembered: Remembered::default(),
         judgement: case.judge(),
         survivor: None,
         loss: None,
-    };
-    let row = case.observed.as_ref();
+    }
+}
+
+fn of(inventory: &Etcd, case: &Case) -> Vec<String> {
+    let (look, row) = (observation(case), case.observed.as_ref());
     warnings(inventory, &look, row, NOW).into_iter().map(|warning| warning.text).collect()
 }
 
@@ -48,16 +51,20 @@ fn a_cluster_that_is_as_the_inventory_says_needs_no_warning() {
 /// Rows: E7, E22.
 #[test]
 fn a_voter_that_has_applied_all_and_lacks_what_was_read_before_is_told_and_one_that_lags_is_not() {
-    let of_m1 = |revision, applied| {
+    let of_m1 = |revision, applied, read, told: &[Warning]| {
         let mut case = healthy().seen(&ALL, 90).member("m1", up(revision).leader("m1"));
         let client = &mut case.evidence.members.get_mut("m1").unwrap().client;
         let status = Status { applied_index: applied, ..client.value().unwrap().clone() };
         *client = Reading::known(status, NOW, 1);
-        of(&inventory(), &case).join("\n")
+        diverged(&observation(&case), Some(read), &told.iter().cloned().collect())
     };
-    assert!(of_m1(82, 500).starts_with("m1 has applied the same log"));
-    assert_eq!(of_m1(82, 499), "", "it lags");
-    assert_eq!(of_m1(99, 500), "", "a write came between its two numbers");
+    let told = of_m1(82, 500, 90, &[]);
+    assert!(told[0].text.starts_with("m1 has applied the same log"));
+    assert_eq!(of_m1(99, 500, 100, &[]), told, "nothing was written since the last look");
+    assert_eq!(of_m1(82, 499, 90, &[]), [], "it lags");
+    assert_eq!(of_m1(99, 500, 90, &[]), [], "a write came between its two numbers");
+    assert_eq!(of_m1(99, 500, 90, &told), told, "that does not show that it is mended");
+    assert_eq!(of_m1(100, 500, 90, &told), []);
 }
 
 #[test]
