@@ -85,8 +85,6 @@ fn a_member_that_keeps_crashing_vetoes_no_rebuild() {
         let word = ["attest", CLUSTER, "m2", "--gone", "--despite-data", "--reason", "it panics"];
         eventually(GENEROUS, "the word is taken", || quorate.cli(&word).code == 0);
         alert(&quorate);
-        let run = await_run(&quorate, &["awaiting_approval"]);
-        quorate.cli(&["approve", run["id"].as_str().unwrap(), "--reason", "m1 has it all"]);
         await_run(&quorate, &["succeeded"]);
         assert_eq!(etcd.count_keys("m2", "k"), Some(5));
     });
