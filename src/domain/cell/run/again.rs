@@ -32,6 +32,9 @@ const LOST_MAX: u32 = 3;
 const READ_MAX: Duration = Duration::from_secs(30);
 const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away: the next attempt reads them anew";
 
+/// How often a step is begun anew for the age of its look: what is read before it may take that long each time.
+const ANEW_MAX: u8 = 3;
+
 impl Draft {
     /// A step whose connection broke goes on as after a crash: it is done again, with all that is asked before that,
     /// where it took no effect or may be repeated. Any other result is handed back.
@@ -78,8 +81,11 @@ impl Draft {
             return Ok(None);
         }
         let driving = &mut self.cell.driving;
-        // once: what is read before a step may take that long each time
-        if driving.dated.insert(at.path.clone()) && self.now.since(driving.seen_until) > AGE_MAX {
+        let is_waiting = driving.looking.is_some() && driving.begun_anew.contains_key(&at.path);
+        let times = driving.begun_anew.entry(at.path.clone()).or_default();
+        if !is_waiting && *times < ANEW_MAX && self.now.since(driving.seen_until) > AGE_MAX {
+            *times += 1;
+            driving.seen_until = self.now;
             driving.under_way.remove(&Place::Step(at.path.clone()));
             driving.is_taken_up = true;
             self.forget_readings();
@@ -89,7 +95,9 @@ impl Draft {
         if gives_back(run) && look.is_some_and(|look| self.give_back(run.id, &look)) {
             return Err(true);
         }
-        Ok(Some(self.now.after(AGE_MAX)))
+        // a disk that is always slow gets through
+        let tries = run.steps.get(&at.path).map_or(0, |row| row.attempts);
+        Ok(Some(self.now.after(AGE_MAX * (tries + 1))))
     }
 
     /// A run destroys data only where the host of each member that it has fenced answers: on one that quorate cannot ask

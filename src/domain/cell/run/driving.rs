@@ -29,8 +29,8 @@ pub struct Driving {
     pub(super) look: Option<RunObservation>,
     /// Until when its last look, whatever it has done since, says how the cluster stood.
     pub(super) seen_until: Time,
-    /// Steps for which the age of that look was checked.
-    pub(super) dated: BTreeSet<Path>,
+    /// How often a step was begun anew because that was too long ago.
+    pub(super) begun_anew: BTreeMap<Path, u8>,
     /// When the look that is under way was asked for.
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.

@@ -11,7 +11,7 @@ use crate::{
     domain::{
         base::{id::EtcdId, time::Time},
         etcd::evidence::{DataState, Process},
-        inventory::Member,
+        inventory::{Member, Service},
         rules::{
             action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
             expr::{Type, Value},
@@ -299,7 +299,9 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     }
     let limit = COMMAND.saturating_sub(began.elapsed()).max(STATUS);
     let ordered = service::start(member, &args, limit).await;
-    if on.call.text("ended_by") == Some("crash") && ordered.is_ok() && !joins {
+    // of commands, `crash` says no more than that the one for the stop has failed
+    let is_managed = !matches!(member.service, Service::Command(_));
+    if on.call.text("ended_by") == Some("crash") && is_managed && ordered.is_ok() && !joins {
         return Ok(Done { output: Value::map::<&str>([]), changed: true });
     }
     let process = match ordered {
