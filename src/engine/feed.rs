@@ -77,8 +77,10 @@ pub struct Told {
     pub kind: &'static str,
     /// The cluster.
     pub cluster: Option<ClusterName>,
-    /// The incident, run or loss; the fingerprints of alerts.
+    /// The incident, run or loss.
     pub ids: Vec<String>,
+    /// The fingerprints of alerts.
+    pub prints: Vec<u64>,
     /// The step, of a step.
     pub step: Option<String>,
     /// How many alerts, of alerts.
@@ -179,7 +181,8 @@ impl Feed {
             topic: Topic::Alert,
             kind: "alerts",
             cluster: Some(handed.cluster.clone()),
-            ids: named.map(|alert| format!("{:016x}", alert.fingerprint())).collect(),
+            ids: Vec::new(),
+            prints: named.map(|alert| alert.fingerprint()).collect(),
             step: None,
             count: Some(handed.alerts.len()),
         }));
@@ -194,6 +197,7 @@ impl Feed {
             kind: "reloaded",
             cluster: None,
             ids: Vec::new(),
+            prints: Vec::new(),
             step: None,
             count: None,
         }));
@@ -280,7 +284,17 @@ fn of_record(cluster: &ClusterName, record: &Record, at: Time, seq: u64) -> Told
         | Record::HealthChanged(_) => (Topic::Cluster, Vec::new(), None),
     };
     let cluster = Some(cluster.clone());
-    Told { seq: Some(seq), at, topic, kind: record.kind(), cluster, ids, step, count: None }
+    Told {
+        seq: Some(seq),
+        at,
+        topic,
+        kind: record.kind(),
+        cluster,
+        ids,
+        prints: Vec::new(),
+        step,
+        count: None,
+    }
 }
 
 /// The step that an event of a run is about; what is about the run as a whole has none.

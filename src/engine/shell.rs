@@ -219,7 +219,10 @@ impl Engine {
     fn take_alerts(&mut self, handed: Handed) {
         self.state.feed.alerts(&handed);
         let Handed { cluster, alerts, forgotten, arrived } = handed;
-        self.give(&cluster, Input::Alerts { alerts, forgotten, arrived });
+        // most names are nothing to any response; after a reload all alerts are handed out again
+        if !forgotten.is_empty() || self.settings.rules.heard(&alerts).next().is_some() {
+            self.give(&cluster, Input::Alerts { alerts, forgotten, arrived });
+        }
     }
 
     /// Gives a cell something and steps it, unless a commit of it is under way.

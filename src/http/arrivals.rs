@@ -40,7 +40,7 @@ impl Arrivals {
             let (name, firing) = (name_of(&group[0]), group.iter().filter(|alert| alert.firing));
             if name == HEARTBEAT {
                 firing.for_each(|alert| self.beat(state, alert));
-            } else if !settings.rules.responses.values().any(|one| one.listens_to(name)) {
+            } else if !settings.rules.listens_to(name) {
                 unheard += firing.count();
                 self.tell(&shown(name));
             }

@@ -8,7 +8,11 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use axum::{body::Body, http::HeaderMap, http::header};
+use axum::{
+    body::{Body, Bytes},
+    http::HeaderMap,
+    http::header,
+};
 use futures::StreamExt;
 
 use super::{error::Refusal, payload::ALERTS_MAX};
@@ -36,7 +40,7 @@ pub(super) struct Buffered {
     bodies: Bodies,
     set_aside: u64,
     /// Its bytes.
-    pub(super) bytes: Vec<u8>,
+    pub(super) bytes: Bytes,
 }
 
 impl Bodies {
@@ -63,27 +67,34 @@ impl Bodies {
         if announced.is_some_and(|bytes| bytes > DRAINED_MAX) {
             return Err(too_large(most));
         }
-        let mut held = self.nothing();
+        let (mut held, mut bytes) = (self.nothing(), Vec::new());
         let (mut came, mut chunks) = (0, body.into_data_stream());
         while let Some(chunk) = chunks.next().await {
             let chunk =
                 chunk.map_err(|error| Refusal::Usage(format!("the body ended early: {error}")))?;
             came += chunk.len() as u64;
             if came.max(*size) <= most {
-                held.make_room(came, announced.unwrap_or(most))?;
-                held.bytes.extend_from_slice(&chunk);
+                let room = held.make_room(came, announced.unwrap_or(most))?;
+                // most bodies come in one piece, which needs no copy
+                if announced == Some(chunk.len() as u64) {
+                    held.bytes = chunk;
+                    return Ok(held);
+                }
+                bytes.reserve_exact(room.saturating_sub(bytes.len()));
+                bytes.extend_from_slice(&chunk);
             } else if came > DRAINED_MAX {
                 break;
             } else {
-                held = self.nothing();
+                (held, bytes) = (self.nothing(), Vec::new());
             }
         }
+        held.bytes = bytes.into();
         let announced = std::mem::replace(size, came);
         if came.max(announced) > most { Err(too_large(most)) } else { Ok(held) }
     }
 
     fn nothing(&self) -> Buffered {
-        Buffered { bodies: self.clone(), set_aside: 0, bytes: Vec::new() }
+        Buffered { bodies: self.clone(), set_aside: 0, bytes: Bytes::new() }
     }
 
     fn set_aside(&self, more: u64) -> Result<(), Refusal> {
@@ -101,20 +112,17 @@ impl Bodies {
 impl Buffered {
     /// Lets the bytes go: what was read from them is about as large, and counts on.
     pub(super) fn read_out(&mut self) {
-        self.bytes = Vec::new();
+        self.bytes = Bytes::new();
     }
 
     /// Room for `wanted` bytes; it grows by doubling up to `end`, which it never exceeds.
-    fn make_room(&mut self, wanted: u64, end: u64) -> Result<(), Refusal> {
-        if wanted <= self.set_aside {
-            return Ok(());
+    fn make_room(&mut self, wanted: u64, end: u64) -> Result<usize, Refusal> {
+        if wanted > self.set_aside {
+            let room = (self.set_aside * 2).max(ROOM_FIRST).min(end).max(wanted);
+            self.bodies.set_aside(room - self.set_aside)?;
+            self.set_aside = room;
         }
-        let room = (self.set_aside * 2).max(ROOM_FIRST).min(end).max(wanted);
-        self.bodies.set_aside(room - self.set_aside)?;
-        self.set_aside = room;
-        let room = usize::try_from(room).unwrap_or(usize::MAX);
-        self.bytes.reserve_exact(room.saturating_sub(self.bytes.len()));
-        Ok(())
+        Ok(usize::try_from(self.set_aside).unwrap_or(usize::MAX))
     }
 }
 

@@ -9,10 +9,10 @@ mod readable;
 #[cfg(test)]
 mod tests;
 
-use serde::de::IgnoredAny;
+use serde::de::{Error as _, IgnoredAny};
 
 pub(super) use self::raw::ALERTS_MAX;
-use self::raw::{List, Raw, RawAlert, Scalar};
+use self::raw::{BodyVisitor, List, ListVisitor, Raw, RawAlert, Scalar, Wrong, whole};
 use super::error::{Refusal, shown};
 use crate::domain::{alert::Incoming, base::time::Time};
 
@@ -55,16 +55,17 @@ impl From<Invalid> for Refusal {
 /// Reads the body of a webhook. `now` is the end of a resolved alert without one.
 pub(super) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
     json(body, "object", |text| {
-        Ok(delivery(serde_json::from_str(text)?, |alert| alert.of_webhook(now)))
+        whole(text, BodyVisitor(|alert: RawAlert<'_>| alert.of_webhook(now))).map(delivery)
     })
 }
 
 /// Reads what Prometheus and vmalert post to an Alertmanager: a list of alerts without a status.
 pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
     json(body, "list", |text| {
-        let alerts = Some(serde_json::from_str::<List<'_>>(text)?);
+        let alerts = whole(text, ListVisitor(|alert: RawAlert<'_>| alert.incoming(None, now)))?;
+        let alerts = Some(alerts.ok_or_else(|| serde_json::Error::custom("it is null"))?);
         let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
-        Ok(delivery(raw, |alert| alert.incoming(None, now)))
+        Ok(delivery(raw))
     })
 }
 
@@ -102,24 +103,18 @@ fn json(
     })
 }
 
-fn delivery(raw: Raw<'_>, read: impl Fn(RawAlert<'_>) -> Result<Incoming, Wrong>) -> Delivery {
-    let mut delivery = Delivery {
+fn delivery(raw: Raw<'_>) -> Delivery {
+    let has_alerts = raw.alerts.is_some();
+    let List { alerts, invalid, too_many } = raw.alerts.unwrap_or_default();
+    let named = |(index, (field, message))| Invalid { index, field, message };
+    Delivery {
         version: raw.version.and_then(Scalar::text).unwrap_or_default().into_owned(),
-        alerts: Vec::new(),
-        invalid: Vec::new(),
+        alerts,
+        invalid: invalid.into_iter().map(named).collect(),
         truncated: raw.truncated.map_or(0, |truncated| truncated.number()),
-        has_alerts: raw.alerts.is_some(),
-        too_many: raw.alerts.as_ref().is_some_and(|alerts| alerts.too_many),
-    };
-    let list = raw.alerts.map_or(Vec::new(), |alerts| alerts.list);
-    delivery.alerts.reserve_exact(list.len());
-    for (index, alert) in list.into_iter().enumerate() {
-        match read(alert) {
-            Ok(alert) => delivery.alerts.push(alert),
-            Err((field, message)) => delivery.invalid.push(Invalid { index, field, message }),
-        }
+        has_alerts,
+        too_many,
     }
-    delivery
 }
 
 impl Delivery {
@@ -157,8 +152,6 @@ impl Delivery {
         Ok(self)
     }
 }
-
-type Wrong = (&'static str, String);
 
 fn missing(field: &'static str) -> Wrong {
     (field, "is missing".into())

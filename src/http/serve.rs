@@ -294,11 +294,13 @@ impl hyper::body::Body for Timed {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        if self.deadline.as_mut().poll(cx).is_ready() {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        // a body that is there at once sets no timer
+        if frame.is_pending() && self.deadline.as_mut().poll(cx).is_ready() {
             let late = io::Error::new(io::ErrorKind::TimedOut, "it took too long");
             return Poll::Ready(Some(Err(axum::Error::new(late))));
         }
-        Pin::new(&mut self.body).poll_frame(cx).map_err(axum::Error::new)
+        frame.map_err(axum::Error::new)
     }
 
     fn is_end_stream(&self) -> bool {

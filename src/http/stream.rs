@@ -86,11 +86,13 @@ async fn news(follower: &mut Follower) -> Option<Vec<Event>> {
 }
 
 fn event(told: &Told) -> Option<Event> {
+    let prints = told.prints.iter().map(|print| format!("{print:016x}"));
+    let ids: Vec<String> = told.ids.iter().cloned().chain(prints).collect();
     let data = Data {
         at: told.at.to_string(),
         kind: told.kind,
         cluster: told.cluster.as_ref().map(ClusterName::as_str),
-        ids: &told.ids,
+        ids: &ids,
         step: told.step.as_deref(),
         count: told.count,
     };

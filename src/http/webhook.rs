@@ -11,7 +11,9 @@ use axum::{
     extract::{Request, State},
     response::{IntoResponse, Response},
 };
-use tokio::time::Instant;
+use futures::future::BoxFuture;
+use tokio::{runtime, time::Instant};
+use tokio_util::task::TaskTracker;
 
 use super::{ANSWER_WITHIN, ApiState, error::Refusal, payload, serve::Client, views::Receipt};
 
@@ -90,14 +92,13 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
     }
     let unheard = api.arrivals.note(api.handle.state(), &delivery.alerts);
     api.metrics.alerts_unheard(unheard as u64);
-    // a task of its own: if this request is dropped, a failed commit must still be noticed; its room
-    // and its signature are taken for as long as the disk has not answered
+    // its room and its signature are taken for as long as the disk has not answered
     let (handle, held) = (api.handle.clone(), (held, signed.clone()));
-    let durable = api.tasks.spawn(async move {
+    let durable = async move {
         let _held = held;
         handle.observe(delivery.alerts).await
-    });
-    let kept = durable.await.map_err(|_| Refusal::Unavailable("stopped".into()))??;
+    };
+    let kept = to_its_end(&api.tasks, durable).await?;
     if kept.refused > 0 {
         let text = format!("{} of {accepted} alerts were not kept: there is no room", kept.refused);
         return Err(Refusal::Unavailable(text));
@@ -106,4 +107,44 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
         signed.spend(now);
     }
     Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid })
+}
+
+/// Does it in this task; where that is dropped half-way, a task of its own does the rest.
+async fn to_its_end<T: Send + 'static>(
+    tasks: &TaskTracker,
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    struct Rest<'t, T: Send + 'static>(&'t TaskTracker, Option<BoxFuture<'static, T>>);
+
+    impl<T: Send + 'static> Drop for Rest<'_, T> {
+        fn drop(&mut self) {
+            if let Some(work) = self.1.take()
+                && let Ok(runtime) = runtime::Handle::try_current()
+            {
+                self.0.spawn_on(work, &runtime);
+            }
+        }
+    }
+
+    let (_under_way, mut rest) = (tasks.token(), Rest(tasks, None));
+    let done = rest.1.insert(Box::pin(work)).await;
+    rest.1 = None;
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_delivery_whose_client_went_away_is_waited_for_to_its_end() {
+        let (tasks, (answer, disk)) = (TaskTracker::new(), oneshot::channel());
+        assert!(to_its_end(&tasks, disk).now_or_never().is_none());
+        assert_eq!((tasks.len(), answer.send(())), (1, Ok(())));
+        tasks.close();
+        tasks.wait().await;
+    }
 }

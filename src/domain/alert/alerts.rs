@@ -81,13 +81,9 @@ impl Alerts {
         incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<Fold, Full> {
-        let (now, held_back) = (delivery.at, &mut delivery.held_back);
-        let print = fingerprint(&incoming.labels);
-        let deliver = |alert: &mut Alert| alert.deliver(&incoming, held_back, now);
-        match self.change(print, &incoming.labels, deliver) {
-            Some(fold) => Ok(fold),
-            None => self.begin(print, delivery, incoming, owner),
-        }
+        self.fold(delivery, incoming, owner, |alert, incoming, delivery| {
+            alert.deliver(incoming, &mut delivery.held_back, delivery.at)
+        })
     }
 
     /// Folds one alert that an Alertmanager lists as firing. `asked` is our clock when the list was
@@ -99,19 +95,41 @@ impl Alerts {
         owner: impl FnOnce(&Labels) -> OwnerId,
         asked: Time,
     ) -> Result<Fold, Full> {
-        let (now, print) = (delivery.at, fingerprint(&incoming.labels));
-        match self.change(print, &incoming.labels, |alert| alert.list(&incoming, asked, now)) {
-            Some(fold) => Ok(fold),
-            None => self.begin(print, delivery, incoming, owner),
-        }
+        self.fold(delivery, incoming, owner, |alert, incoming, delivery| {
+            alert.list(incoming, asked, delivery.at)
+        })
     }
 
     /// What a list asked for at `asked` lacks no longer fires; `None` where it was heard of since, or
     /// never listed.
     pub fn vanish(&mut self, id: i64, asked: Time, now: Time) -> Option<Fold> {
-        let alert = self.get(id).filter(|alert| alert.listed && alert.seen_at < asked)?;
-        let labels = alert.labels.clone();
-        self.change(fingerprint(&labels), &labels, |alert| alert.vanish(now))
+        self.change(id, |alert| alert.listed && alert.seen_at < asked, |alert| alert.vanish(now))
+    }
+
+    /// A group comes in the same order each time, so its rows follow one another: the next one is tried before the
+    /// labels are hashed.
+    fn fold(
+        &mut self,
+        delivery: &mut Delivery,
+        incoming: Incoming,
+        owner: impl FnOnce(&Labels) -> OwnerId,
+        fold: impl Fn(&mut Alert, &Incoming, &mut Delivery) -> Arrival,
+    ) -> Result<Fold, Full> {
+        let next = delivery.last.take().and_then(|last| last.checked_add(1));
+        let is_it = |alert: &Alert| alert.labels == incoming.labels;
+        let mut fold = |alert: &mut Alert| {
+            delivery.last = Some(alert.id);
+            fold(alert, &incoming, delivery)
+        };
+        if let Some(folded) = next.and_then(|id| self.change(id, is_it, &mut fold)) {
+            return Ok(folded);
+        }
+        let print = fingerprint(&incoming.labels);
+        let id = self.by_fingerprint(print).find(|alert| is_it(alert)).map(|alert| alert.id);
+        match id.and_then(|id| self.change(id, is_it, fold)) {
+            Some(folded) => Ok(folded),
+            None => self.begin(print, delivery, incoming, owner),
+        }
     }
 
     fn begin(
@@ -131,18 +149,11 @@ impl Alerts {
 
     fn change(
         &mut self,
-        print: u64,
-        labels: &Labels,
+        id: i64,
+        is_meant: impl FnOnce(&Alert) -> bool,
         fold: impl FnOnce(&mut Alert) -> Arrival,
     ) -> Option<Fold> {
-        let mut ids = self.prints.rows(print);
-        let place = loop {
-            let place = self.rows.get_mut(&ids.next()?)?;
-            if place.labels == *labels {
-                break place;
-            }
-        };
-        drop(ids);
+        let place = self.rows.get_mut(&id).filter(|alert| is_meant(alert))?;
         let mut after = Alert::clone(place);
         let seen = fold(&mut after);
         let before = std::mem::replace(place, Arc::new(after));

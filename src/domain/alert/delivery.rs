@@ -17,11 +17,13 @@ pub struct Delivery {
     pub forgotten: Vec<Arc<Alert>>,
     /// Rows that it holds back.
     pub(super) held_back: BTreeSet<i64>,
+    /// The row of its last alert that was known.
+    pub(super) last: Option<i64>,
 }
 
 impl Delivery {
     /// A delivery that came now.
     pub fn at(now: Time) -> Self {
-        Self { at: now, forgotten: Vec::new(), held_back: BTreeSet::new() }
+        Self { at: now, forgotten: Vec::new(), held_back: BTreeSet::new(), last: None }
     }
 }

@@ -25,21 +25,12 @@ use crate::domain::{
     journal::record::Record,
 };
 
-fn name_of(alert: &Alert) -> &str {
-    alert.labels.get("alertname")
-}
-
 impl Draft {
     pub(super) fn take_alerts(&mut self, alerts: &[Arc<Alert>], forgotten: &[i64], arrived: Time) {
         self.cell.signals.remove(forgotten);
         let mut touched = Vec::new();
-        // a delivery is a group, usually of one name, and most names are nothing to any response
-        let groups = alerts.chunk_by(|one, next| name_of(one) == name_of(next));
         let rules = self.cell.setup.rules.clone();
-        let is_heard = |group: &&[Arc<Alert>]| {
-            rules.responses.values().any(|response| response.listens_to(name_of(&group[0])))
-        };
-        for alert in groups.filter(is_heard).flatten() {
+        for alert in rules.heard(alerts) {
             let subjects = self.file(alert);
             touched.extend(subjects.into_iter().filter(|_| alert.firing));
         }

@@ -32,7 +32,10 @@ use self::{
     response::Response,
     scenario::Scenario,
 };
-use super::base::id::{PlaybookName, ResponseName};
+use super::{
+    alert::Alert,
+    base::id::{PlaybookName, ResponseName},
+};
 
 /// What is loaded.
 #[derive(Clone, Debug, Default)]
@@ -46,6 +49,21 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether alerts of this name can be a signal of any response.
+    pub fn listens_to(&self, alertname: &str) -> bool {
+        self.responses.values().any(|response| response.listens_to(alertname))
+    }
+
+    /// Those that have such a name. A delivery is a group, usually of one name.
+    pub fn heard<'a>(&self, alerts: &'a [Arc<Alert>]) -> impl Iterator<Item = &'a Arc<Alert>> {
+        let mut last: Option<(&str, bool)> = None;
+        alerts.iter().filter(move |alert| {
+            let name = alert.labels.get("alertname");
+            last.take_if(|(last, _)| *last != name);
+            last.get_or_insert_with(|| (name, self.listens_to(name))).1
+        })
+    }
+
     /// Each response with the playbooks that it may lead to.
     pub fn ladders(&self) -> Vec<(ResponseName, Vec<PlaybookName>)> {
         let playbooks =

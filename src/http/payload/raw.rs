@@ -4,11 +4,14 @@ use std::{borrow::Cow, fmt};
 
 use serde::{
     Deserialize, Deserializer,
-    de::{Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
+    de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
 };
 
 use crate::{
-    domain::alert::labels::{Builder, Labels},
+    domain::alert::{
+        Incoming,
+        labels::{Builder, Labels},
+    },
     http::error::shown,
 };
 
@@ -28,14 +31,19 @@ const LABELS_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Raw<'a> {
     pub(super) version: Option<Scalar<'a>>,
     pub(super) truncated: Option<Scalar<'a>>,
-    pub(super) alerts: Option<List<'a>>,
+    pub(super) alerts: Option<List>,
 }
 
 #[derive(Default)]
-pub(super) struct List<'a> {
-    pub(super) list: Vec<RawAlert<'a>>,
+pub(super) struct List {
+    pub(super) alerts: Vec<Incoming>,
+    /// With their places in the list.
+    pub(super) invalid: Vec<(usize, Wrong)>,
     pub(super) too_many: bool,
 }
+
+/// A field of an alert, and what is wrong with it.
+pub(super) type Wrong = (&'static str, String);
 
 /// An alert as it stands there, right or wrong.
 #[derive(Default)]
@@ -168,67 +176,79 @@ enum Key {
     Other,
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Whole;
-        impl<'de> Visitor<'de> for Whole {
-            type Value = Raw<'de>;
+/// Reads a whole text.
+pub(super) fn whole<'de, V: Visitor<'de>>(text: &'de str, by: V) -> serde_json::Result<V::Value> {
+    let mut from = serde_json::Deserializer::from_str(text);
+    let read = from.deserialize_any(by)?;
+    from.end().map(|()| read)
+}
 
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object with `version` and `alerts`")
-            }
+/// Reads the body of a webhook; see [`ListVisitor`].
+pub(super) struct BodyVisitor<F>(pub(super) F);
 
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut raw = Raw::default();
-                while let Some(key) = map.next_key()? {
-                    match key {
-                        Key::Version => raw.version = Some(map.next_value()?),
-                        Key::TruncatedAlerts => raw.truncated = Some(map.next_value()?),
-                        Key::Alerts => raw.alerts = map.next_value::<Option<List<'de>>>()?,
-                        _ => drop(map.next_value::<IgnoredAny>()?),
-                    }
-                }
-                Ok(raw)
-            }
+impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, Wrong>> Visitor<'de> for BodyVisitor<F> {
+    type Value = Raw<'de>;
 
-            fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
-                Err(E::invalid_type(TEXT, &self))
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with `version` and `alerts`")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut raw = Raw::default();
+        while let Some(key) = map.next_key()? {
+            match key {
+                Key::Version => raw.version = Some(map.next_value()?),
+                Key::TruncatedAlerts => raw.truncated = Some(map.next_value()?),
+                Key::Alerts => raw.alerts = map.next_value_seed(ListVisitor(&self.0))?,
+                _ => drop(map.next_value::<IgnoredAny>()?),
             }
         }
-        from.deserialize_any(Whole)
+        Ok(raw)
+    }
+
+    fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::invalid_type(TEXT, &self))
     }
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for List<'a> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Alerts;
-        impl<'de> Visitor<'de> for Alerts {
-            type Value = List<'de>;
+/// Reads a list of alerts, or `null`, and has each judged as soon as it is read.
+pub(super) struct ListVisitor<F>(pub(super) F);
 
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a list of alerts")
-            }
+impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, Wrong>> DeserializeSeed<'de> for ListVisitor<F> {
+    type Value = Option<List>;
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
-                let mut list = List::default();
-                while list.list.len() < ALERTS_MAX {
-                    match seq.next_element()? {
-                        Some(alert) => list.list.push(alert),
-                        None => return Ok(list),
-                    }
-                }
-                while seq.next_element::<IgnoredAny>()?.is_some() {
-                    list.too_many = true;
-                }
-                Ok(list)
-            }
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_any(self)
+    }
+}
 
-            fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
-                Err(E::invalid_type(TEXT, &self))
+impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, Wrong>> Visitor<'de> for ListVisitor<F> {
+    type Value = Option<List>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list of alerts")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
+        let mut list = List::default();
+        for index in 0..ALERTS_MAX {
+            match seq.next_element()?.map(&self.0) {
+                Some(Ok(alert)) => list.alerts.push(alert),
+                Some(Err(wrong)) => list.invalid.push((index, wrong)),
+                None => return Ok(Some(list)),
             }
         }
-        from.deserialize_any(Alerts)
+        while seq.next_element::<IgnoredAny>()?.is_some() {
+            list.too_many = true;
+        }
+        Ok(Some(list))
     }
+
+    fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
+        Err(E::invalid_type(TEXT, &self))
+    }
+
+    pass_over!(None;);
 }
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawAlert<'a> {

@@ -24,10 +24,7 @@ impl Draft {
         if !setup.catalogue.get(call.action.as_str()).is_some_and(|row| row.silences) {
             return;
         }
-        let is_heard = |name: &Value| {
-            let mut responses = setup.rules.responses.values();
-            name.as_str().is_none_or(|name| responses.any(|response| response.listens_to(name)))
-        };
+        let is_heard = |name: &Value| name.as_str().is_none_or(|name| setup.rules.listens_to(name));
         let names = call.args.get("alerts").and_then(Value::as_list).unwrap_or_default();
         let (spared, rest): (Vec<_>, Vec<_>) = names.iter().cloned().partition(is_heard);
         if !spared.is_empty() {
