@@ -193,7 +193,7 @@ impl Draft {
     pub(super) fn take_look(&mut self, looked: &Looked) {
         let now = self.now;
         let asked = self.cell.sight.looking.take().unwrap_or(looked.began);
-        if looked.began < self.cell.sight.seen_from {
+        if looked.began < self.cell.sight.seen_from.max(self.cell.sight.voters_from) {
             return; // the next one is due already
         }
         let mut look = self.judge(looked.evidence.clone());
@@ -283,7 +283,7 @@ impl Draft {
         });
         if is_news {
             self.observe(&mut look.clone());
-            self.cell.sight.seen_from = self.now;
+            self.cell.sight.voters_from = self.now;
             self.look_soon();
         }
     }

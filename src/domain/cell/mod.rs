@@ -195,8 +195,10 @@ pub struct Sight {
     /// Why the last look brought nothing, where it did.
     pub failed: Option<String>,
     looking: Option<Time>,
-    /// Looks that began earlier were at another inventory entry, or at other voters.
+    /// Looks that began earlier were at another inventory entry.
     seen_from: Time,
+    /// Looks at etcd that began earlier were at other voters.
+    voters_from: Time,
     look_due: Time,
     full_due: Time,
     reconciling: bool,
@@ -259,6 +261,7 @@ impl Cell {
             failed: None,
             looking: None,
             seen_from: Time::default(),
+            voters_from: Time::default(),
             look_due: now,
             full_due: now,
             reconciling: false,

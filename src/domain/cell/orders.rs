@@ -65,8 +65,12 @@ impl Draft {
                 Ok(self.append(run, event, &what))
             }
             Order::Resume(run, said) => {
-                let retry = resume::retry(self.parked(run)?);
-                let event = RunEvent::RunResumed { by: said.by, reason: said.reason, retry };
+                let (parked, entry) = (self.parked(run)?, self.cell.inventory());
+                let has_moved = !self.cell.setup.is_retired && !parked.plan.fits(entry);
+                let places = has_moved.then(|| parked.plan.places_in(entry));
+                let retry = resume::retry(parked);
+                let event =
+                    RunEvent::RunResumed { by: said.by, reason: said.reason, retry, places };
                 Ok(self.append(run, event, "goes on"))
             }
             Order::Abandon(run, said) => self.abandon(run, &said),

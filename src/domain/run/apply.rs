@@ -4,7 +4,7 @@
 //! resumed run cannot drift from one that was never interrupted. A record that cannot follow on what
 //! is there is refused as a whole.
 
-use std::mem;
+use std::{mem, sync::Arc};
 
 use serde_json::Value as Json;
 
@@ -19,7 +19,7 @@ use super::{
 use crate::domain::{
     base::{id::MemberName, time::Time},
     etcd::{evidence::MemberEvidence, loss::Loss},
-    rules::action::Failure,
+    rules::{action::Failure, playbook::model::StepKind},
 };
 
 /// Folds one record in, or refuses it and changes nothing.
@@ -60,10 +60,7 @@ impl Run {
                 self.answered(step, at);
                 self.set(step, failed(failure, *last), at);
             }
-            RunEvent::StepDisproved { step, .. } => {
-                self.set(step, Stage::Disproved, at);
-                self.pass_return(step, false);
-            }
+            RunEvent::StepDisproved { step, .. } => self.disprove(step, at),
             RunEvent::StepDoubted { step, why } => self.set(step, doubted(why), at),
             RunEvent::EntryStarted { entry, attempt, args, before } => {
                 self.begin_entry(entry, *attempt, (args, before), at);
@@ -95,7 +92,7 @@ impl Run {
             RunEvent::RunParked { why, armed } => {
                 self.park(Parked { why: why.clone(), armed: armed.clone(), at });
             }
-            RunEvent::RunResumed { retry, .. } => self.go_on(retry, at),
+            RunEvent::RunResumed { retry, places, .. } => self.go_on(retry, places.as_ref(), at),
             RunEvent::Verified => self.verified = true,
             RunEvent::VerifyFailed { failure } => self.unverified = Some(failure.clone()),
             RunEvent::RunFinished { outcome, failure } => {
@@ -118,6 +115,27 @@ impl Run {
         if let Some((member, readings)) = quiesced {
             self.quiesced.get_or_insert_with(member.clone(), || (**readings).clone());
         }
+    }
+
+    fn disprove(&mut self, step: &Path, at: Time) {
+        self.set(step, Stage::Disproved, at);
+        self.pass_return(step, false);
+        self.release(self.untouched_by(step).as_ref());
+    }
+
+    /// The member of a step that was found to have done nothing, where no other step has quiesced it. On its readings from
+    /// before, one that has recovered since would be stopped.
+    fn untouched_by(&self, step: &Path) -> Option<MemberName> {
+        let member = self.plan.step(step)?.kind.member(&self.steps.get(step)?.args)?;
+        let may_have_touched = |(path, row): (&Path, &StepRun)| {
+            let Some(kind @ StepKind::Action(call)) = self.plan.step(path).map(|step| &step.kind)
+            else {
+                return false;
+            };
+            let did_nothing = row.stage == Stage::Disproved && !row.in_doubt;
+            call.traits.quiesces && kind.member(&row.args) == Some(member) && !did_nothing
+        };
+        (!self.steps.iter().any(may_have_touched)).then(|| member.into())
     }
 
     fn release(&mut self, member: Option<&MemberName>) {
@@ -208,7 +226,10 @@ impl Run {
     }
 
     /// A parked run goes on, with its whole time limit again.
-    fn go_on(&mut self, retry: &[Path], at: Time) {
+    fn go_on(&mut self, retry: &[Path], places: Option<&String>, at: Time) {
+        if places.is_some() {
+            Arc::make_mut(&mut self.plan).places = places.cloned();
+        }
         self.parked = None;
         self.unverified = None;
         self.waited = at.since(self.started_at);

@@ -347,6 +347,9 @@ pub enum RunEvent {
         /// What is tried again: a step, a whole iteration or call, or a step whose entries are. See
         /// [`super::resume`].
         retry: Vec<Path>,
+        /// [`Plan::places`] from now on, where it goes on under another entry of the inventory.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        places: Option<String>,
     },
     /// `verify` held.
     Verified,

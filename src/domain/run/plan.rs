@@ -130,8 +130,8 @@ impl Plan {
         self.places.as_ref().is_none_or(|places| *places == self.places_in(inventory))
     }
 
-    /// Of plain texts alone: another version of quorate has to come to the same.
-    fn places_in(&self, inventory: &Cluster) -> String {
+    /// [`Self::places`] by this entry. Of plain texts alone: another version of quorate has to come to the same.
+    pub fn places_in(&self, inventory: &Cluster) -> String {
         let mut digest = Sha256::new();
         let mut add = |text: &str| digest.update([text, "\0"].concat());
         add(&inventory.etcd.backups.dir.to_string_lossy());

@@ -236,7 +236,7 @@ fn parked() -> RunEvent {
 
 fn resumed(run: &Run) -> RunEvent {
     let retry = resume::retry(run);
-    RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry }
+    RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry, places: None }
 }
 
 fn unwind(outcome: Outcome, undo: bool) -> RunEvent {

@@ -180,10 +180,15 @@ async fn a_learner_that_ended_is_not_waited_for() {
     assert!(why.contains("ended before it had caught up"), "{why}");
 }
 
-/// The disk hangs at one commit after the other. Meanwhile the member goes on, and the quorum comes to rest on it.
 /// Rows: E9, E10.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_came_back_while_the_disk_hung_is_not_restarted() {
+    comes_back_beside(State::Stopped).await;
+    comes_back_beside(State::Up).await;
+}
+
+/// The disk hangs at one commit after the other. Meanwhile the member goes on, and another one comes into this state.
+async fn comes_back_beside(other: State) {
     for commits in 1.. {
         let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
         bed.patient.set("m3", State::Hung);
@@ -198,7 +203,7 @@ async fn a_member_that_came_back_while_the_disk_hung_is_not_restarted() {
             return;
         }
         bed.patient.set("m3", State::Up);
-        bed.patient.set("m2", State::Stopped);
+        bed.patient.set("m2", other);
         bed.pass(15).await;
         bed.store.release();
         bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;

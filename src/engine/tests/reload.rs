@@ -164,6 +164,10 @@ async fn a_run_parks_also_where_its_entry_was_changed_while_quorate_was_down() {
     bed.pass(1).await;
     let why = bed.runs().await.swap_remove(0).parked.unwrap().why;
     assert!(why.contains("other members, hosts or places"), "{why}");
+    bed.command(Order::Resume(bed.runs().await[0].id, said())).await.unwrap();
+    let bed = bed.crash().await;
+    bed.pass(1).await;
+    assert_eq!(bed.runs().await[0].parked, None, "a person has taken the new entry");
 }
 
 #[tokio::test(start_paused = true)]

@@ -191,7 +191,7 @@ impl Life<'_> {
             RunEvent::UnwindStarted { outcome, failure: failure(), undo: !past }
         } else {
             let retry = resume::retry(&self.run);
-            RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry }
+            RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry, places: None }
         };
         self.journal(vec![event]);
         // the world gets better, or nobody would resume for ever

@@ -71,7 +71,8 @@ fn a_resume_never_goes_back_before_the_point_of_no_return() {
     // nobody else's list of paths gets past it either
     journal(&mut run, [failed("after", true), parked()]);
     let (by, reason) = ("ann".to_owned(), "looked".to_owned());
-    let back = RunEvent::RunResumed { by, reason, retry: vec![at("save[m2]"), at("after")] };
+    let back =
+        RunEvent::RunResumed { by, reason, retry: vec![at("save[m2]"), at("after")], places: None };
     let why = refused(&mut run, &back).why;
     assert_eq!(why, "save[m2] is before the point of no return");
 }
@@ -248,7 +249,8 @@ fn where_verify_failed_the_items_that_were_gone_past_are_tried_again() {
     let again = [done("same", false)];
     journal(&mut run, [parked()]);
     let retry = vec![at("same")];
-    let resumed = RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry };
+    let resumed =
+        RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry, places: None };
     journal(&mut run, [resumed]);
     journal(&mut run, again);
     journal(&mut run, [RunEvent::VerifyFailed { failure: super::failure() }]);

@@ -154,7 +154,8 @@ fn records(run: &Run) -> Vec<(String, RunEvent)> {
     let entry_skipped = |entry| RunEvent::EntrySkipped { entry, why: "`when` is false".to_owned() };
     let finished = |outcome| RunEvent::RunFinished { outcome, failure: None };
     let retry = Vec::new();
-    let resumed = RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry };
+    let resumed =
+        RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry, places: None };
     let mut again = started("a");
     if let RunEvent::StepStarted { attempt, .. } = &mut again {
         *attempt += 1;
