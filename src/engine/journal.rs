@@ -189,19 +189,16 @@ impl State {
     fn answered(&mut self) {
         self.unanswered -= 1;
         self.owes_since = (self.unanswered > 0).then(Instant::now);
-        self.note_hanging();
     }
 
-    /// Whether the store hangs; told when that changes.
+    /// Whether the store hangs; logged when that begins.
     fn note_hanging(&mut self) -> bool {
         let hangs = self.owes_since.is_some_and(|since| since.elapsed() >= HANGS_AFTER);
         if hangs && !self.hangs {
             let (waiting, seconds) = (self.unanswered, HANGS_AFTER.as_secs());
             tracing::error!(waiting, "the store hangs: it has answered nothing for {seconds} s");
-        } else if self.hangs && !hangs {
-            tracing::info!("the store answers again");
         }
-        self.hangs = hangs;
+        self.hangs |= hangs;
         hangs
     }
 }
@@ -214,6 +211,9 @@ impl Shared {
 
     fn note(&self, result: &Result<Committed, CommitError>, is_proof: bool) {
         let mut state = self.state();
+        if std::mem::take(&mut state.hangs) {
+            tracing::info!("the store answers again");
+        }
         match result {
             Ok(_) if is_proof => state.healed_at = None,
             Ok(_) | Err(CommitError::Refused(_)) => {}

@@ -121,7 +121,10 @@ pub enum StoreError {
     #[error("the store is closed")]
     Closed,
     /// What is stored contradicts itself. A person has to look.
-    #[error("the store is corrupt: {what}")]
+    #[error(
+        "the store is corrupt: {what}. `quorate store check` says more and `quorate store export` reads what is left; \
+         restore a backup, or begin with an empty folder"
+    )]
     Corrupt {
         /// What was found.
         what: String,

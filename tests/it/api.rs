@@ -336,3 +336,15 @@ async fn an_order_that_lasts_too_long_is_refused_with_the_bound() {
     }
     app.stop().await;
 }
+
+/// Rows: E22.
+#[tokio::test]
+async fn why_names_a_store_that_hangs_before_all_else() {
+    let (app, run) = asking().await;
+    app.store.hang();
+    app.post("/api/v1/clusters/c1/pause", &json!({"reason": "new disks", "for": "1h"})).await;
+    let why = format!("/api/v1/why/{run}");
+    app.eventually(&why, |why| why["next"][0].to_string().contains("quorate's own store")).await;
+    app.store.release();
+    app.stop().await;
+}

@@ -24,6 +24,9 @@ use crate::{
 /// How many alerts of an incident are shown: one tells the story, thousands hide it.
 const ALERTS_MAX: usize = 20;
 
+const NO_JOURNAL: &str = "look at the disk of quorate's own store: it fails or hangs. Until it takes records again \
+    nothing is repaired, and what is shown here may be old";
+
 impl WhyView {
     /// The chain; `None` where there is no such thing.
     pub fn new(state: &State, id: &str, question: &Question, about: &AskedAbout) -> Option<Self> {
@@ -46,6 +49,9 @@ impl WhyView {
             }
         };
         view.next = advice::next(&view);
+        if !state.is_journal_healthy() {
+            view.next.insert(0, NO_JOURNAL.into());
+        }
         view.summary = advice::summary(&view);
         Some(view)
     }

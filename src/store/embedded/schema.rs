@@ -92,14 +92,16 @@ pub(super) fn open(
 /// Whether everything is there that was known to be.
 pub(super) fn is_whole(found: State, known: Option<State>, path: &Path) -> Result<(), StoreError> {
     match known {
-        Some(known) if known.number > found.number => Err(StoreError::Shorter {
-            dir: path.parent().unwrap_or(path).into(),
-            found: found.number,
-            found_seq: found.seq,
-            known: known.number,
-            known_seq: known.seq,
-            mark: MARK,
-        }),
+        Some(known) if known.number > found.number || known.seq > found.seq => {
+            Err(StoreError::Shorter {
+                dir: path.parent().unwrap_or(path).into(),
+                found: found.number,
+                found_seq: found.seq,
+                known: known.number,
+                known_seq: known.seq,
+                mark: MARK,
+            })
+        }
         _ => Ok(()),
     }
 }

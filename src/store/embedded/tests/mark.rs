@@ -182,3 +182,12 @@ fn what_stands_in_the_log_for_long_is_copied_back() {
     journal.tidy();
     assert!(journal.alone_since.is_none());
 }
+
+/// Rows: E22.
+#[tokio::test]
+async fn the_last_entries_are_missed_where_somebody_deleted_them() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path()).conn.execute("DELETE FROM journal", []).unwrap();
+    let error = open_embedded(dir.path(), "1.0.0").unwrap_err();
+    assert!(matches!(error, StoreError::Shorter { found_seq: 0, known_seq: 1, .. }), "{error}");
+}
