@@ -11,7 +11,7 @@ use quorate::{
         etcd::capability::{Capability, Finding},
         inventory::{ArgsBy, Member, Service, Transport, Unit as Named, sample},
         rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
+            action::{Call, Done, ErrorKind, Failure},
             expr::Value,
         },
     },
@@ -24,6 +24,7 @@ use crate::harness::{
 
 mod flagged;
 mod forgotten;
+mod starts;
 
 const ETC: &str = "/etc/systemd/system/etcd.service";
 
@@ -469,32 +470,5 @@ fn a_member_that_a_socket_starts_stays_down_while_it_is_fenced_and_has_it_back_t
         bench.act("host.service.start");
         bench.wait_ready();
         assert_eq!(socket(), "active", "nobody else puts it back");
-    });
-}
-
-/// Whoever asks after a start that was cut off must not hear that there was none.
-/// Rows: E22.
-#[test]
-fn a_start_that_systemd_is_still_at_is_not_denied() {
-    let test = "systemd::a_start_that_systemd_is_still_at_is_not_denied";
-    Hosts::with(1, test, |hosts| {
-        let machines = Machines::boot_all(hosts);
-        let bench = Bench::start(&machines, Unit::Tarball);
-        bench.act("host.service.stop");
-        bench.run("systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true");
-        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
-        assert!(refused.message.contains("show-environment"), "{refused}");
-        assert!(bench.examined().is_some_and(|text| text.contains("--force-new-cluster")));
-        bench.run("systemctl unset-environment ETCD_FORCE_NEW_CLUSTER");
-        let (start, patient) =
-            (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
-        let before = wait_for(patient.before(&start)).unwrap();
-        let needed = "[Service]\nType=oneshot\nExecStart=sleep 4\n";
-        bench.shell.write_file(1, "/etc/systemd/system/needed.service", needed);
-        let needs = "[Unit]\nRequires=needed.service\nAfter=needed.service\n";
-        bench.shell.write_file(1, &format!("{ETC}.d/needs.conf"), needs);
-        bench.run("systemctl daemon-reload; systemctl start --no-block etcd");
-        let probed = wait_for(patient.probe(&start, &before));
-        assert!(matches!(&probed, Probed::Done(done) if done.changed), "{probed:?}");
     });
 }

@@ -63,7 +63,7 @@ impl Start {
                 optional(
                     "ended_by",
                     ArgType::Word(ENDINGS),
-                    "What its host.service.stop gave. After `crash` it is only handed back to its manager, and need not stay up.",
+                    "What its host.service.stop gave. After `crash` it is only handed back to its manager, and need not stay up; not where commands start it.",
                 ),
             ],
             output: Type::record([("pid", Type::Int), ("started_at", Type::Time)]),
@@ -137,7 +137,14 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
         Found::Runs(process) if told::is_told(&places, process.pid).await? => {
             return Ok(Probed::Unknown(ending(member, &process)));
         }
-        Found::Runs(process) => return Ok(Probed::Done(started(&process, !ran))),
+        Found::Runs(process) => {
+            let has_crashed = service::has_just_crashed(member, &process).await;
+            return Ok(if !has_crashed && stays(member, &process).await?.is_some() {
+                Probed::Done(started(&process, !ran))
+            } else {
+                Probed::Unknown(ended(member).await)
+            });
+        }
         Found::Changes => {
             let message = format!("{name} is about to be started or ended, and stays so");
             return Ok(Probed::Unknown(message));
@@ -308,24 +315,27 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         Ok(()) => appeared(member).await?,
         Err(failure) => runs_all_the_same(member, failure).await?,
     };
-    tokio::time::sleep(ALIVE).await;
-    match says(member, STATUS).await? {
-        Says::Runs(now) if now.pid == process.pid => {
-            if joins {
-                must_join(member, &now).await?;
-            }
-            Ok(started(&now, true))
-        }
-        // Also one that is unseen now: /proc showed it a moment ago.
-        _ => {
-            let message = format!(
-                "{} ended right after its start: its own log says why{}",
-                member.name,
-                service::why(member).await
-            );
-            Err(Failure::new(ErrorKind::Tool, message))
-        }
+    let Some(process) = stays(member, &process).await? else {
+        return Err(Failure::new(ErrorKind::Tool, ended(member).await));
+    };
+    if joins {
+        must_join(member, &process).await?;
     }
+    Ok(started(&process, true))
+}
+
+/// The process, if it is still there after [`ALIVE`]. One that is unseen then has ended, too: /proc showed it a moment ago.
+async fn stays(member: &Member, process: &Process) -> Result<Option<Process>, Failure> {
+    tokio::time::sleep(ALIVE).await;
+    Ok(match says(member, STATUS).await? {
+        Says::Runs(now) => Some(now).filter(|now| now.pid == process.pid),
+        Says::Nothing | Says::Changes | Says::Unseen(_) => None,
+    })
+}
+
+async fn ended(member: &Member) -> String {
+    let why = service::why(member).await;
+    format!("{} ended right after its start: its own log says why{why}", member.name)
 }
 
 /// Fails where a member on an empty directory was not told to join: with another one like it, it would be

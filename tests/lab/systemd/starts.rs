@@ -1,0 +1,57 @@
+//! Starts whose result is asked for afterwards.
+
+use quorate::domain::{inventory::ArgsBy, rules::action::Probed};
+
+use super::{Bench, ETC};
+use crate::harness::{GENEROUS, Hosts, Machines, Unit, eventually, wait_for};
+
+/// Whoever asks after a start that was cut off must not hear that there was none.
+/// Rows: E22.
+#[test]
+fn a_start_that_systemd_is_still_at_is_not_denied() {
+    let test = "systemd::starts::a_start_that_systemd_is_still_at_is_not_denied";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.run("systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true");
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        assert!(refused.message.contains("show-environment"), "{refused}");
+        assert!(bench.examined().is_some_and(|text| text.contains("--force-new-cluster")));
+        bench.run("systemctl unset-environment ETCD_FORCE_NEW_CLUSTER");
+        let (start, patient) =
+            (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
+        let before = wait_for(patient.before(&start)).unwrap();
+        let needed = "[Service]\nType=oneshot\nExecStart=sleep 4\n";
+        bench.shell.write_file(1, "/etc/systemd/system/needed.service", needed);
+        let needs = "[Unit]\nRequires=needed.service\nAfter=needed.service\n";
+        bench.shell.write_file(1, &format!("{ETC}.d/needs.conf"), needs);
+        bench.run("systemctl daemon-reload; systemctl start --no-block etcd");
+        let probed = wait_for(patient.probe(&start, &before));
+        assert!(matches!(&probed, Probed::Done(done) if done.changed), "{probed:?}");
+    });
+}
+
+/// Whenever somebody looks, there is a process.
+/// Rows: E22.
+#[test]
+fn a_member_that_keeps_ending_is_not_found_started() {
+    Hosts::with(1, "systemd::starts::a_member_that_keeps_ending_is_not_found_started", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.install(
+            "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=sleep 2\nRestart=always\n",
+        );
+        let (start, target) =
+            (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
+        let before = wait_for(target.before(&start)).unwrap();
+        bench.run("systemctl start etcd");
+        eventually(GENEROUS, "it has ended", || bench.shown("NRestarts") != "0");
+        let probed = wait_for(target.probe(&start, &before));
+        assert!(
+            matches!(&probed, Probed::Unknown(why) if why.contains("ended right after")),
+            "{probed:?}"
+        );
+    });
+}
