@@ -21,13 +21,11 @@ use crate::{
     targets::{
         action::{Action, Doing, On, member},
         host::{
-            actions::mask::masked,
             files::{self, blocking},
             force, mounts,
             process::{self, Hang},
             service::{
-                Found, STATUS, disabled, failed, found, left_by, repointed, seen_up, systemd,
-                unstartable,
+                Found, STATUS, Settings, found, repointed, seen_up, settings, systemd, unstartable,
             },
         },
         http::{self, LATE, Trust},
@@ -135,10 +133,8 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
     let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
-    let failed = if matches!(found, Found::Runs(_)) { None } else { failed(member).await? };
-    let masked = masked(&member.service, STATUS).await?;
-    let left_by = left_by(member, on.call.run).await?;
-    let disabled = disabled(member).await?;
+    let Settings { masked, left_by, disabled, failed } = settings(member, on.call.run).await?;
+    let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
     let answers = answers(on.cluster.etcd.tls.as_ref(), &member.peer).await;
     let fields = seen_up(&found)
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])

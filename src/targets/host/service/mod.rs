@@ -287,18 +287,26 @@ pub(crate) async fn masked(service: &Service, limit: Duration) -> Result<Option<
     }
 }
 
-/// Whether its manager leaves it alone at boot; nothing where that cannot be told.
-pub(super) async fn disabled(member: &Member) -> Result<Option<bool>, Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(None),
-        Service::Systemd(unit) => systemd::disabled(unit).await.map(Some),
-    }
+/// What its manager knows that bears on its next start; nothing of what that cannot tell.
+#[derive(Default)]
+pub(super) struct Settings {
+    /// See [`masked`].
+    pub(super) masked: Option<bool>,
+    /// See [`left_by`].
+    pub(super) left_by: Option<String>,
+    /// Whether it is left alone at boot: somebody may want it off.
+    pub(super) disabled: Option<bool>,
+    /// What is to be said where it last ended with an error of its own.
+    pub(super) failed: Option<String>,
 }
 
-/// What is to be said where its manager knows that it last ended with an error of its own.
-pub(super) async fn failed(member: &Member) -> Result<Option<String>, Failure> {
-    let Service::Systemd(unit) = &member.service else { return Ok(None) };
-    systemd::failed(unit).await
+/// Reads them, for this run.
+pub(super) async fn settings(member: &Member, run: RunId) -> Result<Settings, Failure> {
+    if let Service::Systemd(unit) = &member.service {
+        return systemd::settings(unit, run).await;
+    }
+    let (masked, left_by) = (masked(&member.service, STATUS).await?, left_by(member, run).await?);
+    Ok(Settings { masked, left_by, ..Settings::default() })
 }
 
 /// Whether its manager has started this process a moment ago, in the place of one that crashed.

@@ -62,7 +62,7 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
     let text = format!(
         "# quorate gives this member other arguments until it is one of the cluster again.\n[Service]\n{text}"
     );
-    drop_in::put(unit, DropIn::Arguments, text).await
+    drop_in::put(unit, &shown, DropIn::Arguments, text).await
 }
 
 /// Fails where none could be given in the way that the inventory names.

@@ -95,9 +95,19 @@ ExecStartPost=-+/bin/sh -c {}
     )
 }
 
-/// Puts it in force; whether it was not before.
-pub(super) async fn put(unit: &Unit, what: DropIn, text: String) -> Result<bool, Failure> {
-    let shown = show(unit, STATUS).await?;
+/// Writes it for the next reload: after one, [`put`] needs none of its own.
+pub(super) async fn prepare(shown: &Shown, what: DropIn, text: String) -> Result<(), Failure> {
+    let path = what.path(shown.id());
+    blocking(move |_| write(&path, &text)).await
+}
+
+/// Puts it in force; whether it was not before. `shown` was read just now.
+pub(super) async fn put(
+    unit: &Unit,
+    shown: &Shown,
+    what: DropIn,
+    text: String,
+) -> Result<bool, Failure> {
     let path = what.path(shown.id());
     let at = path.clone();
     let (is_new, before) = blocking(move |_| {
@@ -109,7 +119,7 @@ pub(super) async fn put(unit: &Unit, what: DropIn, text: String) -> Result<bool,
         Ok((is_new, before))
     })
     .await?;
-    let is_loaded = has(&shown, &path) && shown.get("NeedDaemonReload") != "yes";
+    let is_loaded = has(shown, &path) && shown.get("NeedDaemonReload") != "yes";
     if !is_new && is_loaded {
         return Ok(false);
     }

@@ -22,7 +22,7 @@ use self::{
     next_start::NextStart,
     running::Last,
 };
-use super::{COMMAND, STATUS, Says, Verb};
+use super::{COMMAND, STATUS, Says, Settings, Verb};
 use crate::{
     domain::{
         base::id::RunId,
@@ -123,11 +123,6 @@ pub(super) async fn why(unit: &Unit) -> String {
     show(unit, STATUS).await.map(|shown| shown.why()).unwrap_or_default()
 }
 
-/// What is to be said where it last ended with an error of its own.
-pub(super) async fn failed(unit: &Unit) -> Result<Option<String>, Failure> {
-    Ok(show(unit, STATUS).await?.failed())
-}
-
 /// Whether its last start was systemd's own, after an end.
 pub(super) async fn was_restarted(unit: &Unit) -> bool {
     show(unit, STATUS).await.is_ok_and(|shown| !matches!(shown.get("NRestarts"), "" | "0"))
@@ -139,12 +134,25 @@ pub(super) async fn set_args(
     unit: &Unit,
     args: &BTreeMap<String, String>,
 ) -> Result<bool, Failure> {
+    if !args.is_empty() {
+        prepare_start(unit).await?;
+    }
     let changed = arguments::put(unit, args).await?;
     // The last that a repair does to a member. Whoever starts one that is down will be patient anew.
     if args.is_empty() && matches!(says(unit, STATUS).await?, Says::Nothing) {
         drop_in::take(unit, DropIn::Patience).await?;
     }
     Ok(changed)
+}
+
+/// A member that is down gets arguments in order to be started: one reload then does for them and for our patience.
+async fn prepare_start(unit: &Unit) -> Result<(), Failure> {
+    let shown = show(unit, STATUS).await?;
+    let is_down = matches!(shown.says(STATUS).await, Ok(Says::Nothing));
+    if is_down && arguments::possible(unit, &shown).await.is_ok() {
+        drop_in::prepare(&shown, DropIn::Patience, patience(shown.id())).await?;
+    }
+    Ok(())
 }
 
 /// Makes a directory for the user that the unit runs as, where it names one. `install` asks the system who that
@@ -163,8 +171,10 @@ pub(super) async fn make_for(unit: &Unit, dir: &Path) -> Result<(), Failure> {
 /// A member that gets ready at this very moment takes the file away before it is read back. It does so once
 /// for each start.
 async fn be_patient(unit: &Unit) -> Result<(), Failure> {
-    let id = show(unit, STATUS).await?.id().to_owned();
-    let put = || drop_in::put(unit, DropIn::Patience, patience(&id));
+    let put = async || {
+        let shown = show(unit, STATUS).await?;
+        drop_in::put(unit, &shown, DropIn::Patience, patience(shown.id())).await
+    };
     match put().await {
         Err(failure) if failure.kind == ErrorKind::Tool => put().await.map(drop),
         put => put.map(drop),
@@ -228,7 +238,9 @@ pub(super) async fn mask(unit: &Unit, run: RunId) -> Result<bool, Failure> {
 }
 
 async fn block(unit: &Unit, run: RunId) -> Result<(), Failure> {
-    drop_in::put(unit, DropIn::Block, drop_in::block(run)).await.map(drop)
+    drop_in::put(unit, &show(unit, STATUS).await?, DropIn::Block, drop_in::block(run))
+        .await
+        .map(drop)
 }
 
 /// Which run of quorate keeps it from being started; nothing where none does, or where a person masked it: that
@@ -294,9 +306,16 @@ pub(super) async fn masked(unit: &Unit, limit: Duration) -> Result<bool, Failure
     Ok(shown.is_masked() || blocks(&shown).await?)
 }
 
-/// Whether it is not started at boot: somebody may want it off.
-pub(super) async fn disabled(unit: &Unit) -> Result<bool, Failure> {
-    Ok(show(unit, STATUS).await?.get("UnitFileState") == "disabled")
+/// With one question: each is a program that has to be started.
+pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failure> {
+    let shown = show(unit, STATUS).await?;
+    let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
+    Ok(Settings {
+        masked: Some(shown.is_masked() || by.is_some()),
+        left_by: by.filter(|by| *by != run.to_string()),
+        disabled: Some(shown.get("UnitFileState") == "disabled"),
+        failed: shown.failed(),
+    })
 }
 
 /// Fails where a repair could not manage it. It is asked while no run is at work: what a run would have taken
