@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::{reload::Origin, settings::Targets};
 use self::{
     reload::{InForce, Reach, Reloader},
-    settings::{api_settings, declare, engine_settings, tell_access},
+    settings::{api_settings, declare, engine_settings, log_access},
 };
 use crate::{
     config::{Config, Sources},
@@ -127,7 +127,7 @@ impl App {
         let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
         let address = listener.local_addr()?;
         let api_settings = api_settings(&config, address.port())?;
-        tell_access(&config, &api_settings.access);
+        log_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
         let working = cells.spawn(engine.run(work.clone()));
         let bytes = Box::new(move || bytes.bytes());

@@ -188,7 +188,7 @@ impl Reloader {
             Ok(lines) => {
                 let at = self.reach.clock.now();
                 self.reach.metrics.config_loaded(Some(at));
-                self.reach.api.note_refusal(None);
+                self.reach.api.set_refusal(None);
                 for line in &lines {
                     tracing::info!("reload: {line}");
                 }
@@ -197,12 +197,12 @@ impl Reloader {
             }
             Err(Refused { lines, paths }) => {
                 self.reach.metrics.config_loaded(None);
-                self.reach.api.note_refusal(lines.first().cloned());
+                self.reach.api.set_refusal(lines.first().cloned());
                 for line in &lines {
                     tracing::error!("reload: {line}");
                 }
                 tracing::error!("the reload is refused; what was loaded before stays in force");
-                self.with_sources(|sources| sources.watch_also(paths)).await;
+                self.with_sources(|sources| sources.poll_also(paths)).await;
                 Err(lines.join("\n"))
             }
         }
@@ -229,7 +229,7 @@ impl Reloader {
             self.sources = Some(sources);
             self.is_changing = true; // they were read before they were watched: once more
         } else {
-            self.with_sources(|sources| sources.watch_also(Vec::new())).await;
+            self.with_sources(|sources| sources.poll_also(Vec::new())).await;
         }
         self.in_force = Arc::new(InForce { config, rules, clusters });
         Ok(lines)

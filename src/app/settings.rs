@@ -107,7 +107,7 @@ fn warn_of_shared(sender: &Sender, access: &Access) {
     }
 }
 
-pub(super) fn tell_access(config: &Config, access: &Access) {
+pub(super) fn log_access(config: &Config, access: &Access) {
     let has_secrets = !config.tokens.is_empty()
         || matches!(config.webhook.auth, WebhookAuth::Bearer(_) | WebhookAuth::Basic(..));
     if has_secrets && config.tls.is_none() && !config.listen.ip().is_loopback() {

@@ -45,7 +45,7 @@ impl Sources {
 
     /// Files beside its own, in place of those that were given before: a configuration that was
     /// refused may name others, and one of them may be what has to be mended.
-    pub fn watch_also(&mut self, also: Vec<PathBuf>) {
+    pub fn poll_also(&mut self, also: Vec<PathBuf>) {
         self.also = also;
         self.is_changed();
     }
@@ -143,13 +143,13 @@ mod tests {
         let at = |name: &str| folder.path().join(name);
         let mut sources = Sources::of(None, &Config::without_file(folder.path()));
         fs::write(at("more.yaml"), "one").unwrap();
-        sources.watch_also(vec![at("more.yaml"), at("missing.yaml")]);
+        sources.poll_also(vec![at("more.yaml"), at("missing.yaml")]);
         assert!(!sources.is_changed(), "what stands there is not news");
         for name in ["more.yaml", "missing.yaml"] {
             fs::write(at(name), "two").unwrap();
             assert!(sources.is_changed() && !sources.is_changed(), "{name}");
         }
-        sources.watch_also(Vec::new());
+        sources.poll_also(Vec::new());
         fs::write(at("more.yaml"), "three").unwrap();
         assert!(!sources.is_changed(), "nothing names it any more");
     }

@@ -29,7 +29,7 @@ impl Cuts {
     }
 
     /// Notes a call.
-    pub(super) fn note(&self, key: &CallKey) -> Cut {
+    pub(super) fn register(&self, key: &CallKey) -> Cut {
         let (key, token) = (key.clone(), CancellationToken::new());
         self.lock().insert(key.clone(), token.clone());
         Cut { all: self.clone(), key, token }

@@ -160,7 +160,7 @@ impl Journal {
     pub fn commit(&self, batch: Batch) -> Commit {
         let mut state = self.shared.state();
         self.shared.heal_if_due(&mut state);
-        state.note_hanging();
+        state.check_hanging();
         if let Some(failure) = &state.failed {
             return Commit(Way::Refused(Some(failure.of_what_was_not_sent())));
         }
@@ -180,7 +180,7 @@ impl Journal {
         let mut state = self.shared.state();
         self.shared.heal_if_due(&mut state);
         let trusted = state.healed_at.is_none_or(|at| at.elapsed() >= TRUSTED_AFTER);
-        !state.note_hanging() && state.failed.is_none() && trusted && !state.ended
+        !state.check_hanging() && state.failed.is_none() && trusted && !state.ended
     }
 }
 
@@ -192,7 +192,7 @@ impl State {
     }
 
     /// Whether the store hangs; logged when that begins.
-    fn note_hanging(&mut self) -> bool {
+    fn check_hanging(&mut self) -> bool {
         let hangs = self.owes_since.is_some_and(|since| since.elapsed() >= HANGS_AFTER);
         if hangs && !self.hangs {
             let (waiting, seconds) = (self.unanswered, HANGS_AFTER.as_secs());
@@ -209,7 +209,7 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, result: &Result<Committed, CommitError>, is_proof: bool) {
+    fn record_result(&self, result: &Result<Committed, CommitError>, is_proof: bool) {
         let mut state = self.state();
         if std::mem::take(&mut state.hangs) {
             tracing::info!("the store answers again");
@@ -286,7 +286,7 @@ impl Future for Commit {
             Way::Sent { pending, guard, is_proof, at } => {
                 let result = ready!(Pin::new(pending).poll(cx)).map_err(CommitError::of);
                 guard.answered();
-                guard.shared.note(&result, *is_proof);
+                guard.shared.record_result(&result, *is_proof);
                 if *is_proof
                     && result.is_ok()
                     && let Some(metrics) = guard.shared.metrics.upgrade()

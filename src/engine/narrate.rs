@@ -74,14 +74,14 @@ impl Narrator {
             match record {
                 Record::Incident(record) => self.incident(after, record, at),
                 Record::Run(record) => self.run(after, record),
-                other => tell_other(after.name(), other),
+                other => log_other(after.name(), other),
             }
         }
         for note in notes {
-            self.note(after.name(), note);
+            self.log_note(after.name(), note);
         }
-        tell_verdict(before, after);
-        tell_nodes(before, after);
+        log_verdict(before, after);
+        log_nodes(before, after);
         let looked = |cell: &Cell| cell.look().map(|look| look.evidence.at);
         if let Some(look) = after.look().filter(|_| looked(before) != looked(after)) {
             count_unheard(&self.metrics, &look.evidence);
@@ -211,7 +211,7 @@ impl Narrator {
         }
     }
 
-    fn note(&self, cluster: &ClusterName, note: &Note) {
+    fn log_note(&self, cluster: &ClusterName, note: &Note) {
         match note {
             Note::Skipped { response, reason } => {
                 self.metrics.repair_skip(cluster, response, reason.label());
@@ -262,7 +262,7 @@ impl Narrator {
     }
 }
 
-fn tell_other(cluster: &ClusterName, record: &Record) {
+fn log_other(cluster: &ClusterName, record: &Record) {
     match record {
         Record::LossRecorded(loss) => {
             let restart =
@@ -298,7 +298,7 @@ fn tell_other(cluster: &ClusterName, record: &Record) {
         Record::Unpaused(said) => {
             tracing::info!(cluster = %cluster, by = said.by, reason = said.reason, "no longer paused");
         }
-        Record::KeptChanged(KeptChanged { run, event }) => tell_kept(cluster, *run, event),
+        Record::KeptChanged(KeptChanged { run, event }) => log_kept(cluster, *run, event),
         Record::FollowUpReported(report) if !report.is_well => {
             tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
         }
@@ -311,7 +311,7 @@ fn tell_other(cluster: &ClusterName, record: &Record) {
     }
 }
 
-fn tell_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
+fn log_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
     match event {
         KeptEvent::Noted { .. } => {} // the run's end has its line
         KeptEvent::Ordered { by, reason } => {
@@ -327,7 +327,7 @@ fn tell_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
 }
 
 /// A verdict that changed is a line of its own: it is what people look for first.
-fn tell_verdict(before: &Cell, after: &Cell) {
+fn log_verdict(before: &Cell, after: &Cell) {
     let verdict = |cell: &Cell| cell.look().map(|look| look.judgement.quorum.label());
     if let (was, Some(is)) = (verdict(before), verdict(after))
         && was != Some(is)
@@ -343,7 +343,7 @@ fn tell_verdict(before: &Cell, after: &Cell) {
 const NODES_TOLD: usize = 5;
 
 /// The same for the API servers and for nodes. The first look tells only what is not well.
-fn tell_nodes(before: &Cell, after: &Cell) {
+fn log_nodes(before: &Cell, after: &Cell) {
     let (was, Some(is)) = (before.nodes_seen(), after.nodes_seen()) else { return };
     if was.is_some_and(|was| was.at == is.at) {
         return;

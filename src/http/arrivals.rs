@@ -34,7 +34,7 @@ fn name_of(alert: &Incoming) -> &str {
 
 impl Arrivals {
     /// Notes a delivery; how many of its alerts fire under a name that no response listens to.
-    pub(super) fn note(&self, state: &State, alerts: &[Incoming]) -> usize {
+    pub(super) fn record(&self, state: &State, alerts: &[Incoming]) -> usize {
         let (settings, mut unheard) = (state.settings(), 0);
         for group in alerts.chunk_by(|one, next| name_of(one) == name_of(next)) {
             let (name, firing) = (name_of(&group[0]), group.iter().filter(|alert| alert.firing));
@@ -42,7 +42,7 @@ impl Arrivals {
                 firing.for_each(|alert| self.beat(state, alert));
             } else if !settings.rules.listens_to(name) {
                 unheard += firing.count();
-                self.tell(&shown(name));
+                self.log_unheard(&shown(name));
             }
         }
         unheard
@@ -55,7 +55,7 @@ impl Arrivals {
         }
     }
 
-    fn tell(&self, alertname: &str) {
+    fn log_unheard(&self, alertname: &str) {
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if told.len() < TOLD_MAX && !told.contains(alertname) {
             told.insert(alertname.to_owned());

@@ -58,7 +58,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
             ))
         })?;
         if let Some(statement) = because {
-            statement.note(&body);
+            statement.record(&body);
         }
         // serde takes a list for a struct, and the audit log would have nothing of it
         if body.trim_ascii_start().starts_with(b"[") {

@@ -87,7 +87,7 @@ impl Refusals {
     }
 
     /// Tells at the end what was suppressed and not told yet.
-    pub(super) fn tell_rest(&self) {
+    pub(super) fn log_rest(&self) {
         let kinds = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         for ((what, status), kind) in kinds.into_iter().filter(|(_, kind)| kind.suppressed > 0) {
             let suppressed = kind.suppressed;

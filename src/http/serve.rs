@@ -101,7 +101,7 @@ pub async fn serve(
         tokio::select! {
             biased;
             () = cancel.cancelled() => break,
-            Some(ended) = tasks.join_next() => note(ended),
+            Some(ended) = tasks.join_next() => log_panic(ended),
             _ = sweep.tick(), if !tasks.is_empty() => seats.sweep(Instant::now()),
             accepted = listener.accept(), if tasks.len() < CONNECTIONS_MAX + CLOSING_MAX => {
                 match accepted.map(|(stream, _)| (stream, seats.take(CONNECTIONS_MAX))) {
@@ -125,7 +125,7 @@ pub async fn serve(
     Ok(())
 }
 
-fn note(ended: Result<(), tokio::task::JoinError>) {
+fn log_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
         tracing::error!(%error, "a connection ended by a fault of its own");
     }

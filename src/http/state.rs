@@ -145,7 +145,7 @@ impl ApiState {
     }
 
     /// Notes what a reload came to.
-    pub fn note_refusal(&self, why: Option<String>) {
+    pub fn set_refusal(&self, why: Option<String>) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
@@ -166,7 +166,7 @@ impl ApiState {
                 "the journal does not answer; what came last is not durable"
             );
         }
-        self.refusals.tell_rest();
+        self.refusals.log_rest();
     }
 
     /// Looks into the engine's state, in no more than [`ANSWER_WITHIN`].

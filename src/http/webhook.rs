@@ -23,13 +23,13 @@ pub(super) const PATH: &str = "/api/v1/webhook";
 pub(super) const POSTED: &str = "/api/v2/alerts";
 
 /// What is known of a request when it is counted.
-struct Noted {
+struct Measured {
     source: &'static str,
     bytes: u64,
     client: Option<Client>,
 }
 
-impl Noted {
+impl Measured {
     fn of(request: &Request) -> Self {
         let source = if request.uri().path() == POSTED { "prometheus" } else { "alertmanager" };
         Self { source, bytes: 0, client: request.extensions().get().copied() }
@@ -39,41 +39,50 @@ impl Noted {
 /// Both paths.
 pub(super) async fn receive(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let began = Instant::now();
-    let mut noted = Noted::of(&request);
-    let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut noted)).await;
+    let mut measured = Measured::of(&request);
+    let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut measured)).await;
     let late = || Err(Refusal::Unavailable("the body or the journal took too long".into()));
     let response = match answer.unwrap_or_else(|_| late()) {
         Ok(receipt) => Json(receipt).into_response(),
-        Err(refusal) => return refuse(&api, refusal, began, &noted),
+        Err(refusal) => return refuse(&api, refusal, began, &measured),
     };
-    api.metrics.webhook(noted.source, response.status().as_u16(), began.elapsed(), noted.bytes);
+    api.metrics.webhook(
+        measured.source,
+        response.status().as_u16(),
+        began.elapsed(),
+        measured.bytes,
+    );
     response
 }
 
 /// A webhook that the gate did not let in, or that came to another path.
 pub(super) fn refused(api: &ApiState, refusal: Refusal, request: &Request) -> Response {
-    refuse(api, refusal, Instant::now(), &Noted::of(request))
+    refuse(api, refusal, Instant::now(), &Measured::of(request))
 }
 
-fn refuse(api: &ApiState, refusal: Refusal, began: Instant, noted: &Noted) -> Response {
+fn refuse(api: &ApiState, refusal: Refusal, began: Instant, measured: &Measured) -> Response {
     let status = refusal.status().0.as_u16();
-    api.refusals.log("webhook", None, noted.client, &refusal);
-    api.metrics.webhook(noted.source, status, began.elapsed(), noted.bytes);
+    api.refusals.log("webhook", None, measured.client, &refusal);
+    api.metrics.webhook(measured.source, status, began.elapsed(), measured.bytes);
     refusal.into_response()
 }
 
-async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Receipt, Refusal> {
+async fn take(
+    api: &ApiState,
+    request: Request,
+    measured: &mut Measured,
+) -> Result<Receipt, Refusal> {
     let (parts, body) = request.into_parts();
     let settings = api.settings();
     let (most, now) = (settings.webhook_body_max, api.clock.now());
-    let mut held = api.bodies.read(&parts.headers, body, most, &mut noted.bytes).await?;
+    let mut held = api.bodies.read(&parts.headers, body, most, &mut measured.bytes).await?;
     let signed = settings.sender.check_body(&parts.headers, &held.bytes, &api.signatures)?;
     let signed = signed.map(Arc::new);
     let parse = if parts.uri.path() == POSTED { payload::parse_posted } else { payload::parse };
     let delivery = parse(&held.bytes, now)?;
     held.read_out();
     if delivery.version == payload::GRAFANA {
-        noted.source = "grafana";
+        measured.source = "grafana";
     }
     let delivery = delivery.checked()?;
     api.metrics.alerts_truncated(delivery.truncated);
@@ -84,13 +93,13 @@ async fn take(api: &ApiState, request: Request, noted: &mut Noted) -> Result<Rec
         if delivery.alerts.is_empty() {
             return Err(first);
         }
-        api.refusals.log("an alert of a webhook was", None, noted.client, &first);
+        api.refusals.log("an alert of a webhook was", None, measured.client, &first);
     }
     let accepted = delivery.alerts.len();
     if accepted == 0 {
         return Ok(Receipt { accepted, unmatched: 0, unheard: 0, invalid });
     }
-    let unheard = api.arrivals.note(api.handle.state(), &delivery.alerts);
+    let unheard = api.arrivals.record(api.handle.state(), &delivery.alerts);
     api.metrics.alerts_unheard(unheard as u64);
     // its room and its signature are taken for as long as the disk has not answered
     let (handle, held) = (api.handle.clone(), (held, signed.clone()));

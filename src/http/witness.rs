@@ -33,7 +33,7 @@ const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 pub(super) struct Statement(Arc<OnceLock<(Option<String>, Option<String>)>>);
 
 impl Statement {
-    pub(super) fn note(&self, body: &[u8]) {
+    pub(super) fn record(&self, body: &[u8]) {
         let Ok(mut given) = serde_json::from_slice::<Map<String, Json>>(body) else { return };
         let reason = given.remove("reason");
         let reason =
@@ -69,7 +69,7 @@ pub(super) async fn refused(api: &ApiState, request: Request, refusal: &Refusal)
     let (entry, statement) = (entry(api, &request), Statement::default());
     let body = to_bytes(request.into_body(), REFUSED_MAX);
     if let Ok(Ok(body)) = tokio::time::timeout(REFUSED_WITHIN, body).await {
-        statement.note(&body);
+        statement.record(&body);
     }
     let (status, answer) = (Some(refusal.status().0.as_u16()), refusal.message().into_owned());
     let mut entry = statement.fill(Entry { status, answer, suppressed: line.suppressed, ..entry });

@@ -42,24 +42,24 @@ impl Progress {
         OF_CALL.sync_scope(self, work)
     }
 
-    async fn tell(&self, tell: impl Fn(u64)) -> Infallible {
+    async fn report(&self, report: impl Fn(u64)) -> Infallible {
         let mut told = 0;
         loop {
             tokio::time::sleep(EVERY).await;
             let bytes = self.0.load(Ordering::Relaxed);
             if std::mem::replace(&mut told, bytes) != bytes {
-                tell(bytes);
+                report(bytes);
             }
         }
     }
 }
 
 /// Does the work, and tells from time to time how far it is, where that is news.
-pub(crate) async fn told<T>(work: impl Future<Output = T>, tell: impl Fn(u64)) -> T {
+pub(crate) async fn told<T>(work: impl Future<Output = T>, report: impl Fn(u64)) -> T {
     let progress = Progress::default();
     tokio::select! {
         biased;
         done = OF_CALL.scope(progress.clone(), work) => done,
-        never = progress.tell(tell) => match never {},
+        never = progress.report(report) => match never {},
     }
 }

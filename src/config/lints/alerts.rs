@@ -112,10 +112,10 @@ impl Alerts {
                 // a name that no rule has is that of another set of rules, as long as some name is known
                 is_named |= !(givers.is_empty() && others.is_empty());
                 if let Some(rule) = others.first().filter(|_| givers.is_empty()) {
-                    self.tell_misfit(rule, matchers, node, sink);
+                    self.report_misfit(rule, matchers, node, sink);
                 }
                 for rule in givers {
-                    tell_late(response, rule, key, sink);
+                    report_late(response, rule, key, sink);
                 }
             }
             if !is_named {
@@ -130,7 +130,7 @@ impl Alerts {
         }
     }
 
-    fn tell_misfit(&self, rule: &Rule, matchers: &Matchers, node: &Node, sink: &mut Sink<'_>) {
+    fn report_misfit(&self, rule: &Rule, matchers: &Matchers, node: &Node, sink: &mut Sink<'_>) {
         let misfit = |series| Some((series, self.misfit(series, matchers)?));
         let Some((series, name)) = rule.gives.iter().find_map(misfit) else { return };
         let other = "change the matcher, or the rule";
@@ -151,7 +151,7 @@ impl Alerts {
 }
 
 /// Only beside other signals: those are what is forgotten meanwhile.
-fn tell_late(response: &Response, rule: &Rule, signal: &Key, sink: &mut Sink<'_>) {
+fn report_late(response: &Response, rule: &Rule, signal: &Key, sink: &mut Sink<'_>) {
     if response.signals.len() > 1 && rule.waits > response.memory {
         let [waits, memory] = [rule.waits, response.memory].map(format_duration);
         let message = format!(

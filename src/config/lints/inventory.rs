@@ -76,7 +76,7 @@ impl<'i> Inventory<'i> {
                     named_in_template
                 };
                 for (kind, name, span) in node.as_str().map(find).unwrap_or_default() {
-                    self.tell(kind, &name, &locate(sink.text(), node, &span), sink);
+                    self.report(kind, &name, &locate(sink.text(), node, &span), sink);
                 }
             }
             Kind::Seq(items) => items.iter().for_each(|item| self.walk("", item, sink)),
@@ -103,12 +103,12 @@ impl<'i> Inventory<'i> {
         let (Some(kind), Some(node)) = (kind, node) else { return };
         for item in one_or_all(node) {
             if let Some(name) = item.as_str().filter(|it| !it.is_empty() && !it.contains("${")) {
-                self.tell(kind, name, &item.span, sink);
+                self.report(kind, name, &item.span, sink);
             }
         }
     }
 
-    fn tell(&self, kind: Named, name: &str, span: &Range<usize>, sink: &mut Sink<'_>) {
+    fn report(&self, kind: Named, name: &str, span: &Range<usize>, sink: &mut Sink<'_>) {
         let (noun, known) = match kind {
             Named::Member => ("member", &self.members),
             Named::Host => ("host", &self.hosts),

@@ -138,7 +138,7 @@ impl Draft {
     }
 
     /// Writes down what a run keeps that ends now. Backups and drills tidy up by themselves, unless they are cut off.
-    pub(super) fn note_kept(&mut self, run: &Run, outcome: Outcome) {
+    pub(super) fn append_kept(&mut self, run: &Run, outcome: Outcome) {
         let (cluster, (left, has_moved)) = (self.cell.inventory(), self.cell.left_aside(run));
         let aside = left.into_iter().filter_map(|(name, kinds)| {
             let member = cluster.member(name)?;

@@ -164,7 +164,7 @@ impl Draft {
         let signals = signals(&self.cell, subject, response, self.now);
         let values = response_bindings(&self.cell, subject, &signals, self.now).values;
         let ledger = self.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
-        let held = self.cell.streaks_of(id).confirming.held();
+        let held = self.cell.streaks_of(id).confirming.progress();
         Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.now)))
     }
 

@@ -211,7 +211,7 @@ impl Draft {
             self.tend_claims(&look);
             self.time_next_full(&look, asked);
         }
-        self.note_foreign(&look.evidence);
+        self.report_foreign(&look.evidence);
         self.end_words(&look);
         self.cell.sight.miss(&look, now);
         // it is kept, and a copy has none of the spare room that its sentences grew with
@@ -336,7 +336,7 @@ impl Draft {
 
     /// Reports members that answer under another cluster's id: the old majority, back again, or a cluster
     /// that somebody restored.
-    fn note_foreign(&mut self, evidence: &Evidence) {
+    fn report_foreign(&mut self, evidence: &Evidence) {
         // A run that rebuilds the cluster gives it a new id: until it rests, its survivor looks foreign.
         let rebuilding = self.cell.state.open_run().is_some_and(Run::is_active);
         let observed = self.cell.sight.observed.clone().filter(|_| !rebuilding);

@@ -56,18 +56,19 @@ impl Streak {
                 self.first.get_or_insert(now);
                 self.last = Some(now);
                 self.count += 1;
-                self.longest = self.longest.max(self.held().span);
+                self.longest = self.longest.max(self.progress().span);
             }
         }
     }
 
     /// Whether it held long enough, often enough, and the last sample is not too old.
     pub fn is_complete(&self, now: Time, rule: &Grace) -> bool {
-        self.last.is_some_and(|last| now.since(last) <= rule.max_gap) && self.held().is_enough(rule)
+        self.last.is_some_and(|last| now.since(last) <= rule.max_gap)
+            && self.progress().is_enough(rule)
     }
 
     /// How far it has come.
-    pub fn held(&self) -> Progress {
+    pub fn progress(&self) -> Progress {
         let span = self.last.zip(self.first).map(|(last, first)| last.since(first));
         Progress { span: span.unwrap_or_default(), samples: self.count, longest: self.longest }
     }

@@ -238,7 +238,7 @@ pub fn judge(look: &Observation<'_>, before: Option<&Judgement>) -> Judgement {
         (name.clone(), state)
     });
     let mut judgement = Judgement { nodes: nodes.collect(), unread, together: None };
-    judgement.note_together();
+    judgement.mark_together();
     judgement
 }
 
@@ -293,7 +293,7 @@ impl Judgement {
     }
 
     /// Gives nodes that are lost together one reason: then it is not theirs.
-    fn note_together(&mut self) {
+    fn mark_together(&mut self) {
         let is_lost = |state: &&mut NodeState| state.verdict == Verdict::Unreachable;
         let excluded = self.nodes.values().filter(|state| state.verdict == Verdict::Excluded);
         let all = self.nodes.len() - excluded.count();

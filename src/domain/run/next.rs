@@ -29,7 +29,7 @@ pub fn next<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> Vec<Todo<'r>> {
         return Vec::new();
     }
     match &run.unwind {
-        Some(unwind) => back(run, unwind, Held::ByAllThatStands),
+        Some(unwind) => back(run, unwind, Blocked::ByAllThatStands),
         None => ahead(run, forward::walk(run, checked)),
     }
 }
@@ -37,15 +37,15 @@ pub fn next<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> Vec<Todo<'r>> {
 /// What earlier versions did next on the way back. Their journals are read for ever.
 pub(super) fn back_formerly(run: &Run) -> Vec<Todo<'_>> {
     let unwind = run.unwind.as_ref().filter(|_| run.is_active());
-    unwind.map_or_else(Vec::new, |unwind| back(run, unwind, Held::ByFailures))
+    unwind.map_or_else(Vec::new, |unwind| back(run, unwind, Blocked::ByFailures))
 }
 
 /// What keeps an undo from being done.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Held {
+enum Blocked {
     /// A later one that failed.
     ByFailures,
-    /// Also a later one that is held itself.
+    /// Also a later one that is blocked itself.
     ByAllThatStands,
 }
 
@@ -125,7 +125,7 @@ fn unresolved_entries<'r>(run: &'r Run, begun: &[(&StepRun, At<'r>)]) -> Vec<Tod
 /// The way back: what is under way or in doubt first (a failed one may have taken effect, too; it
 /// parks where nobody can tell), then the scopes that are still open from the inside out, then undo,
 /// the last step first, then the run's own finalizers.
-fn back<'r>(run: &'r Run, unwind: &Unwind, held: Held) -> Vec<Todo<'r>> {
+fn back<'r>(run: &'r Run, unwind: &Unwind, blocked: Blocked) -> Vec<Todo<'r>> {
     let begun = lists::started(run);
     let mut open = unresolved_entries(run, &begun);
     let asked = begun.iter().filter(|(row, at)| must_ask(row, at, unwind.undo));
@@ -156,7 +156,7 @@ fn back<'r>(run: &'r Run, unwind: &Unwind, held: Held) -> Vec<Todo<'r>> {
         let (about, listed) = (About::of(row, at), lists::next(run, row, at, list));
         if list == List::Undo && !matches!(listed, Listed::Clear) {
             let first = EntryKey { step: at.path.clone(), list, index: 0 };
-            let may_wait = held == Held::ByAllThatStands && !run.entries.contains_key(&first);
+            let may_wait = blocked == Blocked::ByAllThatStands && !run.entries.contains_key(&first);
             if not_undone.iter().any(|(of, _)| about.rests_on(*of))
                 || (may_wait && left_out.iter().any(|of| about.rests_on(*of)))
             {

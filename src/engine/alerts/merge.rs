@@ -73,7 +73,7 @@ impl<'t> Merge<'t> {
                 self.tally.firing += usize::from(incoming.firing);
                 let owner = |labels: &Labels| roll.number(labels);
                 let fold = alerts.observe(&mut self.delivery, incoming, owner);
-                note(&mut steps, &mut self.delivery, fold);
+                push_steps(&mut steps, &mut self.delivery, fold);
             }
             drop(alerts);
             self.take_all(steps);
@@ -87,7 +87,7 @@ impl<'t> Merge<'t> {
         for incoming in incoming {
             let owner = |labels: &Labels| roll.number(labels);
             let fold = alerts.list(&mut self.delivery, incoming, owner, asked);
-            note(&mut steps, &mut self.delivery, fold);
+            push_steps(&mut steps, &mut self.delivery, fold);
         }
         drop(alerts);
         steps.into_iter().filter_map(|step| self.take(step)).collect()
@@ -164,7 +164,7 @@ impl<'t> Merge<'t> {
     }
 }
 
-fn note(steps: &mut Vec<Step>, delivery: &mut Delivery, fold: Result<Fold, Full>) {
+fn push_steps(steps: &mut Vec<Step>, delivery: &mut Delivery, fold: Result<Fold, Full>) {
     steps.extend(delivery.forgotten.drain(..).map(Step::Forgot));
     steps.push(fold.map_or_else(Step::Refused, Step::Folded));
 }

@@ -158,7 +158,7 @@ impl Intake {
     fn work(&mut self) {
         let now = self.parts.clock.now();
         if let Some(piece) = self.jobs.step(&self.table, now) {
-            self.note_refused(piece.refused, now);
+            self.report_refused(piece.refused, now);
             self.enter(piece.rows, piece.entry);
         }
     }
@@ -238,12 +238,12 @@ impl Intake {
             tracing::debug!(alert = %alert.labels, "old news: this delivery speaks of what is over");
         }
         for alert in &tally.strangers {
-            self.note_stranger(alert, now);
+            self.log_stranger(alert, now);
         }
-        self.note_refused(tally.refused.len(), now);
+        self.report_refused(tally.refused.len(), now);
     }
 
-    fn note_stranger(&mut self, alert: &Alert, now: Time) {
+    fn log_stranger(&mut self, alert: &Alert, now: Time) {
         let Owner::Ambiguous(names) = self.table.owner(alert) else { return };
         let Some(hidden) = self.strangers.due(now) else { return };
         let names: Vec<_> = names.iter().map(ClusterName::as_str).collect();
@@ -251,7 +251,7 @@ impl Intake {
             "alert refused: it matches several clusters; make their `match` disjoint");
     }
 
-    fn note_refused(&mut self, refused: usize, now: Time) {
+    fn report_refused(&mut self, refused: usize, now: Time) {
         if refused == 0 {
             return;
         }

@@ -39,7 +39,7 @@ impl Performer {
         let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
         let is_stale = stale_at.is_some_and(|at| self.clock.now() > at);
         let (events, name, metrics) = (self.events.clone(), name.clone(), self.metrics.clone());
-        let cut = self.cuts.note(&key);
+        let cut = self.cuts.register(&key);
         let turn = Turn {
             permits: self.acting.clone(),
             stops: leash.looks.clone(),

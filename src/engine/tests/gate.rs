@@ -127,7 +127,7 @@ impl Gate {
         self.sizes.lock().unwrap().clone()
     }
 
-    fn note(&self, batch: &Batch) {
+    fn count_batch(&self, batch: &Batch) {
         let of_first = |append: &&Append| append.stream == StreamName::Cluster("c1".into());
         let entries = batch.appends.iter().filter(of_first).map(|append| append.entries.len());
         self.sizes.lock().unwrap().push(entries.sum());
@@ -163,7 +163,7 @@ impl Store for GatedStore {
         let counts = !batch.appends.is_empty();
         if counts {
             self.1.hurt(&self.0);
-            self.1.note(&batch);
+            self.1.count_batch(&batch);
         }
         let is_last = self.1.holds_last_record(&batch);
         let pending = self.0.commit(batch);

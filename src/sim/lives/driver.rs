@@ -211,7 +211,7 @@ impl Life {
             Happening::Storm(storm) => self.storm(at, storm),
             Happening::Again(later) => self.push(now.after(later), Event::Again(at)),
         }
-        self.note_leader(at);
+        self.record_leader(at);
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl Life {
     }
 
     /// Notes whether the cluster has a leader; after everything that happens to its machines.
-    pub(super) fn note_leader(&mut self, slot: usize) {
+    pub(super) fn record_leader(&mut self, slot: usize) {
         let slot = &mut self.slots[slot];
         if slot.world.leading().is_none() {
             slot.led_since = None;

@@ -262,7 +262,7 @@ impl Life {
         let world = &mut self.slots[at].world;
         let done = work::carry_out(world, &wanted.call);
         self.report.effects += u64::from(done.is_ok());
-        self.note_leader(at);
+        self.record_leader(at);
         done
     }
 }

@@ -58,7 +58,7 @@ impl Life {
         slot.world.settle();
         (slot.troubled, slot.patience) = (None, Patience::default());
         self.intake.deaf(at, false);
-        self.note_leader(at);
+        self.record_leader(at);
     }
 
     fn order(&mut self, at: usize, orders: Vec<Order>) -> Result<(), String> {
@@ -166,7 +166,7 @@ impl Life {
             orders.push(slot.rebuild_by_hand());
         }
         slot.mend(reasons.is_empty());
-        self.note_leader(at);
+        self.record_leader(at);
         orders
     }
 }

@@ -106,7 +106,7 @@ impl Folder {
     }
 
     /// From now on the names of the database and of what lies beside it must stay what they are.
-    pub(super) fn watch(&mut self) -> io::Result<()> {
+    pub(super) fn pin_names(&mut self) -> io::Result<()> {
         // by its lock, not by its name: it may have been replaced since
         if let Some(database) = self.locked.last() {
             let file = identity(&database.metadata()?);

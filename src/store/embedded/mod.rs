@@ -103,7 +103,7 @@ impl Embedded {
         }
         let mark = Mark::open(&side, opened.state).map_err(failed)?;
         folder.sync_names().map_err(failed)?;
-        folder.watch().map_err(failed)?;
+        folder.pin_names().map_err(failed)?;
         let written_by = opened.written_by.clone();
         let bytes = Arc::new(AtomicU64::new(folder.bytes()));
         let journal = Journal::new(opened, folder, mark, version);

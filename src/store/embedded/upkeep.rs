@@ -55,7 +55,7 @@ impl Journal {
         if pages.unwrap_or(0) > LOG_PAGES || is_old {
             self.checkpoint("passive");
         }
-        self.note();
+        self.write_mark();
     }
 
     /// Copies the log back and closes the file.
@@ -79,12 +79,12 @@ impl Journal {
         if self.alone_since.is_some() {
             self.checkpoint(how);
         }
-        self.note();
+        self.write_mark();
     }
 
     /// Repeats the last state outside of the database. An error breaks the store: a disk that cannot
     /// sync a line cannot be believed in anything else.
-    fn note(&mut self) {
+    fn write_mark(&mut self) {
         if self.broken.is_none()
             && let Err(error) = self.mark.write()
         {

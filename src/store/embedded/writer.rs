@@ -50,7 +50,7 @@ impl Writer {
         // what a killed process left in the log is read by everybody from now on, so it has to be
         // durable first
         self.journal.rest();
-        self.tell();
+        self.report_broken();
         while self.round() {}
         let Self { line, journal, .. } = self;
         journal.close();
@@ -79,7 +79,7 @@ impl Writer {
         if self.journal.wrote_at.elapsed() >= IDLE_AFTER {
             self.journal.rest();
         }
-        self.tell();
+        self.report_broken();
         self.measure();
         true
     }
@@ -95,7 +95,7 @@ impl Writer {
             let later = StoreError::Failed { source: Arc::clone(source) };
             self.journal.failed = Some((self.line.0.fail(&later), later));
         }
-        self.tell();
+        self.report_broken();
         let answers = self.line.0.written();
         let results = results.unwrap_or_else(|error| vec![Err(error); group.len()]);
         for (answer, result) in answers.into_iter().zip(results) {
@@ -105,7 +105,7 @@ impl Writer {
     }
 
     /// Says that the store is broken, where it is.
-    fn tell(&self) {
+    fn report_broken(&self) {
         if let Some(error) = &self.journal.broken {
             self.line.0.break_with(error);
         }

@@ -87,7 +87,7 @@ impl MemoryStore {
                 Waiting::Heal(number) => data.healed(number),
             }
         }
-        self.tell(&data);
+        self.publish(&data);
     }
 
     /// Opens the same data anew, as after kill -9 and a start: what was held back is lost, a failed
@@ -113,7 +113,7 @@ impl MemoryStore {
         ready(end.map_or_else(|| question(&mut data), Err)).boxed()
     }
 
-    fn tell(&self, data: &Data) {
+    fn publish(&self, data: &Data) {
         if data.broken.is_some() {
             self.fatal.send_replace(data.broken.clone());
         }
@@ -129,7 +129,7 @@ impl Store for MemoryStore {
         }
         let Some(held) = &mut data.held else {
             let answer = data.commit(batch);
-            self.tell(data);
+            self.publish(data);
             return Pending::known(answer);
         };
         if held.len() >= QUEUED_MAX {

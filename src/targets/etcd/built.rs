@@ -30,7 +30,7 @@ fn note_of(places: &Places) -> PathBuf {
 }
 
 /// Notes it.
-pub(crate) fn note(places: &Places, id: EtcdId) -> Result<(), Failure> {
+pub(crate) fn record(places: &Places, id: EtcdId) -> Result<(), Failure> {
     files::write_atomic(&note_of(places), &format!("{id}\n"))
 }
 
@@ -110,7 +110,7 @@ mod tests {
         // nobody writes to it: opening it waits
         mknodat(CWD, &hangs, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
         assert!(built(&cluster, &call).await.is_err(), "it may have the note");
-        note(&places(1), EtcdId(7)).unwrap();
+        record(&places(1), EtcdId(7)).unwrap();
         assert_eq!(built(&cluster, &call).await, Ok(Some(EtcdId(7))));
         fs::File::options().write(true).open(&hangs).unwrap(); // its reader goes on
     }

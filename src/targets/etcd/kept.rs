@@ -21,7 +21,7 @@ const KEPT: usize = 3;
 const NOTE: &str = "snapshot.holds";
 
 /// Notes what this run's snapshot holds, and removes those that it makes superfluous.
-pub(super) fn note(places: &Places, cluster: EtcdId, revision: i64) -> Result<(), Failure> {
+pub(super) fn record(places: &Places, cluster: EtcdId, revision: i64) -> Result<(), Failure> {
     let own = places.backups();
     write_atomic(&own.join(NOTE), &format!("{cluster} {revision}\n"))?;
     let (Some(all), Some(member)) = (own.parent().and_then(Path::parent), own.file_name()) else {
@@ -71,7 +71,7 @@ mod tests {
             let places = run(number);
             fs::create_dir_all(places.backups()).unwrap();
             fs::write(places.snapshot(), "x").unwrap();
-            note(&places, EtcdId(of), revision).unwrap();
+            record(&places, EtcdId(of), revision).unwrap();
         };
         take(1, 7, 100);
         fs::create_dir(run(1).backups().join("backup")).unwrap();

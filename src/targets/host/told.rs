@@ -13,7 +13,7 @@ use super::{
 use crate::domain::rules::action::Failure;
 
 /// Notes them. One that has ended meanwhile is no matter.
-pub(super) async fn note(places: &Places, pids: Vec<u32>) -> Result<(), Failure> {
+pub(super) async fn record(places: &Places, pids: Vec<u32>) -> Result<(), Failure> {
     let [usual, other] = places.told();
     blocking(move |_| {
         let lines: Vec<String> = pids.into_iter().filter_map(line).collect();

@@ -230,7 +230,7 @@ impl<'a> Listing<'a> {
                 }
                 StepKind::Call { playbook, with, params, steps } => {
                     if self.run.is_none_or(|run| !run.calls.contains_key(&path)) {
-                        self.note(&path, &format!("calls {playbook}"));
+                        self.comment(&path, &format!("calls {playbook}"));
                         let given = self.given(with, params, shown);
                         let own = self.bindings.values.insert("params".to_owned(), given);
                         self.list(steps, &path, &Shown::new());
@@ -239,20 +239,20 @@ impl<'a> Listing<'a> {
                 }
                 StepKind::Action(call) => self.action(&path, step, call, shown),
                 StepKind::Wait { until, .. } => {
-                    self.note(&path, &format!("wait until {}", one_line(until.source())));
+                    self.comment(&path, &format!("wait until {}", one_line(until.source())));
                 }
                 StepKind::Expect { that, .. } => {
-                    self.note(&path, &format!("expect {}", one_line(that.source())));
+                    self.comment(&path, &format!("expect {}", one_line(that.source())));
                 }
-                StepKind::RecordLoss { .. } => self.note(&path, "record the loss"),
-                StepKind::RecordNote(_) => self.note(&path, "record a note"),
-                StepKind::Approve(_) => self.note(&path, "a person is asked"),
+                StepKind::RecordLoss { .. } => self.comment(&path, "record the loss"),
+                StepKind::RecordNote(_) => self.comment(&path, "record a note"),
+                StepKind::Approve(_) => self.comment(&path, "a person is asked"),
             }
         }
     }
 
     fn foreach(&mut self, path: &Path, items: &Expr, item: &str, steps: &[Step], shown: &Shown) {
-        self.note(path, &format!("for each {item} in {}", one_line(items.source())));
+        self.comment(path, &format!("for each {item} in {}", one_line(items.source())));
         let known = items.eval(&self.bindings).ok();
         let known = known.as_ref().and_then(Value::as_list).map(|list| {
             list.iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
@@ -306,12 +306,12 @@ impl<'a> Listing<'a> {
         let when = step.when.as_ref();
         let when =
             when.map_or(String::new(), |when| format!(" (when {})", one_line(when.source())));
-        self.note(path, &format!("{}{when}", call.action));
+        self.comment(path, &format!("{}{when}", call.action));
         let call = Call::new(call.action.clone(), args, self.id, Time(0));
         self.out.extend(self.cell.setup.commands.commands(&call));
     }
 
-    fn note(&mut self, path: &Path, what: &str) {
+    fn comment(&mut self, path: &Path, what: &str) {
         self.out.push(format!("# {path}: {what}"));
     }
 }

@@ -216,7 +216,7 @@ impl Draft {
         }
         self.look_out_for_leftovers(run);
         self.look_out_for_marks(run);
-        self.note_kept(run, outcome);
+        self.append_kept(run, outcome);
         self.record(run.id, RunEvent::RunFinished { outcome, failure });
         self.run_ended(run.id, outcome);
         self.look_soon();

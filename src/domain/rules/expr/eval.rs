@@ -67,7 +67,7 @@ impl Evaluation<'_, '_> {
             NodeKind::Now => Ok(Value::Time(self.bindings.now())),
             NodeKind::Root(name) => {
                 let found = self.root(node, name);
-                self.note(node, &[], &[], found.as_ref().ok());
+                self.record(node, &[], &[], found.as_ref().ok());
                 found
             }
             NodeKind::Slot(slot, _) => Ok(self.slots[*slot].value.clone()),
@@ -114,10 +114,10 @@ impl Evaluation<'_, '_> {
     }
 
     /// Tells who traces of a reading.
-    fn note(&mut self, base: &Node, steps: &[Step], indexes: &[Value], found: Option<&Value>) {
+    fn record(&mut self, base: &Node, steps: &[Step], indexes: &[Value], found: Option<&Value>) {
         let path = self.tracer.is_some().then(|| self.spell(base, steps, indexes));
         if let Some((tracer, path)) = self.tracer.as_mut().zip(path) {
-            tracer.note(path, found);
+            tracer.record(path, found);
         }
     }
 
@@ -176,7 +176,7 @@ impl Evaluation<'_, '_> {
         // a root that is only gone through is no reading of its own
         let start = if let NodeKind::Root(name) = &base.kind {
             self.pay(1)?;
-            self.root(base, name).inspect_err(|_| self.note(base, &[], &[], None))?
+            self.root(base, name).inspect_err(|_| self.record(base, &[], &[], None))?
         } else {
             self.eval(base)?
         };
@@ -200,13 +200,13 @@ impl Evaluation<'_, '_> {
                 }
             };
             let Some(next) = next else {
-                self.note(base, &steps[..=done], indexes, None);
+                self.record(base, &steps[..=done], indexes, None);
                 let path = self.spell(base, &steps[..=done], indexes);
                 return Err(EvalError::Unknown { path, span: step.span.clone() });
             };
             here = next;
         }
-        self.note(base, steps, indexes, Some(here));
+        self.record(base, steps, indexes, Some(here));
         Ok(here.clone())
     }
 

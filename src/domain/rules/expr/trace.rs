@@ -45,7 +45,7 @@ impl<'t> Tracer<'t> {
         (self.is_hole)(path)
     }
 
-    pub(super) fn note(&mut self, path: String, found: Option<&Value>) {
+    pub(super) fn record(&mut self, path: String, found: Option<&Value>) {
         if found.is_none() && self.is_hole(&path) {
             self.trace.holes.insert(path);
             return;

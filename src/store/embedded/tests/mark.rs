@@ -14,7 +14,7 @@ fn journal(dir: &Path) -> Journal {
     let mut folder = Folder::open(dir).unwrap();
     let opened = schema::open(&folder.file(FILE), "1.0.0", None, None).unwrap();
     let mark = Mark::open(&folder.file(MARK), opened.state).unwrap();
-    folder.watch().unwrap();
+    folder.pin_names().unwrap();
     Journal::new(opened, folder, mark, "1.0.0")
 }
 

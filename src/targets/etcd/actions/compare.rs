@@ -34,7 +34,7 @@ use crate::{
 const SORTED_MAX: i64 = 512 * 1024 * 1024;
 
 /// What one member answered.
-struct Held {
+struct Hashed {
     name: MemberName,
     status: Status,
     hash: i64,
@@ -112,10 +112,10 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
     let compared = voters
         .iter()
         .filter(|(name, _)| wanted.as_ref().is_none_or(|names| names.contains(name.as_str())));
-    let answers = join_all(compared.map(|(name, one)| held(cluster, name, one, revision))).await;
-    let all = answers.into_iter().collect::<Result<Vec<Held>, Failure>>()?;
+    let answers = join_all(compared.map(|(name, one)| hashed(cluster, name, one, revision))).await;
+    let all = answers.into_iter().collect::<Result<Vec<Hashed>, Failure>>()?;
     if let Some(missing) =
-        wanted.iter().flatten().find(|name| all.iter().all(|held| held.name.as_str() != **name))
+        wanted.iter().flatten().find(|name| all.iter().all(|hashed| hashed.name.as_str() != **name))
     {
         return Err(Failure::new(
             ErrorKind::NotFound,
@@ -138,18 +138,18 @@ fn names(call: &Call) -> Option<BTreeSet<&str>> {
     Some(list.iter().filter_map(Value::as_str).collect())
 }
 
-async fn held(
+async fn hashed(
     cluster: &Cluster,
     name: &MemberName,
     listed: &ListedMember,
     revision: i64,
-) -> Result<Held, Failure> {
+) -> Result<Hashed, Failure> {
     let url = url(cluster, name, listed)?;
     let failed = |trouble: Trouble| trouble.failure(&format!("comparing {name}"));
     let mut api = Api::connect(&cluster.etcd, &url, true, RAFT).await.map_err(failed)?;
     let status = api.status().await.map_err(failed)?;
     let (hash, compact_revision) = api.hash_kv(revision, &status).await.map_err(failed)?;
-    Ok(Held { name: name.clone(), status, hash, compact_revision })
+    Ok(Hashed { name: name.clone(), status, hash, compact_revision })
 }
 
 fn url(cluster: &Cluster, name: &MemberName, listed: &ListedMember) -> Result<String, Failure> {
@@ -165,11 +165,11 @@ fn url(cluster: &Cluster, name: &MemberName, listed: &ListedMember) -> Result<St
 fn output(
     call: &Call,
     voters: &[(MemberName, ListedMember)],
-    all: &[Held],
+    all: &[Hashed],
     revision: i64,
     sentinel_read: bool,
 ) -> Value {
-    let cluster_ids: BTreeSet<EtcdId> = all.iter().map(|held| held.status.cluster_id).collect();
+    let cluster_ids: BTreeSet<EtcdId> = all.iter().map(|hashed| hashed.status.cluster_id).collect();
     let ids: BTreeSet<EtcdId> = voters.iter().map(|(_, listed)| listed.id).collect();
     let parse = |value: &Value| value.as_str().and_then(EtcdId::parse);
     let expected_cluster = call.args.get("cluster_id").map(parse);
@@ -179,7 +179,7 @@ fn output(
     let equal = !all.is_empty()
         && all.windows(2).all(|pair| pair[0].hash == pair[1].hash)
         && cluster_ids.len() == 1
-        && all.iter().all(|held| ids.contains(&held.status.member_id))
+        && all.iter().all(|hashed| ids.contains(&hashed.status.member_id))
         && expected_cluster.is_none_or(|id| id.is_some_and(|id| cluster_ids.contains(&id)))
         && expected_ids.is_none_or(|list| list.is_some_and(|list| list == ids));
     let shown = |ids: BTreeSet<EtcdId>| {
@@ -188,7 +188,10 @@ fn output(
     Value::map([
         ("equal", Value::Bool(equal)),
         ("revision", Value::Int(revision)),
-        ("hashes", Value::map(all.iter().map(|held| (held.name.as_str(), Value::Int(held.hash))))),
+        (
+            "hashes",
+            Value::map(all.iter().map(|hashed| (hashed.name.as_str(), Value::Int(hashed.hash)))),
+        ),
         ("cluster_ids", shown(cluster_ids)),
         ("ids", shown(ids)),
         ("sentinel_read", Value::Bool(sentinel_read)),
@@ -203,7 +206,7 @@ async fn sentinel(
     call: &Call,
     leader: &mut Api,
     leading: &Status,
-    all: &[Held],
+    all: &[Hashed],
     revision: i64,
 ) -> Result<bool, Failure> {
     let options = GetOptions::new().with_all_keys().with_limit(1).with_revision(revision);
@@ -220,13 +223,13 @@ async fn sentinel(
         None => (Vec::new(), at.with_all_keys().with_limit(1)),
     };
     let only = call.text("sentinel_on");
-    let readers = all.iter().filter(|held| match only {
-        Some(name) => held.name.as_str() == name,
-        None => all.len() == 1 || Some(held.status.member_id) != leading.leader,
+    let readers = all.iter().filter(|hashed| match only {
+        Some(name) => hashed.name.as_str() == name,
+        None => all.len() == 1 || Some(hashed.status.member_id) != leading.leader,
     });
     let mut read_somewhere = false;
-    for held in readers {
-        let Some(member) = cluster.member(held.name.as_str()) else { continue };
+    for hashed in readers {
+        let Some(member) = cluster.member(hashed.name.as_str()) else { continue };
         let mut api =
             Api::connect(&cluster.etcd, &member.client, true, RAFT).await.map_err(moved)?;
         let own = within(RAFT, api.client().get(key.clone(), Some(options.clone()))).await;

@@ -14,7 +14,7 @@ use crate::{
     targets::{
         action::{Action, Doing, ID, On, arg, member, optional},
         etcd::{
-            built::note,
+            built::record,
             tool::{self, Restore},
         },
         host::{
@@ -192,7 +192,7 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
             files::own_all(path, &home)?;
             files::sync_all(path, stop)?;
         }
-        note(&places, cluster_id)
+        record(&places, cluster_id)
     })
     .await?;
     let fields = [

@@ -162,7 +162,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let Some(revision) = revision else { return files::remove_own(&from).map(drop) };
         files::remove_own(&to)?;
         files::rename(&from, &to)?;
-        kept::note(&places, cluster_id, revision).ok(); // what stays is tried at the next one
+        kept::record(&places, cluster_id, revision).ok(); // what stays is tried at the next one
         Ok(())
     })
     .await?;

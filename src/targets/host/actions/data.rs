@@ -30,7 +30,7 @@ use crate::{
     },
 };
 
-use self::restored::{must_be_unused_since, note_log, unlooked};
+use self::restored::{must_be_unused_since, record_log, unlooked};
 
 /// The places that data is renamed to and from.
 const BESIDE: [&str; 3] = ["old", "new", "failed"];
@@ -221,7 +221,7 @@ impl Action for DataIn {
             must_be_gone(on.member()?).await?;
             blocking(move |stop| {
                 if from == RESTORED {
-                    note_log(&places, stop)?;
+                    record_log(&places, stop)?;
                 }
                 data_in(&places, &from)
             })

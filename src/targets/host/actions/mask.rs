@@ -86,12 +86,12 @@ impl Mask {
 pub(super) async fn lift(on: On<'_>, masked: Option<bool>) -> Result<bool, Failure> {
     let member = on.member()?;
     if service::masked_by_hand(member).await? {
-        note(on).await?;
+        record_mask(on).await?;
     }
     service::unmask(member, masked).await
 }
 
-async fn note(on: On<'_>) -> Result<(), Failure> {
+async fn record_mask(on: On<'_>) -> Result<(), Failure> {
     let path = on.places()?.mask_kept();
     blocking(move |_| files::write_atomic(&path, "")).await
 }
@@ -100,7 +100,7 @@ async fn note(on: On<'_>) -> Result<(), Failure> {
 pub(super) async fn take_over(on: On<'_>) -> Result<(), Failure> {
     let member = on.member()?;
     if service::masked_by_hand(member).await? {
-        note(on).await?;
+        record_mask(on).await?;
         service::take_over(member, on.call.run).await?;
     }
     Ok(())

@@ -192,7 +192,7 @@ async fn kept_down(member: &Member) -> Result<Done, Failure> {
 /// Tells it to end, and waits until it has.
 async fn end(member: &Member, places: &Places, process: &Process) -> Result<Done, Failure> {
     let was_told = told::is_told(places, process.pid).await?;
-    told::note(places, service::told_by_stop(member, process.pid).await?).await?;
+    told::record(places, service::told_by_stop(member, process.pid).await?).await?;
     let ran = service::stop(member).await;
     if let Err(failure) = &ran
         && failure.kind != ErrorKind::Timeout

@@ -172,7 +172,7 @@ fn another_directory_is_not_always_lost_memory() {
 
 /// Rows: E12, E25. What a run stopped, moved and fenced itself neither kills nor proves anything.
 #[test]
-fn held_members_keep_their_readings_from_before() {
+fn quiesced_members_keep_their_readings_from_before() {
     let before = evidence().member("m1", up(100)).members(&["m2", "m3"], &stopped());
     let expected = check(&before, &lost(&["m1"], false));
     let during = evidence()

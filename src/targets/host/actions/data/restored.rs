@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Notes what the restored log holds before it is put in.
-pub(super) fn note_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
+pub(super) fn record_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
     match wal::mark_in(&places.wal_in(super::RESTORED), stop)? {
         Some(mark) => write_atomic(&places.restored_note(), &mark),
         None => Ok(()), // moved already, by an earlier try, which noted it

@@ -168,7 +168,7 @@ async fn put_in(
         tokio::time::sleep(POLL).await;
         // a kubelet that saw the process end before it saw the manifest go has started another, and may never end it
         if looked(home, STATUS, Folder::in_use).await? == InUse::Nothing {
-            tell_to_end(member).await?;
+            terminate(member).await?;
         }
     }
     runtime::forget_crashes(own.name()).await;
@@ -178,11 +178,11 @@ async fn put_in(
 /// Takes its manifest out of use, and tells it to end.
 pub(super) async fn stop(member: &Member, home: &Path) -> Result<(), Failure> {
     changed(home, Folder::take_out).await?;
-    tell_to_end(member).await
+    terminate(member).await
 }
 
 /// A kubelet does the same where it can; etcd minds the first signal only.
-async fn tell_to_end(member: &Member) -> Result<(), Failure> {
+async fn terminate(member: &Member) -> Result<(), Failure> {
     let Some(Process { pid, .. }) = process(member, STATUS).await? else { return Ok(()) };
     blocking(move |_| process::signal_that(pid, process::ticks(pid), Signal::TERM)).await
 }
@@ -200,7 +200,7 @@ pub(super) async fn set_args(
     if !changed(home, Folder::retire_copy).await? {
         return Ok(false);
     }
-    tell_to_end(member).await?;
+    terminate(member).await?;
     let log = member.wal_dir.clone().unwrap_or_else(|| member.data_dir.join("member/wal"));
     // without data its own arguments may make it a cluster of its own
     let may_run = move |folder: &Folder| Ok(folder.masked_by()?.is_none() && files::exists(&log)?);
