@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     ffi::OsString,
+    io::ErrorKind,
     iter,
     path::{Path, PathBuf},
     sync::{
@@ -48,25 +49,34 @@ type Worker = (Sender<Vec<PathBuf>>, Receiver<Vec<PathBuf>>);
 
 /// What was found of paths, and where they lie. By their bytes: to compare paths as paths was a sixth of a
 /// start with 10,000 clusters.
-type Found = HashMap<OsString, PathBuf>;
+type Found = HashMap<OsString, (PathBuf, bool)>;
 /// Finds where a path lies, with what was found of others.
 type Follow = fn(&Path, &mut Found) -> PathBuf;
 
-/// One folder after the other, so that none is looked up twice. What is not there lies where it is named.
 fn follow(path: &Path, found: &mut Found) -> PathBuf {
-    if let Some(place) = found.get(path.as_os_str()) {
-        return place.clone();
+    walk(path, found).0
+}
+
+/// One folder after the other, so that none is looked up twice; and whether it is missing. What is not there lies where it
+/// is named, and nothing is looked for below it.
+fn walk(path: &Path, found: &mut Found) -> (PathBuf, bool) {
+    if let Some(known) = found.get(path.as_os_str()) {
+        return known.clone();
     }
-    let place = match (path.parent(), path.file_name()) {
-        (Some(parent), Some(name)) => {
-            let place = follow(parent, found).join(name);
-            let is_link = place.read_link().is_ok();
-            if is_link { place.canonicalize().unwrap_or(place) } else { place }
-        }
-        _ => path.canonicalize().unwrap_or_else(|_| path.to_owned()),
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return (path.canonicalize().unwrap_or_else(|_| path.to_owned()), false);
     };
-    found.insert(path.into(), place.clone());
-    place
+    let (mut place, is_missing) = walk(parent, found);
+    place.push(name);
+    if is_missing {
+        return (place, true);
+    }
+    let known = match place.read_link() {
+        Ok(_) => (place.canonicalize().unwrap_or(place), false),
+        Err(error) => (place, error.kind() == ErrorKind::NotFound),
+    };
+    found.insert(path.into(), known.clone());
+    known
 }
 
 /// Asks in a thread that it leaves behind where that one hangs.
