@@ -28,7 +28,7 @@ spec:
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a
       # moment ago names its leader for 2 s more
-      retry: {attempts: 40, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
+      retry: {attempts: 80, delay: 250ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
       # Where the caller has no point of no return. A voter is removed while it still votes, or two would be one without
       # a quorum; its data goes only when that is done. One of another id is people's, and stays.
       undo:
