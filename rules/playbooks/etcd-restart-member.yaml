@@ -57,6 +57,10 @@ spec:
       when: 'steps.state.output.hangs'
       host.service.kill: {member: "${params.member}"}
       undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
+    - name: killed
+      expect:
+        that: '!has(steps.kill.output) || !steps.kill.output.spared'
+        message: "${params.member} runs and hangs no more: it is not stopped."
     - name: stop                 # asked again where quorate was away meanwhile: by then the quorum may rest on it
       when: >-
         etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()

@@ -212,3 +212,51 @@ async fn comes_back_beside(other: State) {
         assert!(!calls.iter().any(|(action, _)| ends(action)), "after {commits}: {calls:?}");
     }
 }
+
+/// Rows: E9, E10.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_goes_on_right_before_it_is_killed_is_not_restarted() {
+    let lags = Wrong::Lags(Duration::from_secs(20));
+    let target = three().fault(Fault::new(Ask::Act, "host.service.kill", lags.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::Hung);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "it is to be killed", async |bed| bed.patient.met(&lags)).await;
+    bed.patient.set("m3", State::Up);
+    bed.until_rest(300).await;
+    assert_eq!(bed.patient.effects_of("host.service.stop"), 0);
+}
+
+/// The disk hangs at one commit after the other. Meanwhile people take the members that are down out of the cluster.
+/// Rows: E9, E21.
+#[tokio::test(start_paused = true)]
+async fn members_that_were_taken_out_while_the_disk_hung_are_not_started() {
+    let members = ["m1", "m2", "m3", "m4", "m5"];
+    for commits in 1.. {
+        let setup = Setup { members: members.into(), ..Setup::new(Mode::Auto) };
+        let lags = Wrong::Lags(Duration::from_secs(2));
+        let target = FakeTarget::new(members).named("c1").revision(100);
+        let bed = Bed::seen(
+            target.fault(Fault::new(Ask::Act, "etcd.may_start", lags.clone()).from(1)),
+            setup,
+        )
+        .await;
+        let set = |state| ["m4", "m5"].map(|name| bed.patient.set(name, state));
+        let starts = || bed.patient.calls().iter().any(|(call, _)| call == "host.service.start");
+        set(State::Stopped);
+        bed.alert("etcdMembersDown", &[], true).await;
+        bed.until(900, "they are to be started", async |bed| bed.patient.met(&lags)).await;
+        bed.gate.shut_after(commits, false);
+        bed.gate.shuts().await;
+        bed.pass(1).await;
+        if starts() {
+            assert!(commits > 2);
+            return;
+        }
+        set(State::LeftOut);
+        bed.pass(15).await;
+        bed.store.release();
+        bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+        assert!(!starts(), "after {commits}");
+    }
+}

@@ -222,8 +222,9 @@ pub(super) fn started_before(world: &World, call: &Call, before: &Value) -> Prob
 }
 
 pub(super) fn kill(world: &mut World, call: &Call) -> Result<Done, Failure> {
-    let hung = machine(world, call)?.process.take_if(|process| process.hung);
-    Ok(done([], hung.is_some()))
+    let process = &mut machine(world, call)?.process;
+    let hung = process.take_if(|process| process.hung);
+    Ok(done([("spared", Value::Bool(process.is_some()))], hung.is_some()))
 }
 
 pub(super) fn stop(world: &mut World, call: &Call) -> Result<Done, Failure> {

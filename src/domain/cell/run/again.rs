@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{AGE_MAX, Draft, Moved, cancel::gives_back};
+use super::{AGE_MAX, Draft, Moved, UnderWay, cancel::gives_back};
 use crate::domain::{
     base::{
         id::{MemberName, RunId},
@@ -66,15 +66,15 @@ impl Draft {
         None
     }
 
-    /// That quorate or its disk stood still is a break, too. No member is taken down on an old look, nor by a record that
-    /// takes longer than until this time to write. `Err`: come again.
-    pub(super) fn fence_by(
+    /// That quorate or its disk stood still is a break, too. No member is taken down or started on an old look, and nothing
+    /// is changed by a record that takes longer than until this time to write. `Err`: come again.
+    pub(super) fn stale_at(
         &mut self,
         run: &Run,
         at: &At<'_>,
         call: &ActionCall,
     ) -> Result<Option<Time>, Moved> {
-        if !call.traits.fences
+        if !call.traits.changes.is_of_cluster()
             || at.step.irreversible
             || self.cell.aim_of(run).about.is_of_kubernetes()
         {
@@ -83,21 +83,40 @@ impl Draft {
         let driving = &mut self.cell.driving;
         let is_waiting = driving.looking.is_some() && driving.begun_anew.contains_key(&at.path);
         let times = driving.begun_anew.entry(at.path.clone()).or_default();
-        if !is_waiting && *times < ANEW_MAX && self.now.since(driving.seen_until) > AGE_MAX {
+        let is_old = (call.traits.fences || call.traits.releases)
+            && self.now.since(driving.seen_until) > AGE_MAX;
+        if is_old && !is_waiting && *times < ANEW_MAX {
             *times += 1;
             driving.seen_until = self.now;
-            driving.under_way.remove(&Place::Step(at.path.clone()));
-            driving.is_taken_up = true;
-            self.forget_readings();
+            self.take_up();
+        }
+        let (driving, place) = (&mut self.cell.driving, Place::Step(at.path.clone()));
+        if driving.outdated.remove(&place) {
+            driving.under_way.remove(&place);
             return Err(true);
         }
-        let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.clone());
-        if gives_back(run) && look.is_some_and(|look| self.give_back(run.id, &look)) {
+        let look = driving.look.as_ref().and_then(|seen| seen.look.clone());
+        if call.traits.fences
+            && gives_back(run)
+            && look.is_some_and(|look| self.give_back(run.id, &look))
+        {
             return Err(true);
         }
         // a disk that is always slow gets through
         let tries = run.steps.get(&at.path).map_or(0, |row| row.attempts);
         Ok(Some(self.now.after(AGE_MAX * (tries + 1))))
+    }
+
+    /// Goes on as after a restart: all that was about to begin, in any iteration, is asked about anew.
+    pub(super) fn take_up(&mut self) {
+        self.forget_readings();
+        let driving = &mut self.cell.driving;
+        driving.is_taken_up = true;
+        let unbegun = driving
+            .under_way
+            .iter()
+            .filter(|(_, one)| matches!(one, UnderWay::Reading(_) | UnderWay::Ready { .. }));
+        driving.outdated.extend(unbegun.map(|(place, _)| place.clone()));
     }
 
     /// A run destroys data only where the host of each member that it has fenced answers: on one that quorate cannot ask

@@ -31,6 +31,8 @@ pub struct Driving {
     pub(super) seen_until: Time,
     /// How often a step was begun anew because that was too long ago.
     pub(super) begun_anew: BTreeMap<Path, u8>,
+    /// What was about to begin at a standstill.
+    pub(super) outdated: BTreeSet<Place>,
     /// When the look that is under way was asked for.
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.

@@ -254,8 +254,7 @@ impl Draft {
                 self.acted(run, &place, result);
             }
             (UnderWay::Acting, Answered::Unbegun(why)) => {
-                self.forget_readings();
-                self.cell.driving.is_taken_up = true;
+                self.take_up();
                 self.unbegun(run, place, why);
             }
             (UnderWay::Probing(call), Answered::Probed(probed)) => {

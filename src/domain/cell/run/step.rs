@@ -197,7 +197,7 @@ impl Draft {
             // the disk and its turn may take long: what was looked at must not grow old meanwhile
             begin_by = self.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX));
         }
-        let stale_at = match self.fence_by(run, at, action) {
+        let stale_at = match self.stale_at(run, at, action) {
             Ok(by) => by,
             Err(moved) => return moved,
         };

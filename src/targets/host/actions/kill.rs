@@ -9,9 +9,9 @@ use rustix::process::Signal;
 
 use crate::{
     domain::rules::action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-    domain::rules::expr::Value,
+    domain::rules::expr::{Type, Value},
     targets::{
-        action::{Action, Doing, On, done, member},
+        action::{Action, Doing, On, member},
         host::{
             files::blocking,
             process,
@@ -31,6 +31,7 @@ impl Kill {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![member()],
+            output: Type::record([("spared", Type::Bool)]),
             undo: Some("host.service.start"),
             quiesces: true,
             fences: true,
@@ -38,7 +39,7 @@ impl Kill {
                 "host.service.kill",
                 Changes::Service,
                 OnResume::Rerun,
-                "Ends a member that hangs with SIGKILL; one that goes on by itself is left to host.service.stop.",
+                "Ends a member that hangs with SIGKILL; one that goes on by itself is `spared`, and left to host.service.stop.",
             )
         })
     }
@@ -65,9 +66,11 @@ impl Action for Kill {
 
 async fn kill(on: On<'_>) -> Result<Done, Failure> {
     let member = on.member()?;
-    let Some(found) = status(member, STATUS).await? else { return Ok(done(false)) };
+    let done =
+        |changed, spared| Done { output: Value::map([("spared", Value::Bool(spared))]), changed };
+    let Some(found) = status(member, STATUS).await? else { return Ok(done(false, false)) };
     let started = blocking(move |_| Ok(process::ticks(found.pid))).await?;
-    let Some(why) = process::hangs(found.pid).await else { return Ok(done(false)) };
+    let Some(why) = process::hangs(found.pid).await else { return Ok(done(false, true)) };
     must_be_own(member, &found).await?;
     process::signal_that(found.pid, started, Signal::KILL)?;
     let deadline = Instant::now() + GONE;
@@ -82,5 +85,5 @@ async fn kill(on: On<'_>) -> Result<Done, Failure> {
         }
         tokio::time::sleep(POLL).await;
     }
-    Ok(done(true))
+    Ok(done(true, false))
 }
