@@ -27,8 +27,8 @@ const JITTER: Duration = Duration::from_secs(1);
 const AHEAD: &str = "quorate's own goes on from there, so that no span that is journalled is cut short. \
     If the wall clock is right, a restart does not help: the journal was written ahead of it. Spans that \
     quorate measures are right; the times it shows, the age of an alert since its start, and the outage \
-    that Prometheus is asked about are too late by as much. It ends by itself once the wall clock has \
-    come there. Sooner: when no incident is open, stop quorate, move its store away and start with an \
+    that Prometheus is asked about are too late by as much. Maintenance windows count by both clocks. \
+    To end it, stop quorate for as long as it is ahead. Or, when no incident is open: stop quorate, move its store away and start with an \
     empty one (what the old one knows of past repairs, losses and pauses is not known then)";
 
 /// Epoch plus what has passed since. Clones are the same clock.
@@ -74,6 +74,16 @@ impl Clock {
         let since = self.0.booted.map(|booted| boot().saturating_sub(booted));
         let since = since.unwrap_or_else(|| self.0.started.elapsed());
         Time(self.0.epoch.load(Ordering::Relaxed)).after(since)
+    }
+
+    /// How far the wall clock is ahead, in milliseconds, as that was last told; negative where it is behind.
+    pub fn skew(&self) -> i64 {
+        self.0.told.load(Ordering::Relaxed).saturating_mul(1000)
+    }
+
+    /// Now by the wall clock: for times that others have written.
+    pub fn wall(&self) -> Time {
+        if self.0.booted.is_some() { wall() } else { self.now() }
     }
 
     /// Is at this time at least from now on: the last one in the journal. Says what is worth a line in
@@ -163,6 +173,13 @@ mod tests {
         assert_eq!(clock.never_before(EPOCH), None);
         tokio::time::advance(Duration::from_secs(3)).await;
         assert_eq!(clock.now(), EPOCH.after(Duration::from_secs(3603)));
+    }
+
+    #[test]
+    fn the_wall_clock_is_known_beside_a_journal_that_is_ahead() {
+        let clock = Clock::start();
+        clock.never_before(wall().after(Duration::from_hours(2)));
+        assert!(clock.wall() <= wall() && clock.skew() < -3_600_000);
     }
 
     #[test]

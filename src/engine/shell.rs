@@ -153,6 +153,7 @@ impl Engine {
         let mut slot = cell.into_slot(self.performer.leash());
         let name = slot.cell.name().clone();
         slot.following = self.performer.follow(slot.cell.inventory(), &slot.target, &slot.leash);
+        slot.push(Input::Skew(self.clock.skew()));
         slot.push(Input::Started);
         if self.stopping {
             slot.push(Input::Stopping);
@@ -248,6 +249,9 @@ impl Engine {
         if self.compare_due <= self.clock.now() {
             if let Some(news) = self.clock.compare() {
                 tracing::warn!("{news}");
+                for name in self.slots.keys().cloned().collect::<Vec<_>>() {
+                    self.give(&name, Input::Skew(self.clock.skew()));
+                }
             }
             self.compare_due = self.clock.now().after(COMPARE_EVERY);
         }

@@ -96,7 +96,7 @@ fn admit(api: &ApiState, class: Class, request: &Request) -> Result<Option<Calle
     match class {
         Class::Webhook => {
             let is_certified = request.extensions().get::<Certified>().is_some();
-            sender.check_head(headers, is_certified, api.clock.now()).map(|()| None)
+            sender.check_head(headers, is_certified, api.clock.wall()).map(|()| None)
         }
         Class::Order | Class::Reload => access.commander(headers).map(Some),
         Class::Read | Class::Plan | Class::Stream => access.caller(headers).map(Some),

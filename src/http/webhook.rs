@@ -113,7 +113,7 @@ async fn take(
         return Err(Refusal::Unavailable(text));
     }
     if let Some(signed) = signed {
-        signed.spend(now);
+        signed.spend(api.clock.wall());
     }
     Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid })
 }

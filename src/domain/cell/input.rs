@@ -64,6 +64,8 @@ pub enum Input {
     Compacted(Rested),
     /// Forgets what ended before this time.
     Sweep(Time),
+    /// The wall clock is so many milliseconds ahead of ours from now on; negative where it is behind.
+    Skew(i64),
     /// The first input after a start.
     Started,
     /// Quorate stops: nothing is begun any more.

@@ -133,6 +133,8 @@ pub struct Cell {
     pub wake: Option<Time>,
     /// Whether quorate stops: its run stays where it is.
     pub is_stopping: bool,
+    /// See [`Input::Skew`].
+    skew: i64,
     subjects_limit: CardinalityLimit,
     incidents_limit: CardinalityLimit,
     ids: Ids,
@@ -285,6 +287,7 @@ impl Cell {
             driving: Driving::default(),
             wake: Some(now),
             is_stopping: false,
+            skew: 0,
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
             ids: Ids::new(seed),
@@ -416,6 +419,7 @@ impl Draft {
             Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
             Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
             Input::Reload(setup) => self.reload(setup.clone()),
+            Input::Skew(skew) => self.cell.skew = *skew,
             Input::Started => self.started(),
             Input::Compacted(rested) => {
                 self.cell.state.keep_in_brief(&rested.incidents, &rested.runs);

@@ -23,7 +23,15 @@ impl Plan {
 impl Cell {
     /// When the maintenance ends that is under way, unless that is passed over until a later time than now.
     pub fn maintenance(&self, despite: Option<Time>, now: Time) -> Option<Time> {
-        let until = maintenance::until(&self.inventory().maintenance, now);
+        // people go by the calendar, and either clock may be the wrong one
+        let by = |skew: i64| {
+            let end = maintenance::until(
+                &self.inventory().maintenance,
+                Time(now.0.saturating_add(skew)),
+            )?;
+            Some(Time(end.0.saturating_sub(skew)).min(Time::MAX))
+        };
+        let until = by(0).max(by(self.skew));
         until.filter(|_| despite.is_none_or(|despite| despite <= now))
     }
 
