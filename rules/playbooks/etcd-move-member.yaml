@@ -51,6 +51,10 @@ spec:
       expect:
         that: '!has(steps.unit.output.unwritable)'
         message: "${params.member} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
+    - name: startable
+      expect:
+        that: '!has(steps.unit.output.unstartable)'
+        message: "${params.member} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
     - name: nobodys
       expect:
         that: >-

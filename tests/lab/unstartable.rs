@@ -129,3 +129,28 @@ fn a_restart_whose_member_does_not_come_up_ends() {
         });
     });
 }
+
+/// People move the logs of the majority to faster disks, and have not told anybody yet.
+/// Rows: E21, E22.
+#[test]
+fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let soon = |text: &str| {
+        text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 5s")
+    };
+    let quorate = automatic(&etcd).edit_rules("responses", soon).start();
+    await_seen(&quorate, revision);
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let data = &etcd.member(name).data;
+        std::fs::rename(data.join("member/wal"), data.with_file_name("faster")).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("its database is there"), "{run}");
+    for name in ["m2", "m3"] {
+        assert_eq!(quorate.cli(&["attest", CLUSTER, name, "--gone", "--reason", "lost"]).code, 0);
+    }
+    eventually(GENEROUS, "it is rebuilt", || etcd.count_keys("m2", "k") == Some(5));
+}

@@ -58,6 +58,7 @@ impl ServiceLook {
                 ("left_by", Type::Str),
                 ("disabled", Type::Bool),
                 ("data", Type::Word(DATA)),
+                ("database", Type::Bool),
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
                 ("repointed", Type::Str),
@@ -67,7 +68,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -126,7 +127,11 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let data = match &hangs {
         Some(_) => None,
         None => Some(
-            blocking(move |_| Ok((files::state(&places)?, mounts::unwritable(&places)))).await?,
+            blocking(move |_| {
+                let database = files::exists(&places.data_dir.join("member/snap/db"))?;
+                Ok(((files::state(&places)?, database), mounts::unwritable(&places)))
+            })
+            .await?,
         ),
     };
     let (data, unwritable) = data.unzip();
@@ -148,7 +153,8 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(failed.map(|why| ("failed", Value::str(why))))
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
         .chain(unwritable.flatten().map(|why| ("unwritable", Value::str(why))))
-        .chain(data.map(|data| ("data", Value::str(data.label()))));
+        .chain(data.map(|(_, database)| ("database", Value::Bool(database))))
+        .chain(data.map(|(data, _)| ("data", Value::str(data.label()))));
     Ok(Done { output: Value::map(fields), changed: false })
 }
 

@@ -179,7 +179,7 @@ pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
 /// What is to be said where a start would have it run on other data than the inventory names.
 pub(super) async fn repointed(member: &Member) -> Result<Option<String>, Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(None) };
-    systemd::repointed(unit, &member.data_dir).await
+    systemd::repointed(unit, member).await
 }
 
 /// Tells it to end, never by SIGKILL; whether that went well. Of all failures only a timeout leaves open
@@ -328,7 +328,7 @@ pub(super) async fn unstartable(member: &Member) -> Option<String> {
 pub(crate) async fn fits(member: &Member, limit: Duration) -> Result<String, Failure> {
     match &member.service {
         Service::Command(_) | Service::StatefulSet(_) => Ok(String::new()),
-        Service::Systemd(unit) => systemd::fits(unit, &member.data_dir, limit).await,
+        Service::Systemd(unit) => systemd::fits(unit, member, limit).await,
         Service::StaticPod(home) => static_pod::fits(home, limit).await.map(|()| String::new()),
     }
 }

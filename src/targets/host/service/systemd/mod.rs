@@ -26,7 +26,7 @@ use super::{COMMAND, STATUS, Says, Settings, Verb};
 use crate::{
     domain::{
         base::id::RunId,
-        inventory::Unit,
+        inventory::{Member, Unit},
         rules::action::{ErrorKind, Failure},
     },
     targets::host::{child::Bond, files, run::run},
@@ -93,24 +93,27 @@ async fn forces_by(
     files::looked(&at, limit, move |_| Ok(NextStart::of(shown, &inherited).forces())).await
 }
 
-/// What is to be said where a start would have it run on other data than that in this directory. A start has
+/// What is to be said where a start would have it run on other data than the inventory names. A start has
 /// systemd read the unit's files anew, so this does where they were changed.
-pub(super) async fn repointed(unit: &Unit, data_dir: &Path) -> Result<Option<String>, Failure> {
+pub(super) async fn repointed(unit: &Unit, member: &Member) -> Result<Option<String>, Failure> {
     let mut shown = show(unit, STATUS).await?;
     if shown.get("NeedDaemonReload") == "yes" {
         systemctl(&["daemon-reload"], STATUS).await?;
         shown = show(unit, STATUS).await?;
     }
-    repointed_by(shown, data_dir, STATUS).await
+    repointed_by(shown, member, STATUS).await
 }
 
 async fn repointed_by(
     shown: Shown,
-    data_dir: &Path,
+    member: &Member,
     limit: Duration,
 ) -> Result<Option<String>, Failure> {
-    let dir = data_dir.to_owned();
-    files::looked(data_dir, limit, move |_| Ok(NextStart::of(shown, "").repointed(&dir))).await
+    let (dir, log) = (member.data_dir.clone(), member.wal_dir.clone());
+    files::looked(&member.data_dir, limit, move |_| {
+        Ok(NextStart::of(shown, "").repointed(&dir, log.as_deref()))
+    })
+    .await
 }
 
 /// All processes in it: a stop tells each of them to end.
@@ -320,7 +323,7 @@ pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failur
 
 /// Fails where a repair could not manage it. It is asked while no run is at work: what a run would have taken
 /// away, somebody has to. It returns what else is to be known, in words that may follow a sentence.
-pub(super) async fn fits(unit: &Unit, data_dir: &Path, limit: Duration) -> Result<String, Failure> {
+pub(super) async fn fits(unit: &Unit, member: &Member, limit: Duration) -> Result<String, Failure> {
     let shown = show(unit, limit).await?;
     let id = shown.id();
     let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
@@ -355,7 +358,7 @@ pub(super) async fn fits(unit: &Unit, data_dir: &Path, limit: Duration) -> Resul
         )
     } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
         format!("{id} would be started with --force-new-cluster ({place}): take that out")
-    } else if let Some(why) = repointed_by(shown.clone(), data_dir, limit).await? {
+    } else if let Some(why) = repointed_by(shown.clone(), member, limit).await? {
         why
     } else {
         arguments::possible(unit, &shown).await?;

@@ -52,26 +52,33 @@ impl NextStart {
         ))
     }
 
-    /// What is to be said where it would run on another directory than this one, as after a restore by hand.
-    pub(super) fn repointed(&self, data_dir: &Path) -> Option<String> {
+    /// What is to be said where it would run on other directories than these, as after a restore by hand.
+    pub(super) fn repointed(&self, data_dir: &Path, wal_dir: Option<&Path>) -> Option<String> {
+        let usual = data_dir.join("member/wal");
+        let places =
+            [("data-dir", "data_dir", data_dir), ("wal-dir", "wal_dir", wal_dir.unwrap_or(&usual))];
+        places.into_iter().find_map(|(flag, key, dir)| {
+            Some(format!(
+                "{} would start it on {}, and `{key}` of the inventory is {}: put one of the two right",
+                self.shown.id(),
+                self.other_than(flag, dir)?.display(),
+                dir.display()
+            ))
+        })
+    }
+
+    /// The directory that this setting names, unless it is this one.
+    fn other_than(&self, flag: &str, dir: &Path) -> Option<PathBuf> {
         let named =
-            force::setting_among(&self.argv, &self.environment, "data-dir", |file| self.read(file));
+            force::setting_among(&self.argv, &self.environment, flag, |file| self.read(file));
         // a variable that is not known here leaves the flag without a value
         let named = named.filter(|named| !matches!(named.as_str(), "" | "true"))?;
         let named = self.path(Path::new(&named));
         let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
-        let is_same =
-            named == data_dir || place(&named).is_some_and(|it| Some(it) == place(data_dir));
+        let is_same = named == dir || place(&named).is_some_and(|it| Some(it) == place(dir));
         // the path of a container, or of a unit with mounts of its own, is none of this host's
         let is_ours = self.sees_as_we_do() || named.join("member").exists();
-        (!is_same && is_ours).then(|| {
-            format!(
-                "{} would start it on {}, and `data_dir` of the inventory is {}: put one of the two right",
-                self.shown.id(),
-                named.display(),
-                data_dir.display()
-            )
-        })
+        (!is_same && is_ours).then_some(named)
     }
 
     fn sees_as_we_do(&self) -> bool {
@@ -212,6 +219,8 @@ mod tests {
             ("etcd", "--data-dir ${OF_SYSTEMD} --name m1", "", false),
             ("etcd", "--data-dir ${STATE_DIRECTORY}/own", "StateDirectory=../..@", false),
             ("etcd", "", "EnvironmentFiles=@/latin (ignore_errors=no)", true),
+            ("etcd", "--data-dir=@/own --wal-dir=@/log", "", true),
+            ("etcd", "--data-dir=@/own --wal-dir=@/own/member/wal", "", false),
             ("podman", "run etcd --data-dir=/etcd-data", "", false),
             ("etcd", "--data-dir=/etcd-data", "BindPaths=@/own:/etcd-data:rbind", false),
         ] {
@@ -220,7 +229,7 @@ mod tests {
                  WorkingDirectory=@\n{more}\n"
             );
             let next = NextStart::of(Shown::read(&shown.replace('@', at)), "");
-            assert_eq!(next.repointed(&own).is_some(), expect, "{program} {argv} {more}");
+            assert_eq!(next.repointed(&own, None).is_some(), expect, "{program} {argv} {more}");
         }
     }
 
