@@ -447,3 +447,23 @@ fn assert_nothing_left(machines: &Machines<'_>) {
         assert_eq!(left, "", "h{n}");
     }
 }
+
+/// After a crash etcd's own flag drops the last entry from the log, although the database has it.
+/// Rows: E6, E8.
+#[test]
+fn a_learner_that_lacks_a_write_of_a_cluster_that_people_forced_does_not_vote() {
+    let (etcd, quorate) = begin();
+    await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());
+    etcd.hashkv("m1", 0).expect("it has its database written first");
+    etcd.names().for_each(|name| etcd.kill9(name));
+    for flags in [&["--force-new-cluster"][..], &[]] {
+        etcd.stop("m1");
+        etcd.start_with("m1", flags);
+        eventually(GENEROUS, "it serves", || etcd.put("m1", "alone", "now").is_ok());
+    }
+    alert(&quorate);
+    eventually(REPAIR, "it is refused", || quorate.log().contains("lacks writes that m1 has"));
+    eventually(GENEROUS, "it is out again", || {
+        etcd.member_list("m1").is_some_and(|all| all.len() == 1)
+    });
+}

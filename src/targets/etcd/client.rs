@@ -291,6 +291,19 @@ impl Api {
         Ok((answer.hash().into(), answer.compact_version()))
     }
 
+    /// Whether it has applied the log up to this index, and lacks the revision that another member had by then. Asked twice:
+    /// etcd does not take index and revision of a status at one instant. `None`: it is not that far yet.
+    pub(crate) async fn lacks(
+        &mut self,
+        revision: i64,
+        index: u64,
+    ) -> Result<Option<bool>, Trouble> {
+        if self.status_as_user().await?.applied_index < index {
+            return Ok(None);
+        }
+        Ok(Some(self.status_as_user().await?.revision < revision))
+    }
+
     /// Fails as `moved` where the history before this revision is compacted away; nothing else is a failure.
     pub(crate) async fn must_have_history_before(&mut self, revision: i64) -> Result<(), Trouble> {
         let options =

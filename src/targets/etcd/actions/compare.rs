@@ -39,6 +39,8 @@ struct Hashed {
     status: Status,
     hash: i64,
     compact_revision: i64,
+    /// Whether it has applied the whole log and lacks the revision.
+    lacks: bool,
 }
 
 /// `etcd.compare`.
@@ -101,6 +103,7 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
     let mut voice = voice(cluster, call).await?;
     let failed = |trouble: Trouble| trouble.failure("comparing the members");
     let revision = voice.api.linearize().await.map_err(failed)?;
+    let index = voice.api.status().await.map_err(failed)?.raft_index;
     let listed = voice.api.members().await.map_err(failed)?;
     voice.names.resolve(&listed).await;
     let voters: Vec<(MemberName, ListedMember)> = listed
@@ -112,7 +115,8 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
     let compared = voters
         .iter()
         .filter(|(name, _)| wanted.as_ref().is_none_or(|names| names.contains(name.as_str())));
-    let answers = join_all(compared.map(|(name, one)| hashed(cluster, name, one, revision))).await;
+    let answers =
+        join_all(compared.map(|(name, one)| hashed(cluster, name, one, (revision, index)))).await;
     let all = answers.into_iter().collect::<Result<Vec<Hashed>, Failure>>()?;
     if let Some(missing) =
         wanted.iter().flatten().find(|name| all.iter().all(|hashed| hashed.name.as_str() != **name))
@@ -128,8 +132,8 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
             "the members were compacted while they were compared",
         ));
     }
-    let sentinel_read =
-        sentinel(cluster, call, &mut voice.api, &voice.status, &all, revision).await?;
+    let sentinel_read = all.iter().all(|hashed| !hashed.lacks)
+        && sentinel(cluster, call, &mut voice.api, &voice.status, &all, revision).await?;
     Ok(Done { output: output(call, &voters, &all, revision, sentinel_read), changed: false })
 }
 
@@ -142,14 +146,18 @@ async fn hashed(
     cluster: &Cluster,
     name: &MemberName,
     listed: &ListedMember,
-    revision: i64,
+    (revision, index): (i64, u64),
 ) -> Result<Hashed, Failure> {
     let url = url(cluster, name, listed)?;
     let failed = |trouble: Trouble| trouble.failure(&format!("comparing {name}"));
     let mut api = Api::connect(&cluster.etcd, &url, true, RAFT).await.map_err(failed)?;
     let status = api.status().await.map_err(failed)?;
+    // one that will never come to the revision differs, and is not waited for
+    let lacks = status.revision < revision
+        && api.lacks(revision, index).await.map_err(failed)? == Some(true);
+    let revision = if lacks { status.revision } else { revision };
     let (hash, compact_revision) = api.hash_kv(revision, &status).await.map_err(failed)?;
-    Ok(Hashed { name: name.clone(), status, hash, compact_revision })
+    Ok(Hashed { name: name.clone(), status, hash, compact_revision, lacks })
 }
 
 fn url(cluster: &Cluster, name: &MemberName, listed: &ListedMember) -> Result<String, Failure> {
@@ -179,7 +187,7 @@ fn output(
     let equal = !all.is_empty()
         && all.windows(2).all(|pair| pair[0].hash == pair[1].hash)
         && cluster_ids.len() == 1
-        && all.iter().all(|hashed| ids.contains(&hashed.status.member_id))
+        && all.iter().all(|hashed| ids.contains(&hashed.status.member_id) && !hashed.lacks)
         && expected_cluster.is_none_or(|id| id.is_some_and(|id| cluster_ids.contains(&id)))
         && expected_ids.is_none_or(|list| list.is_some_and(|list| list == ids));
     let shown = |ids: BTreeSet<EtcdId>| {

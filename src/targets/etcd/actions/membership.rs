@@ -2,11 +2,14 @@
 //!
 //! What raft agreed on is always read linearizably. Waiting and retrying is the playbook's job: errors come back with their kind.
 
+mod learner;
+
 use std::collections::BTreeSet;
 
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
+use self::learner::lives;
 use super::{peers, peers_arg};
 use crate::{
     domain::{
@@ -25,8 +28,6 @@ use crate::{
         etcd::{
             client::{NOT_LEARNER, RAFT, Trouble, listed, within},
             names::Names,
-            pages::peer_answers,
-            probe::status,
             voice::{Voice, voice},
         },
     },
@@ -100,7 +101,7 @@ impl Promote {
                 "etcd.member_promote",
                 Changes::Membership,
                 OnResume::Probe,
-                "Makes a learner a voter; not one that does not answer.",
+                "Makes a learner a voter; not one that does not answer, or is seen to hold less than its log says.",
             )
         })
     }
@@ -345,13 +346,9 @@ async fn promote(on: On<'_>, before: &Value) -> Result<Done, Failure> {
     let id = id(on.call)?;
     let mut voice = voice(on.cluster, on.call).await?;
     let what = format!("promoting {id}");
-    // etcd goes by how much it once had: as a voter that is down it may cost the quorum
     let there = voice.members().await?;
-    if let Some(learner) = there.iter().find(|listed| listed.id == id && listed.learner)
-        && !runs(on.cluster, &voice, learner).await
-    {
-        let message = format!("{what}: {} does not answer", voice.names.of(learner));
-        return Err(Failure::new(ErrorKind::NotInSync, message));
+    if let Some(learner) = there.iter().find(|listed| listed.id == id && listed.learner) {
+        learner::must_be_fit(on, &mut voice, learner, &what).await?;
     }
     match within(RAFT, voice.api.client().member_promote(id.0)).await {
         Ok(_) => Ok(done(true)),
@@ -409,32 +406,6 @@ async fn live_voters(cluster: &Cluster, voice: &Voice, there: &[ListedMember]) -
     let voters = there.iter().filter(|listed| !listed.learner);
     let asked = voters.map(async |listed| lives(cluster, voice, listed).await.then_some(listed.id));
     join_all(asked).await.into_iter().flatten().collect()
-}
-
-/// Whether a learner answers at either port: one that was sent a snapshot is silent to clients for seconds.
-async fn runs(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
-    let known = cluster.member(voice.names.of(listed).as_str());
-    let peer = async {
-        match known {
-            Some(member) => peer_answers(cluster, member).await.is_ok(),
-            None => false,
-        }
-    };
-    tokio::select! {
-        true = Box::pin(lives(cluster, voice, listed)) => true,
-        true = Box::pin(peer) => true,
-        else => false,
-    }
-}
-
-/// Whether it answers as this member of this cluster, and sees a leader.
-async fn lives(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
-    let known = cluster.member(voice.names.of(listed).as_str()).map(|member| &member.client);
-    let Some(url) = known.or_else(|| listed.client_urls.first()) else { return false };
-    status(cluster, url, cluster.probe_timeout).await.is_ok_and(|status| {
-        let same = status.cluster_id == voice.status.cluster_id && status.member_id == listed.id;
-        same && status.leader.is_some()
-    })
 }
 
 #[cfg(test)]

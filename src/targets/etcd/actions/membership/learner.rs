@@ -1,0 +1,92 @@
+//! What etcd does not ask of a learner before it lets it vote.
+
+use std::time::Duration;
+
+use crate::{
+    domain::{
+        etcd::evidence::ListedMember,
+        inventory::Cluster,
+        rules::action::{ErrorKind, Failure},
+    },
+    targets::{
+        action::On,
+        etcd::{
+            client::{Api, Trouble},
+            pages::peer_answers,
+            probe::status,
+            voice::Voice,
+        },
+    },
+};
+
+/// How long a learner has to show what it holds. One that was sent a snapshot is silent, and has what the leader has.
+const SHOWS: Duration = Duration::from_secs(2);
+/// Between two questions meanwhile.
+const AGAIN: Duration = Duration::from_millis(20);
+
+/// Fails where it must not vote.
+pub(super) async fn must_be_fit(
+    on: On<'_>,
+    voice: &mut Voice,
+    learner: &ListedMember,
+    what: &str,
+) -> Result<(), Failure> {
+    let name = voice.names.of(learner);
+    // etcd goes by how much it once had: as a voter that is down it may cost the quorum
+    if !runs(on.cluster, voice, learner).await {
+        return Err(Failure::new(ErrorKind::NotInSync, format!("{what}: {name} does not answer")));
+    }
+    // a cluster that this run built has no log from before its data
+    let member = on.cluster.member(name.as_str()).filter(|_| on.call.text("built").is_none());
+    let Some(member) = member else { return Ok(()) };
+    let lacks =
+        tokio::time::timeout(SHOWS, Box::pin(lacks(on.cluster, &mut voice.api, &member.client)))
+            .await;
+    if !matches!(lacks, Ok(Ok(true))) {
+        return Ok(());
+    }
+    let message = format!(
+        "{what}: {name} has applied the whole log and lacks writes that {} has, as after a --force-new-cluster on a member \
+         that had crashed. Whoever joins will lack them: save a snapshot of {0} and restore the cluster from that",
+        voice.name
+    );
+    Err(Failure::new(ErrorKind::Conflict, message))
+}
+
+async fn lacks(cluster: &Cluster, leader: &mut Api, url: &str) -> Result<bool, Trouble> {
+    let mut learner = Api::connect(&cluster.etcd, url, false, SHOWS).await?;
+    let revision = leader.linearize().await?;
+    let index = leader.status().await?.raft_index;
+    loop {
+        if let Some(lacks) = learner.lacks(revision, index).await? {
+            return Ok(lacks);
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// Whether a learner answers at either port: one that was sent a snapshot is silent to clients for seconds.
+async fn runs(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
+    let known = cluster.member(voice.names.of(listed).as_str());
+    let peer = async {
+        match known {
+            Some(member) => peer_answers(cluster, member).await.is_ok(),
+            None => false,
+        }
+    };
+    tokio::select! {
+        true = Box::pin(lives(cluster, voice, listed)) => true,
+        true = Box::pin(peer) => true,
+        else => false,
+    }
+}
+
+/// Whether it answers as this member of this cluster, and sees a leader.
+pub(super) async fn lives(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
+    let known = cluster.member(voice.names.of(listed).as_str()).map(|member| &member.client);
+    let Some(url) = known.or_else(|| listed.client_urls.first()) else { return false };
+    status(cluster, url, cluster.probe_timeout).await.is_ok_and(|status| {
+        let same = status.cluster_id == voice.status.cluster_id && status.member_id == listed.id;
+        same && status.leader.is_some()
+    })
+}
