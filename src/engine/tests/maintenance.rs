@@ -119,16 +119,16 @@ async fn a_person_passes_over_the_window_that_is_and_not_over_the_next() {
 #[tokio::test(start_paused = true)]
 async fn a_window_counts_by_the_wall_clock_too() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-    let (target, store) = (bed.patient.clone(), bed.store.restart());
+    bed.lose_majority().await;
+    bed.pass(5).await;
+    let (target, store) = (bed.patient.clone(), bed.store.clone());
     let wall = bed.now().before(Duration::from_hours(24));
     bed.stop().await;
-    let bed = Bed::on(target, store, Setup::new(Mode::Auto), wall).await;
+    let bed = Bed::on(target, store.restart(), Setup::new(Mode::Auto), wall).await;
     let (cluster, target) = bed.clusters[0].clone();
     let maintenance = [Window::Once(wall..wall.after(Duration::from_hours(1)))].into();
     let cluster = Cluster { maintenance, ..Cluster::clone(&cluster) };
     bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
     assert!(bed.now() > wall.after(Duration::from_hours(23)));
-    bed.pass(30).await;
-    bed.lose_majority().await;
     bed.until_reason(300, "maintenance").await;
 }

@@ -224,7 +224,7 @@ async fn look_at(
         let process = read(now, Box::pin(host.ask(process)));
         let others = join4(peer, metrics, process, data);
         let (client, (peer, metrics, process, data)) =
-            Box::pin(beside(client, others, depth, now)).await;
+            Box::pin(beside(client, others, (host, depth), now)).await;
         (client, peer, metrics, process, data)
     };
     if depth == Depth::Full
@@ -289,7 +289,7 @@ impl Host<'_> {
     }
 }
 
-/// How much longer than a member's other ports its client port may be silent in a look that fails fast.
+/// How much longer than a member's other ports its client port is waited for at least.
 const BEHIND: Duration = Duration::from_millis(500);
 
 type Others = (
@@ -299,28 +299,45 @@ type Others = (
     Reading<crate::domain::etcd::evidence::Data>,
 );
 
-/// The client port beside everything else; given up early only in a look that fails fast, and only where the
-/// member's other ports show that the network is not the reason.
+/// The client port beside everything else. It is given up early only where the member's other ports show that the network
+/// is not the reason: in a look that fails fast, and where it waits for its first leader.
 async fn beside(
     client: impl Future<Output = Reading<Status>>,
     others: impl Future<Output = Others>,
-    depth: Depth,
+    (host, depth): (Host<'_>, Depth),
     now: Now<'_>,
 ) -> (Reading<Status>, Others) {
-    if depth != Depth::FailFast {
-        return join(client, others).await;
-    }
     let (mut client, mut others) = (std::pin::pin!(client), std::pin::pin!(others));
     let others = tokio::select! {
         client = &mut client => return (client, others.await),
         others = &mut others => others,
     };
-    if others.0.value().is_none() && others.1.value().is_none() {
+    let (peer, metrics, process, _) = &others;
+    if peer.value().is_none() && metrics.value().is_none() {
         return (client.await, others);
     }
+    let is_hopeless = async {
+        tokio::time::sleep(BEHIND).await;
+        if depth == Depth::FailFast {
+            return true;
+        }
+        // restarted without a quorum, etcd takes no client: each look of a rebuild would wait to its limit
+        let mut process = process.answer.clone();
+        if metrics
+            .value()
+            .is_some_and(|view| view.has_leader == Some(false) && view.elections == Some(0))
+        {
+            Box::pin(host.look_closer(&mut process)).await;
+        }
+        matches!(process, Answer::Known(Some(process)) if process.takes_none)
+    };
     let given_up = "silent although the member's other ports answered";
-    let client = tokio::time::timeout(BEHIND, client).await;
-    (client.unwrap_or_else(|_| Reading::unknown(Cause::Timeout, given_up, now(), 500)), others)
+    let client = tokio::select! {
+        biased;
+        client = client => client,
+        true = is_hopeless => Reading::unknown(Cause::Timeout, given_up, now(), 500),
+    };
+    (client, others)
 }
 
 /// `Status` of a client port, as etcd's own user where that is asked for.
