@@ -123,7 +123,7 @@ pub enum StoreError {
     /// What is stored contradicts itself. A person has to look.
     #[error(
         "the store is corrupt: {what}. `quorate store check` says more and `quorate store export` reads what is left; \
-         restore a backup, or begin with an empty folder"
+         move its folder aside, then put a backup in its place or begin without one"
     )]
     Corrupt {
         /// What was found.

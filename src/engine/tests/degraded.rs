@@ -257,6 +257,8 @@ async fn members_that_were_taken_out_while_the_disk_hung_are_not_started() {
         bed.pass(15).await;
         bed.store.release();
         bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
-        assert!(!starts(), "after {commits}");
+        let calls = bed.patient.calls();
+        let mut own = calls.iter().take_while(|(call, _)| call != "etcd.claim"); // then they join anew
+        assert!(own.all(|(call, _)| call != "host.service.start"), "after {commits}: {calls:?}");
     }
 }

@@ -6,6 +6,7 @@ mod attested;
 mod away;
 mod bed;
 mod blocked;
+mod breaks;
 mod by_hand;
 mod cleaning;
 mod correlation;

@@ -30,7 +30,7 @@ const LOST_MAX: u32 = 3;
 /// How old the last readings of the hosts may be on which a run that was taken up destroys data: in more time people
 /// build a cluster there.
 const READ_MAX: Duration = Duration::from_secs(30);
-const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away: the next attempt reads them anew";
+const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away or its store was slow: the next attempt reads them anew";
 
 /// How often a step is begun anew for the age of its look: what is read before it may take that long each time.
 const ANEW_MAX: u8 = 3;
@@ -66,7 +66,7 @@ impl Draft {
         None
     }
 
-    /// That quorate or its disk stood still is a break, too. No member is taken down or started on an old look, and nothing
+    /// That quorate or its disk stood still is a break, too. No member is taken down on an old look, and nothing
     /// is changed by a record that takes longer than until this time to write. `Err`: come again.
     pub(super) fn stale_at(
         &mut self,
@@ -83,16 +83,11 @@ impl Draft {
         let driving = &mut self.cell.driving;
         let is_waiting = driving.looking.is_some() && driving.begun_anew.contains_key(&at.path);
         let times = driving.begun_anew.entry(at.path.clone()).or_default();
-        let is_old = (call.traits.fences || call.traits.releases)
-            && self.now.since(driving.seen_until) > AGE_MAX;
+        let is_old = call.traits.fences && self.now.since(driving.seen_until) > AGE_MAX;
         if is_old && !is_waiting && *times < ANEW_MAX {
             *times += 1;
             driving.seen_until = self.now;
             self.take_up();
-        }
-        let (driving, place) = (&mut self.cell.driving, Place::Step(at.path.clone()));
-        if driving.outdated.remove(&place) {
-            driving.under_way.remove(&place);
             return Err(true);
         }
         let look = driving.look.as_ref().and_then(|seen| seen.look.clone());
@@ -107,15 +102,29 @@ impl Draft {
         Ok(Some(self.now.after(AGE_MAX * (tries + 1))))
     }
 
+    /// While something is about to begin the cell is stepped every few seconds. Where it was not, quorate stood still, or its
+    /// disk hung or was full.
+    pub(super) fn notice_standstill(&mut self) {
+        if self.cell.driving.expectant_at.take().is_some_and(|at| self.now.since(at) > AGE_MAX) {
+            self.take_up();
+        }
+    }
+
+    /// See [`Self::notice_standstill`]; at the end of a step.
+    pub(super) fn keep_time(&mut self) {
+        let driving = &mut self.cell.driving;
+        if driving.looking.is_some() || driving.under_way.values().any(UnderWay::is_unbegun) {
+            driving.expectant_at = Some(self.now);
+            self.wake_at(self.now.after(AGE_MAX / 2));
+        }
+    }
+
     /// Goes on as after a restart: all that was about to begin, in any iteration, is asked about anew.
     pub(super) fn take_up(&mut self) {
         self.forget_readings();
         let driving = &mut self.cell.driving;
         driving.is_taken_up = true;
-        let unbegun = driving
-            .under_way
-            .iter()
-            .filter(|(_, one)| matches!(one, UnderWay::Reading(_) | UnderWay::Ready { .. }));
+        let unbegun = driving.under_way.iter().filter(|(_, one)| one.is_unbegun());
         driving.outdated.extend(unbegun.map(|(place, _)| place.clone()));
     }
 
@@ -196,7 +205,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Whether a step may take a member down now, or begin its start once more. `Err`: come again.
+    /// Whether a step may take a member down now, or begin its start or its removal once more. `Err`: come again.
     pub(super) fn may_fence(
         &mut self,
         run: &Run,
@@ -204,7 +213,10 @@ impl Draft {
         call: &ActionCall,
     ) -> Result<(), Moved> {
         let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
-        let is_asked = call.traits.fences || (call.traits.releases && was_begun);
+        let is_disproved = run.steps.get(&at.path).is_some_and(|row| row.stage == Stage::Disproved);
+        let is_asked = call.traits.fences
+            || (call.traits.releases && was_begun)
+            || (call.traits.is_final && is_disproved);
         if !is_asked || !(was_begun || self.cell.driving.is_taken_up) {
             return Ok(());
         }

@@ -14,7 +14,7 @@ use crate::domain::{
     inventory::Mode,
     rules::{
         action::{Changes, ErrorKind, Failure},
-        playbook::model::Destroys,
+        playbook::model::{ActionCall, Destroys},
         response::About,
     },
     run::{
@@ -146,21 +146,23 @@ impl Draft {
         if !aim.about.is_of_kubernetes() && run.plan.destroys == Destroys::Nothing {
             return None;
         }
-        let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
-        let is_observed = self.cell.inventory().mode == Mode::Observe;
-        let pause =
-            pause.or_else(|| is_observed.then(|| "the cluster is only observed by now".to_owned()));
         let is_back = aim.about == About::Node
             && aim.always_asks(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
             && aim.domain().is_back(&self.cell, None, &aim.subject);
-        pause.or_else(|| is_back.then(|| aim.domain().came_back().to_owned()))
+        self.why_halted(run).or_else(|| is_back.then(|| aim.domain().came_back().to_owned()))
+    }
+
+    fn why_halted(&self, run: &Run) -> Option<String> {
+        let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
+        let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
+        let is_observed = self.cell.inventory().mode == Mode::Observe;
+        pause.or_else(|| is_observed.then(|| "the cluster is only observed by now".to_owned()))
     }
 
     /// A run that must not pass its point of no return does not work its way there: whoever has paused the cluster
-    /// may be at its members.
-    pub(super) fn may_approach(&mut self, run: &Run) -> Result<(), Moved> {
+    /// may be at its members. One that destroys nothing goes on only once it has changed something.
+    pub(super) fn may_approach(&mut self, run: &Run, call: &ActionCall) -> Result<(), Moved> {
         if run.past_return.is_some() || self.cell.aim_of(run).about.is_of_kubernetes() {
             return Ok(());
         }
@@ -171,7 +173,11 @@ impl Draft {
             && (run.mode.into(), self.cell.inventory().mode) == (Mode::Auto, Mode::Propose);
         let asks =
             || is_to_ask.then(|| "the mode is `propose` by now: the next run asks".to_owned());
-        let Some(why) = self.why_unwanted(run).or_else(asks) else { return Ok(()) };
+        let begins = call.traits.changes.is_of_cluster()
+            && !run.has_changed(Changes::is_of_cluster)
+            && !run.plan.is_routine();
+        let halted = || self.why_halted(run).filter(|_| begins);
+        let Some(why) = self.why_unwanted(run).or_else(asks).or_else(halted) else { return Ok(()) };
         self.cancel(run.id, &why);
         Err(true)
     }

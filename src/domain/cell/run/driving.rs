@@ -31,12 +31,25 @@ pub struct Driving {
     pub(super) seen_until: Time,
     /// How often a step was begun anew because that was too long ago.
     pub(super) begun_anew: BTreeMap<Path, u8>,
+    /// The time of the last step, where that left a look or a reading to come in.
+    pub(super) expectant_at: Option<Time>,
     /// What was about to begin at a standstill.
     pub(super) outdated: BTreeSet<Place>,
     /// When the look that is under way was asked for.
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.
     pub(super) floor: Time,
+}
+
+impl Driving {
+    /// What is under way at a place. What was made ready before a standstill is dropped.
+    pub(super) fn at(&mut self, place: &Place) -> Option<UnderWay> {
+        let is_read = !matches!(self.under_way.get(place), Some(UnderWay::Reading(_)));
+        if is_read && self.outdated.remove(place) && self.under_way.get(place)?.is_unbegun() {
+            self.under_way.remove(place);
+        }
+        self.under_way.get(place).cloned()
+    }
 }
 
 /// A look of a run.
@@ -64,6 +77,12 @@ pub(super) enum UnderWay {
     Acting,
     /// Reality is asked about an earlier call.
     Probing(Call),
+}
+
+impl UnderWay {
+    pub(super) fn is_unbegun(&self) -> bool {
+        matches!(self, Self::Reading(_) | Self::Ready { .. })
+    }
 }
 
 /// What may be waited for.

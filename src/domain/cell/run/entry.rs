@@ -1,15 +1,13 @@
 //! Entries of `undo` and `finally`: best effort, each with its own fresh limit, each written down.
 
-use std::time::Duration;
-
 use super::{
-    Draft, Moved, UnderWay,
+    AGE_MAX, Draft, Moved, UnderWay,
     step::{args_json, entry_of, released},
 };
 use crate::domain::{
     base::id::RunId,
     cell::{
-        effect::{Ask, Place},
+        effect::{Ask, CallKey, CallWanted, Place},
         variables::missing,
     },
     rules::{
@@ -33,16 +31,20 @@ impl Draft {
     /// One entry, as far as it can be done now: `when`, arguments, what stands there, effect.
     pub(super) fn entry(&mut self, run: &Run, key: EntryKey, at: &At<'_>, entry: &Entry) -> Moved {
         let place = Place::Entry(key.clone());
-        match self.cell.driving.under_way.get(&place).cloned() {
+        match self.cell.driving.at(&place) {
             Some(UnderWay::Ready { call, before, .. }) => {
+                let attempt = run.entries.get(&key).map_or(0, |row| row.attempts) + 1;
                 let started = RunEvent::EntryStarted {
-                    attempt: run.entries.get(&key).map_or(0, |row| row.attempts) + 1,
+                    attempt,
                     entry: key,
                     args: args_json(&call),
                     before: before.to_json(),
                 };
                 self.record(run.id, started);
-                self.ask(run.id, place, &call, Ask::Act(before), entry.timeout);
+                let stale_at = entry.when.as_ref().map(|_| self.now.after(AGE_MAX * attempt));
+                let (key, what, timeout) =
+                    (CallKey { run: run.id, place }, Ask::Act(before), entry.timeout);
+                self.want(CallWanted { key, call, what, timeout, begin_by: None, stale_at });
                 return true;
             }
             Some(UnderWay::Reading(_) | UnderWay::Acting | UnderWay::Probing(_)) => return false,
@@ -126,20 +128,21 @@ impl Draft {
     }
 
     /// What reality says of an entry in doubt: entries can be done again, so all but a positive
-    /// answer means that.
+    /// answer means that. Its `when` is asked anew then: people may have made a voter of the learner that it was to stop.
     pub(super) fn probed_entry(&mut self, run: RunId, place: &Place, call: &Call, probed: Probed) {
         let Place::Entry(key) = place else { return };
         match probed {
             Probed::Done(done) => self.entry_done(run, key, &done),
-            Probed::NotDone { .. } | Probed::Unknown(_) => {
-                let Some(timeout) = self.entry_timeout(run, key) else { return };
-                self.ask(run, place.clone(), call, Ask::Before, timeout);
+            Probed::NotDone { finding: why } | Probed::Unknown(why) => {
+                let found = self.cell.state.runs.get(&run);
+                let Some(entry) = found.and_then(|run| entry_of(&run.plan, key)) else { return };
+                if entry.when.is_some() {
+                    self.unbegun(run, place.clone(), why);
+                } else {
+                    self.ask(run, place.clone(), call, Ask::Before, entry.timeout);
+                }
             }
         }
-    }
-
-    fn entry_timeout(&self, run: RunId, key: &EntryKey) -> Option<Duration> {
-        Some(entry_of(&self.cell.state.runs.get(&run)?.plan, key)?.timeout)
     }
 
     pub(super) fn entry_done(&mut self, run: RunId, key: &EntryKey, done: &Done) {

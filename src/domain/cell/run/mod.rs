@@ -74,6 +74,12 @@ impl Draft {
         if self.cell.is_stopping {
             return;
         }
+        self.notice_standstill();
+        self.take_turns();
+        self.keep_time();
+    }
+
+    fn take_turns(&mut self) {
         for _ in 0..TURNS_AT_ONCE {
             let run = self.cell.state.open_run().filter(|run| run.is_active()).cloned();
             let Some(run) = run else {

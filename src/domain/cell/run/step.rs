@@ -39,7 +39,7 @@ impl Draft {
         if run.is_asking() {
             return false; // nothing beside the question begins
         }
-        match self.cell.driving.under_way.get(&place).cloned() {
+        match self.cell.driving.at(&place) {
             Some(UnderWay::Ready { call, before, since }) => {
                 return self.start(run, at, (&call, &before), since);
             }
@@ -61,7 +61,7 @@ impl Draft {
         }
         match &at.step.kind {
             StepKind::Action(call) => {
-                let may = self.may_approach(run).and_then(|()| self.may_go_on(run, at, call));
+                let may = self.may_approach(run, call).and_then(|()| self.may_go_on(run, at, call));
                 let may = may.and_then(|()| self.may_pass_return(run, at));
                 let may = may.and_then(|()| self.may_change(run, at, call));
                 match may.and_then(|()| self.may_fence(run, at, call)) {
@@ -240,7 +240,7 @@ impl Draft {
         self.want(CallWanted { key, call, what, timeout, begin_by: None, stale_at: None });
     }
 
-    fn want(&mut self, wanted: CallWanted) {
+    pub(super) fn want(&mut self, wanted: CallWanted) {
         let under_way = match &wanted.what {
             Ask::Before => UnderWay::Reading(wanted.call.clone()),
             Ask::Act(_) => UnderWay::Acting,

@@ -1,0 +1,82 @@
+//! What people do while quorate is away or its disk hangs, right where a call was to begin.
+
+use std::time::Duration;
+
+use super::bed::{Bed, Setup, said, three};
+use crate::{
+    domain::{
+        base::id::RunId,
+        inventory::Mode,
+        rules::{
+            action::{Call, ErrorKind},
+            expr::Value,
+        },
+    },
+    engine::commands::Order,
+    sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
+    targets::{Deadline, Target as _},
+};
+
+/// Its promotion failed, and it was to be stopped again.
+/// Rows: E6, E21.
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_people_have_promoted_meanwhile_is_not_cleared_away() {
+    let target = three().fail("etcd.member_promote", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.patient.set("m3", State::LeftOut);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let late = Wrong::Late(Duration::from_secs(10));
+    bed.patient.add_fault(Fault::new(Ask::Act, "host.service.start", late.clone()));
+    bed.until(900, "it is started", async |bed| bed.patient.met(&late)).await;
+    let hangs = Wrong::Hangs(Moment::Before);
+    bed.patient.add_fault(Fault::new(Ask::Act, "host.service.stop", hangs.clone()).from(1));
+    bed.until(60, "it is to be stopped", async |bed| bed.patient.met(&hangs)).await;
+    bed.patient.heal("host.service.stop");
+    let added =
+        bed.runs().await[0].step("join[m3].again.add").unwrap().output().unwrap()["id"].clone();
+    let args = [("id".to_owned(), Value::from_json(&added).unwrap())].into();
+    let call = Call::new("etcd.member_promote", args, RunId(uuid::Uuid::nil()), bed.now());
+    bed.patient.act(&call, &Value::Null, &Deadline::after(Duration::from_secs(5))).await.unwrap();
+    let stops = bed.patient.effects_of("host.service.stop");
+    let bed = bed.crash().await;
+    bed.until_rest(600).await;
+    assert_eq!(bed.patient.effects_of("host.service.stop"), stops);
+}
+
+/// Rows: E6, E21.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_came_back_before_its_removal_began_stays() {
+    let members = ["m1", "m2", "m3", "m4", "m5"];
+    let target = FakeTarget::new(members).named("c1").revision(100).halt(
+        "etcd.member_remove",
+        2,
+        Moment::Before,
+    );
+    let bed = Bed::seen(target, Setup { members: members.into(), ..Setup::new(Mode::Auto) }).await;
+    bed.patient.set("m4", State::Gone);
+    bed.patient.set("m5", State::Unreachable);
+    bed.pass(30).await;
+    bed.attest("m5", 3600).await.unwrap();
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "it is to be removed", async |bed| {
+        bed.patient.met(&Wrong::Hangs(Moment::Before))
+    })
+    .await;
+    bed.patient.set("m5", State::Up);
+    let bed = bed.crash_for(20).await;
+    bed.until_rest(600).await;
+    assert_eq!(bed.patient.effects_of("etcd.member_remove"), 1);
+}
+
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_has_only_looked_starts_nobody_in_a_pause() {
+    let late = Wrong::Late(Duration::from_secs(3));
+    let target = three().fault(Fault::new(Ask::Act, "host.service.look", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.end_majority().await;
+    bed.until(600, "it looks", async |bed| bed.patient.met(&late)).await;
+    bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
+    assert_eq!(bed.until_rest(300).await.state(), "cancelled");
+    assert_eq!(bed.patient.effects_of("host.service.start"), 0);
+}
