@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Shell, Unit, eventually},
     story::{
-        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_run, await_seen,
-        await_verdict, cluster, identities, try_route,
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, attest, automatic, await_run,
+        await_seen, await_verdict, cluster, identities, soon_again, try_route,
     },
 };
 
@@ -225,7 +225,8 @@ fn a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so() {
         let machines = Machines::boot_all(hosts);
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", 50);
-        let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let quorate = setup.edit_rules("responses", soon_again).start();
         await_seen(&quorate, revision);
         for member in ["m2", "m3"] {
             etcd.stop(member);
@@ -233,6 +234,10 @@ fn a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so() {
         }
         machines.shell().run(3, "systemctl mask etcd");
         alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("somebody has masked its unit"), "{run}");
+        attest(&quorate, &["m3"]);
+        eventually(GENEROUS, "it is rebuilt", || etcd.count_keys("m2", "k") == Some(50));
         let run = await_run(&quorate, &["succeeded"]);
         assert_rebuilt(&etcd, &quorate, 50);
         let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;

@@ -381,3 +381,8 @@ pub(crate) fn await_reached(hold: &Path) {
     let reached = PathBuf::from(format!("{}.reached", hold.display()));
     eventually(REPAIR, "the run reaches the place where it is held", || reached.exists());
 }
+
+/// A response that tries again within seconds.
+pub(crate) fn soon_again(text: &str) -> String {
+    text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 5s")
+}

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, Webhook, eventually},
-    story::{CLUSTER, alert, automatic, await_run, await_seen, runs},
+    story::{CLUSTER, alert, automatic, await_run, await_seen, runs, soon_again},
 };
 
 fn seen_over_ssh(machines: &Machines<'_>, unit: Unit) -> (Etcd, Quorate) {
@@ -136,10 +136,7 @@ fn a_restart_whose_member_does_not_come_up_ends() {
 fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
-    let soon = |text: &str| {
-        text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 5s")
-    };
-    let quorate = automatic(&etcd).edit_rules("responses", soon).start();
+    let quorate = automatic(&etcd).edit_rules("responses", soon_again).start();
     await_seen(&quorate, revision);
     for name in ["m2", "m3"] {
         etcd.stop(name);

@@ -191,7 +191,7 @@ impl Draft {
                 )
             }
             None => format!(
-                "and may hold all up to revision {revision}, where the cluster was at {at}; {best}"
+                "and may hold all up to revision {revision}, where the cluster was at {at}, and what came since; {best}"
             ),
         }
     }

@@ -259,6 +259,7 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
         ("running", Value::Bool(machine.process.is_some())),
         ("answers", Value::Bool(machine.process.is_some())),
         ("hangs", Value::Bool(hangs)),
+        ("crashing", Value::Bool(false)),
         ("masked", Value::Bool(machine.masked)),
         ("data", Value::str(data.label())),
     ];

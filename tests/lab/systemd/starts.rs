@@ -1,6 +1,9 @@
 //! Starts whose result is asked for afterwards.
 
-use quorate::domain::{inventory::ArgsBy, rules::action::Probed};
+use quorate::domain::{
+    inventory::ArgsBy,
+    rules::{action::Probed, expr::Value},
+};
 
 use super::{Bench, ETC};
 use crate::harness::{GENEROUS, Hosts, Machines, Unit, eventually, wait_for};
@@ -53,5 +56,6 @@ fn a_member_that_keeps_ending_is_not_found_started() {
             matches!(&probed, Probed::Unknown(why) if why.contains("ended right after")),
             "{probed:?}"
         );
+        assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(true)));
     });
 }

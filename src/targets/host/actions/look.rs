@@ -25,7 +25,8 @@ use crate::{
             force, mounts,
             process::{self, Hang},
             service::{
-                Found, STATUS, Settings, found, repointed, seen_up, settings, systemd, unstartable,
+                Found, STATUS, Settings, found, has_just_crashed, repointed, seen_up, settings,
+                systemd, unstartable,
             },
         },
         http::{self, LATE, Trust},
@@ -53,6 +54,8 @@ impl ServiceLook {
                 ("hangs", Type::Bool),
                 ("hangs_on", Type::Word(&["signal", "disk"])),
                 ("why", Type::Str),
+                ("crashing", Type::Bool),
+                ("concealed", Type::Bool),
                 ("forces", Type::Str),
                 ("masked", Type::Bool),
                 ("left_by", Type::Str),
@@ -68,7 +71,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, is masked or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -109,6 +112,8 @@ async fn answers(files: Option<&Tls>, url: &str) -> bool {
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let found = found(member, STATUS).await?;
+    let is_young =
+        matches!(&found, Found::Runs(process) if has_just_crashed(member, process).await);
     let hangs = match &found {
         Found::Runs(process) => process::hangs(process.pid).await,
         Found::Down | Found::Changes => None,
@@ -138,13 +143,16 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
     let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
-    let Settings { masked, left_by, disabled, failed } = settings(member, on.call.run).await?;
+    let Settings { masked, concealed, restarts, left_by, disabled, failed } =
+        settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
+    let crashing = is_young || (restarts && matches!(found, Found::Changes));
     let answers = answers(on.cluster.etcd.tls.as_ref(), &member.peer).await;
     let fields = seen_up(&found)
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])
         .chain(hangs.map(|on| ("hangs_on", Value::str(on.label()))))
         .chain(hangs.map(|on| ("why", Value::str(on.to_string()))))
+        .chain([("crashing", Value::Bool(crashing)), ("concealed", Value::Bool(concealed))])
         .chain(forces.map(|place| ("forces", Value::str(place))))
         .chain(masked.map(|masked| ("masked", Value::Bool(masked))))
         .chain(left_by.map(|run| ("left_by", Value::str(run))))

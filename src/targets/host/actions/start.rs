@@ -24,8 +24,8 @@ use crate::{
             force, hang_up,
             places::Places,
             service::{
-                self, COMMAND, Found, POLL, STATUS, Says, Verb, found, must_be_unused, says, seen,
-                status, unseen,
+                self, COMMAND, Found, POLL, STATUS, Says, Verb, YOUNG, found, must_be_unused, says,
+                seen, status, unseen,
             },
             told, wal,
         },
@@ -138,8 +138,7 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
             return Ok(Probed::Unknown(ending(member, &process)));
         }
         Found::Runs(process) => {
-            let has_crashed = service::has_just_crashed(member, &process).await;
-            return Ok(if !has_crashed && stays(member, &process).await?.is_some() {
+            return Ok(if stays(member, &process).await?.is_some() {
                 Probed::Done(started(&process, !ran))
             } else {
                 Probed::Unknown(ended(member).await)
@@ -285,6 +284,11 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
             );
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
+        let is_doubtful = on.call.text("ended_by") != Some("crash")
+            && service::has_just_crashed(member, &process).await;
+        if is_doubtful && stays(member, &process).await?.is_none() {
+            return Err(Failure::new(ErrorKind::Tool, ended(member).await));
+        }
         return Ok(started(&process, false));
     }
     must_be_unused(member).await?;
@@ -324,9 +328,11 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     Ok(started(&process, true))
 }
 
-/// The process, if it is still there after [`ALIVE`]. One that is unseen then has ended, too: /proc showed it a moment ago.
+/// The process, if it is still there after a while, which is longer where it follows a crash.
+/// One that is unseen then has ended, too: /proc showed it a moment ago.
 async fn stays(member: &Member, process: &Process) -> Result<Option<Process>, Failure> {
-    tokio::time::sleep(ALIVE).await;
+    let has_crashed = service::has_just_crashed(member, process).await;
+    tokio::time::sleep(if has_crashed { YOUNG } else { ALIVE }).await;
     Ok(match says(member, STATUS).await? {
         Says::Runs(now) => Some(now).filter(|now| now.pid == process.pid),
         Says::Nothing | Says::Changes | Says::Unseen(_) => None,

@@ -38,7 +38,7 @@ pub(super) const POLL: Duration = Duration::from_millis(50);
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// An etcd that dies of its settings or of its data has mostly done so by then.
-const YOUNG: Duration = Duration::from_secs(3);
+pub(super) const YOUNG: Duration = Duration::from_secs(3);
 
 /// What its manager says of a member when it is asked once.
 pub(super) enum Says {
@@ -292,6 +292,10 @@ pub(crate) async fn masked(service: &Service, limit: Duration) -> Result<Option<
 pub(super) struct Settings {
     /// See [`masked`].
     pub(super) masked: Option<bool>,
+    /// Whether a person's mask keeps its manager from reading what it would be started with.
+    pub(super) concealed: bool,
+    /// Whether its manager has started it again after an end, or is about to.
+    pub(super) restarts: bool,
     /// See [`left_by`].
     pub(super) left_by: Option<String>,
     /// Whether it is left alone at boot: somebody may want it off.

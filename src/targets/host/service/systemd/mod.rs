@@ -128,7 +128,7 @@ pub(super) async fn why(unit: &Unit) -> String {
 
 /// Whether its last start was systemd's own, after an end.
 pub(super) async fn was_restarted(unit: &Unit) -> bool {
-    show(unit, STATUS).await.is_ok_and(|shown| !matches!(shown.get("NRestarts"), "" | "0"))
+    show(unit, STATUS).await.is_ok_and(|shown| shown.was_restarted())
 }
 
 /// Has the next starts get these arguments, or the unit's own where there are none; whether that changed
@@ -315,6 +315,8 @@ pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failur
     let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
     Ok(Settings {
         masked: Some(shown.is_masked() || by.is_some()),
+        concealed: shown.is_masked(),
+        restarts: shown.get("SubState").starts_with("auto-restart") || shown.was_restarted(),
         left_by: by.filter(|by| *by != run.to_string()),
         disabled: Some(shown.get("UnitFileState") == "disabled"),
         failed: shown.failed(),

@@ -118,6 +118,11 @@ impl Shown {
         self.get("LoadState") == "masked"
     }
 
+    /// Whether its last start was systemd's own, after an end.
+    pub(super) fn was_restarted(&self) -> bool {
+        !matches!(self.get("NRestarts"), "" | "0")
+    }
+
     /// The drop-ins that are in force, in their order.
     pub(super) fn drop_ins(&self) -> impl Iterator<Item = &Path> {
         self.get("DropInPaths").split_whitespace().map(Path::new)
