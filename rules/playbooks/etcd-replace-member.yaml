@@ -49,6 +49,12 @@ spec:
             expect:
               that: '!has(steps.unit.output.unwritable)'
               message: "${m} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
+          - name: own_machine
+            expect:
+              that: >-
+                !steps.unit.output.running || !has(steps.unit.output.owner)
+                || !etcd.voters.exists(v, v != m && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
+              message: "What runs on the host of ${m} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
           - name: startable
             expect:
               that: '!has(steps.unit.output.unstartable)'

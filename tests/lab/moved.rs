@@ -126,3 +126,32 @@ fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
         assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
     });
 }
+
+/// Its URLs are right, and the way to its host leads to the machine of `m2`.
+/// Rows: E10, E23.
+#[test]
+fn a_voter_is_not_stopped_for_a_member_whose_host_is_mistaken_for_its_own() {
+    let (etcd, mut quorate) = begin();
+    let url = etcd.member("m3").peer.clone();
+    etcd.destroy("m3");
+    await_verdict(&quorate, "degraded");
+    let command = |verb: &str| json!([Etcd::service_script(), etcd.dir(), verb, "m2"]);
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["hosts"]["h9"] = json!({"transport": {"command": [env!("CARGO_BIN_EXE_quorate"), "agent"]}});
+        cluster["etcd"]["members"][2] = json!({
+            "name": "m4", "client": "http://127.0.0.1:1", "peer": "http://127.0.0.1:2",
+            "host": "h9", "data_dir": etcd.member("m2").data,
+            "service": {"command": {"start": command("start"), "stop": command("stop"), "status": command("status")}},
+        });
+    });
+    quorate.hang_up("the configuration was reloaded");
+    let running = pids(&etcd);
+    alert(&quorate);
+    let word = format!("{url} --gone");
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["clusters", CLUSTER]).contains(&word));
+    attest(&quorate, &[&url]);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("is another voter"), "{run:#}");
+    assert_eq!(pids(&etcd), running);
+}

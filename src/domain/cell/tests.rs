@@ -190,3 +190,15 @@ fn an_ordered_stop_writes_down_how_far_the_cluster_was() {
     assert_eq!(step.observed.map(|row| row.highest), Some(140));
     assert!(step.next.step(&[Input::Stopping], at(12)).observed.is_none(), "once is enough");
 }
+
+/// Rows: E23.
+#[test]
+fn no_word_is_taken_on_a_leader_that_only_the_others_hear() {
+    let led = evidence().members(&["m2", "m3"], &up(100).leader("m1")).reads(voters(&ALL, 100));
+    let (cell, _) = look(&seen(), &led, NOW);
+    let (_, answer) = attest(&cell, "m1");
+    assert!(
+        matches!(&answer, Err(OrderError::Invalid(why)) if !why.contains("nobody sees")),
+        "{answer:?}"
+    );
+}

@@ -37,7 +37,8 @@ impl Draft {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
         let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
-        if state.alive == Some(true) && !(is_doubted && terms.despite_data) {
+        if (state.alive == Some(true) || self.leads(&member)) && !(is_doubted && terms.despite_data)
+        {
             return Err(lives(&member, is_doubted));
         }
         if let Some(since) = terms.since.filter(|since| *since > self.now) {
@@ -104,6 +105,12 @@ impl Draft {
         };
         self.write(Record::Attested(Attested { member, attestation }));
         Ok(text)
+    }
+
+    /// One that no entry names is not asked, and the others may say that it leads them.
+    fn leads(&self, member: &MemberName) -> bool {
+        let judgement = self.cell.look().map(|look| &look.judgement);
+        judgement.is_some_and(|it| it.voters_current && it.leader.as_ref() == Some(member))
     }
 
     /// The machine that stands in the place of the member's, where the word is about that, too. Who gives it

@@ -19,15 +19,17 @@ use crate::{
         },
     },
     targets::{
-        action::{Action, Doing, On, member},
+        action::{Action, Doing, ID, On, member},
         host::{
             files::{self, blocking},
             force, mounts,
+            places::Places,
             process::{self, Hang},
             service::{
                 Found, STATUS, Settings, found, has_just_crashed, repointed, seen_up, settings,
                 systemd, unstartable,
             },
+            wal,
         },
         http::{self, LATE, Trust},
         knock,
@@ -61,6 +63,7 @@ impl ServiceLook {
                 ("left_by", Type::Str),
                 ("disabled", Type::Bool),
                 ("data", Type::Word(DATA)),
+                ("owner", ID),
                 ("database", Type::Bool),
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
@@ -71,7 +74,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -109,6 +112,17 @@ async fn answers(files: Option<&Tls>, url: &str) -> bool {
     }
 }
 
+/// What its directories show. Reads files.
+fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
+    let mut fields = vec![
+        ("data", Value::str(files::state(places)?.label())),
+        ("database", Value::Bool(files::exists(&places.data_dir.join("member/snap/db"))?)),
+    ];
+    fields.extend(wal::owner(&places.wal()).map(|id| ("owner", Value::str(id.to_string()))));
+    fields.extend(mounts::unwritable(places).map(|why| ("unwritable", Value::str(why))));
+    Ok(fields)
+}
+
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let found = found(member, STATUS).await?;
@@ -130,16 +144,9 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     };
     // A disk that a process hangs on would keep us too.
     let data = match &hangs {
-        Some(_) => None,
-        None => Some(
-            blocking(move |_| {
-                let database = files::exists(&places.data_dir.join("member/snap/db"))?;
-                Ok(((files::state(&places)?, database), mounts::unwritable(&places)))
-            })
-            .await?,
-        ),
+        Some(_) => Vec::new(),
+        None => blocking(move |_| data(&places)).await?,
     };
-    let (data, unwritable) = data.unzip();
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
     let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
@@ -160,9 +167,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(unstartable.map(|why| ("unstartable", Value::str(why))))
         .chain(failed.map(|why| ("failed", Value::str(why))))
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
-        .chain(unwritable.flatten().map(|why| ("unwritable", Value::str(why))))
-        .chain(data.map(|(_, database)| ("database", Value::Bool(database))))
-        .chain(data.map(|(data, _)| ("data", Value::str(data.label()))));
+        .chain(data);
     Ok(Done { output: Value::map(fields), changed: false })
 }
 

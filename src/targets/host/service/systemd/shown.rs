@@ -144,6 +144,9 @@ impl Shown {
             return format!(". A condition of {id} is not met: `systemctl status {id}` says which");
         }
         let (result, status) = (self.get("Result"), self.get("ExecMainStatus"));
+        if self.was_restarted() && result == "success" {
+            return format!(". systemd keeps starting it again: `journalctl -u {id}` says more");
+        }
         format!(". systemd says {result}, with {status}: `journalctl -u {id}` says more")
     }
 
