@@ -19,10 +19,11 @@ spec:
     - name: claim           # another quorate may answer for this cluster, too
       etcd.claim: {}
       finally: [{etcd.unclaim: {}}]
-    - name: fit
+    - name: fit             # a single voter that does not lead may have got company since it was last read
       expect:
         that: >-
-          etcd.verdict in ["healthy", "degraded", "single"]
+          (etcd.verdict in ["healthy", "degraded"]
+            || (etcd.verdict == "single" && etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)))
           && (!(params.member in etcd.voters) || !etcd.members[params.member].started)
           && !(has(etcd.members[params.member].started)
             && has(etcd.members[params.member].alive) && etcd.members[params.member].alive)

@@ -86,7 +86,7 @@ fn assert_kept(etcd: &Etcd, quorate: &Quorate, run: &Value) {
 
 /// What people type to change the members; etcd refuses it for some seconds after a start.
 #[track_caller]
-fn change(etcd: &Etcd, args: &[&str]) {
+pub(crate) fn change(etcd: &Etcd, args: &[&str]) {
     let args = [&["member"], args].concat();
     eventually(GENEROUS, &format!("etcd takes {args:?}"), || etcdctl(etcd, &args).is_ok());
 }

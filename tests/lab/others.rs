@@ -8,10 +8,11 @@ use crate::{
     abandoned::etcdctl,
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, free_port},
     losses::assert_losses_are_true,
+    members,
     story::{
         CLUSTER, GRACE, alert, assert_new_cluster, assert_rebuilt, automatic, await_closed,
-        await_reached, await_reason, await_run, await_seen, cli, held_at, identities, incidents,
-        pids, runs,
+        await_reached, await_reason, await_run, await_seen, await_verdict, cli, held_at,
+        identities, incidents, pids, runs,
     },
 };
 
@@ -225,4 +226,24 @@ fn a_person_who_changes_the_members_during_a_rejoin_parks_the_run_and_is_told() 
     assert!(listed.len() == 2 && listed.iter().any(|one| one.learner), "{listed:?}");
     assert_eq!(etcd.count_keys("m1", "k"), Some(100));
     assert_losses_are_true(&etcd, &quorate);
+}
+
+/// While quorate is away a cluster of one gets a second voter, which does not run.
+/// Rows: E6, E21.
+#[test]
+fn nobody_joins_a_cluster_that_was_last_read_as_one_voter_and_has_no_leader() {
+    let (etcd, mut quorate) = members::begin();
+    for name in ["m2", "m3"] {
+        let id = format!("{:x}", identities(&etcd)[name].0);
+        members::change(&etcd, &["remove", &id]);
+    }
+    await_verdict(&quorate, "single");
+    quorate.sigterm();
+    members::change(&etcd, &["add", "m2", &format!("--peer-urls={}", etcd.member("m2").peer)]);
+    etcd.wait_leaderless("m1");
+    quorate.start();
+    members::alert(&quorate);
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert!(run["failure"].to_string().contains("the cluster has no quorum"), "{run}");
+    assert!(etcd.member("m2").data.join("member").exists());
 }
