@@ -113,7 +113,7 @@ pub struct CallWanted {
     pub timeout: Duration,
     /// What acts does not begin after this: what it was allowed by would be too old.
     pub begin_by: Option<Time>,
-    /// It does not begin where its record became durable only after this time; for its turn it may wait longer.
+    /// The same for what is no point of no return: the way to its host is not waited for first, and does not count.
     pub stale_at: Option<Time>,
 }
 

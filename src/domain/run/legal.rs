@@ -15,7 +15,10 @@ use super::{
     state::{Run, Stage, StepRun},
     todo::{At, Todo},
 };
-use crate::domain::rules::playbook::model::{Step, StepKind};
+use crate::domain::rules::{
+    action::ErrorKind,
+    playbook::model::{Step, StepKind},
+};
 
 /// A record that cannot follow on what is journalled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -92,7 +95,9 @@ fn checked(run: &Run, event: &RunEvent) -> Check {
         RunEvent::StepSkipped { step } => {
             forward(run)?;
             let found = open_step(run, step)?;
-            unbegun(run, step)?;
+            if !run.may_skip_again(step) {
+                unbegun(run, step)?;
+            }
             require(found.when.is_some(), "it has no `when`")?;
             in_order(run, step)
         }
@@ -124,6 +129,32 @@ fn checked(run: &Run, event: &RunEvent) -> Check {
         RunEvent::RunResumed { retry, .. } => resumes(run, retry),
         RunEvent::Verified | RunEvent::VerifyFailed { .. } => verifies(run),
         RunEvent::RunFinished { outcome, .. } => finishes(run, *outcome),
+    }
+}
+
+impl Run {
+    /// Whether a step that was tried is skipped if its `when` holds no more: no try was started, or it is a removal that was
+    /// refused or never arrived, and leaves nothing to take back.
+    pub fn may_skip_again(&self, path: &Path) -> bool {
+        let Some((row, step)) = self.steps.get(path).zip(self.plan.step(path)) else {
+            return false;
+        };
+        let is_final = matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
+        let is_bare =
+            is_final && !step.irreversible && step.undo.is_empty() && step.finally.is_empty();
+        match &row.stage {
+            Stage::Failed { failure, last: false } => {
+                let may_have_arrived =
+                    matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Unavailable);
+                !row.started || (is_bare && (!may_have_arrived || row.is_forgiven()))
+            }
+            Stage::Disproved => is_bare,
+            Stage::Failed { .. }
+            | Stage::Started
+            | Stage::Done { .. }
+            | Stage::Skipped
+            | Stage::Doubted { .. } => false,
+        }
     }
 }
 

@@ -37,14 +37,13 @@ impl Performer {
         leash: &Leash,
     ) {
         let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
-        let is_stale = stale_at.is_some_and(|at| self.clock.now() > at);
         let (events, name, metrics) = (self.events.clone(), name.clone(), self.metrics.clone());
         let cut = self.cuts.register(&key);
         let turn = Turn {
             permits: self.acting.clone(),
             stops: leash.looks.clone(),
             clock: self.clock.clone(),
-            begin_by,
+            begin_by: begin_by.or(stale_at),
         };
         let cancel = match &what {
             Ask::Act(_) => leash.calls.clone(),
@@ -53,11 +52,6 @@ impl Performer {
         };
         self.calls.spawn(async move {
             let work = async {
-                if is_stale {
-                    return Answered::Unbegun(
-                        "it did not begin: its record took too long to write".into(),
-                    );
-                }
                 if begin_by.is_some() {
                     // the way there may take longer than what allows it is new
                     let reach = AssertUnwindSafe(async { target.reach(&call).await });

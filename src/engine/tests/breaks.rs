@@ -45,26 +45,27 @@ async fn a_learner_that_people_have_promoted_meanwhile_is_not_cleared_away() {
 
 /// Rows: E6, E21.
 #[tokio::test(start_paused = true)]
-async fn a_voter_that_came_back_before_its_removal_began_stays() {
+async fn a_voter_that_came_back_before_its_removal_took_effect_stays() {
+    comes_back_after(Ask::Act, Wrong::Hangs(Moment::Before)).await;
+    comes_back_after(Ask::Act, Wrong::Fails(ErrorKind::UnhealthyCluster)).await;
+    comes_back_after(Ask::Before, Wrong::Fails(ErrorKind::Unavailable)).await;
+}
+
+async fn comes_back_after(ask: Ask, wrong: Wrong) {
     let members = ["m1", "m2", "m3", "m4", "m5"];
-    let target = FakeTarget::new(members).named("c1").revision(100).halt(
-        "etcd.member_remove",
-        2,
-        Moment::Before,
-    );
+    let fault = Fault::new(ask, "etcd.member_remove", wrong.clone()).from(2);
+    let target = FakeTarget::new(members).named("c1").revision(100).fault(fault);
     let bed = Bed::seen(target, Setup { members: members.into(), ..Setup::new(Mode::Auto) }).await;
     bed.patient.set("m4", State::Gone);
     bed.patient.set("m5", State::Unreachable);
     bed.pass(30).await;
     bed.attest("m5", 3600).await.unwrap();
     bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(900, "it is to be removed", async |bed| {
-        bed.patient.met(&Wrong::Hangs(Moment::Before))
-    })
-    .await;
+    bed.until(900, "it is to be removed", async |bed| bed.patient.met(&wrong)).await;
+    bed.patient.heal("etcd.member_remove");
     bed.patient.set("m5", State::Up);
     let bed = bed.crash_for(20).await;
-    bed.until_rest(600).await;
+    assert_eq!(bed.until_rest(600).await.state(), "succeeded");
     assert_eq!(bed.patient.effects_of("etcd.member_remove"), 1);
 }
 

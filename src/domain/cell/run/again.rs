@@ -1,7 +1,8 @@
 //! Going on after a break, and what is asked then before the cluster is changed or a member taken down.
 //!
 //! While quorate was away, the run was parked or a try was cut off, people may have finished the repair by hand. What
-//! was begun is never skipped, for it may yet take effect, and its undo and finalizers have to stay: it fails.
+//! was begun is never skipped, for it may yet take effect, and its undo and finalizers have to stay: it fails. Only a
+//! removal has none ([`Run::may_skip_again`]).
 
 use std::time::Duration;
 
@@ -97,9 +98,12 @@ impl Draft {
         {
             return Err(true);
         }
-        // a disk that is always slow gets through
-        let tries = run.steps.get(&at.path).map_or(0, |row| row.attempts);
-        Ok(Some(self.now.after(AGE_MAX * (tries + 1))))
+        Ok(Some(self.begin_within(&Place::Step(at.path.clone()))))
+    }
+
+    /// Until when a call has to begin that is decided now. A disk that is always slow gets through.
+    pub(super) fn begin_within(&self, place: &Place) -> Time {
+        self.now.after(AGE_MAX * (self.cell.driving.late.get(place).unwrap_or(&0) + 1))
     }
 
     /// While something is about to begin the cell is stepped every few seconds. Where it was not, quorate stood still, or its
@@ -205,7 +209,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Whether a step may take a member down now, or begin its start or its removal once more. `Err`: come again.
+    /// Whether a step may take a member down now, or begin its start once more. `Err`: come again.
     pub(super) fn may_fence(
         &mut self,
         run: &Run,
@@ -213,10 +217,7 @@ impl Draft {
         call: &ActionCall,
     ) -> Result<(), Moved> {
         let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
-        let is_disproved = run.steps.get(&at.path).is_some_and(|row| row.stage == Stage::Disproved);
-        let is_asked = call.traits.fences
-            || (call.traits.releases && was_begun)
-            || (call.traits.is_final && is_disproved);
+        let is_asked = call.traits.fences || (call.traits.releases && was_begun);
         if !is_asked || !(was_begun || self.cell.driving.is_taken_up) {
             return Ok(());
         }

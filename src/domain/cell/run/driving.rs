@@ -31,6 +31,8 @@ pub struct Driving {
     pub(super) seen_until: Time,
     /// How often a step was begun anew because that was too long ago.
     pub(super) begun_anew: BTreeMap<Path, u8>,
+    /// How often a call came too late to begin.
+    pub(super) late: BTreeMap<Place, u32>,
     /// The time of the last step, where that left a look or a reading to come in.
     pub(super) expectant_at: Option<Time>,
     /// What was about to begin at a standstill.

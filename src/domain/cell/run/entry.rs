@@ -1,7 +1,7 @@
 //! Entries of `undo` and `finally`: best effort, each with its own fresh limit, each written down.
 
 use super::{
-    AGE_MAX, Draft, Moved, UnderWay,
+    Draft, Moved, UnderWay,
     step::{args_json, entry_of, released},
 };
 use crate::domain::{
@@ -41,7 +41,7 @@ impl Draft {
                     before: before.to_json(),
                 };
                 self.record(run.id, started);
-                let stale_at = entry.when.as_ref().map(|_| self.now.after(AGE_MAX * attempt));
+                let stale_at = entry.when.as_ref().map(|_| self.begin_within(&place));
                 let (key, what, timeout) =
                     (CallKey { run: run.id, place }, Ask::Act(before), entry.timeout);
                 self.want(CallWanted { key, call, what, timeout, begin_by: None, stale_at });

@@ -261,6 +261,7 @@ impl Draft {
             }
             (UnderWay::Acting, Answered::Unbegun(why)) => {
                 self.take_up();
+                *self.cell.driving.late.entry(place.clone()).or_default() += 1;
                 self.unbegun(run, place, why);
             }
             (UnderWay::Probing(call), Answered::Probed(probed)) => {

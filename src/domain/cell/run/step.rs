@@ -52,7 +52,7 @@ impl Draft {
         }
         // what never started was perhaps never wanted: a try that only failed to tell does not count
         let first = run.steps.get(&at.path).is_none_or(|row| !row.started);
-        if first && !self.is_waited_for(&place) {
+        if (first || run.may_skip_again(&at.path)) && !self.is_waited_for(&place) {
             match self.is_wanted(run, at) {
                 Some(true) => {}
                 Some(false) => return true,
