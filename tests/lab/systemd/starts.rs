@@ -59,3 +59,16 @@ fn a_member_that_keeps_ending_is_not_found_started() {
         assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(true)));
     });
 }
+
+/// Rows: E22.
+#[test]
+fn a_member_that_stays_at_the_second_try_is_started() {
+    Hosts::with(1, "systemd::starts::a_member_that_stays_at_the_second_try_is_started", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once && sleep 0.25 || exec sleep 600'\nRestart=always\n");
+        let started = bench.act("host.service.start");
+        assert_eq!(started.get("pid").unwrap().to_text().unwrap(), bench.shown("MainPID"));
+    });
+}

@@ -319,13 +319,26 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         Ok(()) => appeared(member).await?,
         Err(failure) => runs_all_the_same(member, failure).await?,
     };
-    let Some(process) = stays(member, &process).await? else {
-        return Err(Failure::new(ErrorKind::Tool, ended(member).await));
-    };
+    let process = it_or_the_next(member, &process).await?;
     if joins {
         must_join(member, &process).await?;
     }
     Ok(started(&process, true))
+}
+
+/// The process that stays: its manager may try once more, as after a port that was still taken, and that one serves.
+async fn it_or_the_next(member: &Member, first: &Process) -> Result<Process, Failure> {
+    let mut found = stays(member, first).await?;
+    if found.is_none()
+        && matches!(member.service, Service::Systemd(_))
+        && let Ok(Ok(Found::Runs(next))) = tokio::time::timeout(APPEAR, settled(member)).await
+    {
+        found = stays(member, &next).await?;
+    }
+    match found {
+        Some(process) => Ok(process),
+        None => Err(Failure::new(ErrorKind::Tool, ended(member).await)),
+    }
 }
 
 /// The process, if it is still there after a while, which is longer where it follows a crash.
