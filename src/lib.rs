@@ -84,6 +84,7 @@
 //!   row, what it reads before, what it does, what a probe finds and what a person would type; one
 //!   line in that room's list. [`targets::catalogue`], `check`, plans and approvals follow from the
 //!   row; `sim/model` wants one of the same name. A new room is named in `targets/catalogue.rs`.
+//!   `quorate explain` and `quorate schema` write `rules/README.md` and `rules/schemas` anew.
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
 //!   implementation of [`domain::cell::fault::FaultDomain`], and a word in
 //!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
@@ -91,7 +92,7 @@
 //!   Evidence that no look brings yet is a new input (below) from a method of [`targets::Target`], as
 //!   `domain/cell/nodes.rs` has it; expressions know it by `domain/rules/{vocabulary,bindings}.rs`.
 //! - *Where does a new input go?* A variant of [`domain::cell::input::Input`], and an arm in
-//!   [`domain::cell::Cell::step`]; what brings it in is an effect ([`domain::cell::effect::Effect`],
+//!   `take`, below [`domain::cell::Cell::step`]; what brings it in is an effect ([`domain::cell::effect::Effect`],
 //!   performed in `engine/effects.rs`) or the shell (`engine/shell.rs`). The simulation performs
 //!   effects itself, in `sim/lives/effects.rs`.
 //! - *How is a new verdict reached?* One row in the table of [`domain::etcd::verdict`], with a test.
