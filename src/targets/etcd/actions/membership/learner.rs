@@ -32,12 +32,22 @@ pub(super) async fn must_be_fit(
     what: &str,
 ) -> Result<(), Failure> {
     let name = voice.names.of(learner);
-    // etcd goes by how much it once had: as a voter that is down it may cost the quorum
+    must_lack_nothing(on, voice, name.as_str(), what).await?;
+    // Asked last. etcd goes by how much it once had: as a voter that is down it may cost the quorum.
     if !runs(on.cluster, voice, learner).await {
         return Err(Failure::new(ErrorKind::NotInSync, format!("{what}: {name} does not answer")));
     }
+    Ok(())
+}
+
+async fn must_lack_nothing(
+    on: On<'_>,
+    voice: &mut Voice,
+    name: &str,
+    what: &str,
+) -> Result<(), Failure> {
     // a cluster that this run built has no log from before its data
-    let member = on.cluster.member(name.as_str()).filter(|_| on.call.text("built").is_none());
+    let member = on.cluster.member(name).filter(|_| on.call.text("built").is_none());
     let Some(member) = member else { return Ok(()) };
     let lacks =
         tokio::time::timeout(SHOWS, Box::pin(lacks(on.cluster, &mut voice.api, &member.client)))
