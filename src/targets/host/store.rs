@@ -1,15 +1,18 @@
 //! How far a stopped member's own data goes, read from its files without changing them.
 //!
 //! Its database lags behind its log by what was not flushed: it says what is there at least, and each
-//! entry that the log has beyond adds one revision at most. Only for people to read: what a recovery keeps
-//! is read by a process of etcd (`etcd::scratch`).
+//! entry that the log has beyond adds one revision at most. Those numbers are for people to read: what a
+//! recovery keeps is read by a process of etcd (`etcd::scratch`).
 //!
 //! The database is bbolt's: pages in a tree, the newer one of two heads says where it begins.
 
-use std::{fs::File, os::unix::fs::FileExt as _, path::Path, sync::atomic::AtomicBool};
+use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
 
-use super::{places::Places, tail};
+use super::{files, places::Places, tail};
+use crate::domain::rules::action::Failure;
 
+/// Where it lies in a data directory.
+const DATABASE: &str = "member/snap/db";
 /// What a head begins with.
 const MAGIC: u32 = 0xED0C_DAED;
 /// Bytes before the elements of a page, and of one element.
@@ -24,7 +27,9 @@ const DEPTH_MAX: usize = 16;
 /// The revision that a member's data holds at least, and at most; `None` where it is in use or cannot be
 /// read.
 pub(crate) fn revisions(places: &Places) -> Option<(i64, i64)> {
-    let store = Store::open(&places.data_dir.join("member/snap/db"))?;
+    let file = File::open(places.data_dir.join(DATABASE)).ok()?;
+    file.try_lock_shared().ok()?; // a process that uses it holds the lock
+    let store = Store::read(file)?;
     let (page, last) = store.find(store.bucket(b"key")?, None)?;
     let newest = i64::try_from(u64::from_be_bytes(*key(&page, last)?.first_chunk()?)).ok()?;
     let (page, at) = store.find(store.bucket(b"meta")?, Some(b"consistent_index"))?;
@@ -34,17 +39,26 @@ pub(crate) fn revisions(places: &Places) -> Option<(i64, i64)> {
     Some((newest, newest.saturating_add(beyond)))
 }
 
+/// Whether a member's database may hold a write; one that cannot be read may. Each start on an empty directory
+/// leaves one behind that holds none, even a start that fails.
+pub(crate) fn may_hold_writes(places: &Places) -> Result<bool, Failure> {
+    let path = places.data_dir.join(DATABASE);
+    // Without its lock: a member without data is started again and again, and has it for a while each time.
+    let is_blank = |file: File| {
+        file.metadata().is_ok_and(|meta| meta.len() == 0)
+            || Store::read(file).is_some_and(|store| store.is_blank() == Some(true))
+    };
+    Ok(files::exists(&path)? && !File::open(&path).is_ok_and(is_blank))
+}
+
 struct Store {
-    /// Locked, as long as this value is there: nobody writes meanwhile.
     file: File,
     page: u64,
     root: u64,
 }
 
 impl Store {
-    fn open(path: &Path) -> Option<Self> {
-        let file = File::open(path).ok()?;
-        file.try_lock_shared().ok()?; // a process that uses it holds the lock
+    fn read(file: File) -> Option<Self> {
         let mut head = [0; 80];
         let mut heads = Vec::new();
         let mut page = PAGE;
@@ -56,6 +70,17 @@ impl Store {
         }
         let newest = heads.into_iter().max_by_key(|head| head.commit)?;
         Some(Self { file, page: newest.page, root: newest.root })
+    }
+
+    /// Whether no bucket has anything in it, or there is none.
+    fn is_blank(&self) -> Option<bool> {
+        let root = self.page(self.root).filter(|root| is_leaf(root))?;
+        for at in 0..count(&root)? {
+            if count(&self.bucket(key(&root, at)?)?)? > 0 {
+                return Some(false);
+            }
+        }
+        Some(true)
     }
 
     fn page(&self, id: u64) -> Option<Vec<u8>> {
@@ -81,11 +106,10 @@ impl Store {
     /// The leaf with a key, and where in it; with the last one of all where none is wanted.
     fn find(&self, mut page: Vec<u8>, wanted: Option<&[u8]>) -> Option<(Vec<u8>, usize)> {
         for _ in 0..DEPTH_MAX {
-            let count = usize::from(u16::from_le_bytes(*page.get(10..)?.first_chunk()?));
             let is_before = |at: &usize| {
                 wanted.is_none_or(|wanted| key(&page, *at).is_some_and(|key| key <= wanted))
             };
-            let at = (0..count).take_while(is_before).last()?;
+            let at = (0..count(&page)?).take_while(is_before).last()?;
             if is_leaf(&page) {
                 let is_it = wanted.is_none_or(|wanted| key(&page, at) == Some(wanted));
                 return is_it.then_some((page, at));
@@ -114,6 +138,11 @@ impl Head {
         let page = u64::from(int(head, 8)?);
         is_whole.then_some(Self { page, root: long(head, 16)?, commit: long(head, 48)? })
     }
+}
+
+/// How many elements a page has.
+fn count(page: &[u8]) -> Option<usize> {
+    Some(usize::from(u16::from_le_bytes(*page.get(10..)?.first_chunk()?)))
 }
 
 fn is_leaf(page: &[u8]) -> bool {

@@ -29,7 +29,7 @@ use crate::{
                 Found, STATUS, Settings, found, has_just_crashed, repointed, seen_up, settings,
                 systemd, unstartable,
             },
-            wal,
+            store, wal,
         },
         http::{self, LATE, Trust},
         knock,
@@ -74,7 +74,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or its database at least, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
             )
         })
     }
@@ -116,7 +116,7 @@ async fn answers(files: Option<&Tls>, url: &str) -> bool {
 fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
     let mut fields = vec![
         ("data", Value::str(files::state(places)?.label())),
-        ("database", Value::Bool(files::exists(&places.data_dir.join("member/snap/db"))?)),
+        ("database", Value::Bool(store::may_hold_writes(places)?)),
     ];
     fields.extend(wal::owner(&places.wal()).map(|id| ("owner", Value::str(id.to_string()))));
     fields.extend(mounts::unwritable(places).map(|why| ("unwritable", Value::str(why))));
