@@ -129,6 +129,6 @@ async fn a_window_counts_by_the_wall_clock_too() {
     let maintenance = [Window::Once(wall..wall.after(Duration::from_hours(1)))].into();
     let cluster = Cluster { maintenance, ..Cluster::clone(&cluster) };
     bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
-    assert!(bed.now() > wall.after(Duration::from_hours(23)));
+    assert!(bed.handle.state().now() > wall.after(Duration::from_hours(23)));
     bed.until_reason(300, "maintenance").await;
 }
