@@ -323,9 +323,11 @@ impl Run {
         self.has_called(|_, changes| such(changes))
     }
 
-    /// Whether a step has begun with such an action, by its name and by what it changes.
+    /// Whether a step has begun with such an action, by its name and by what it changes. One whose only try is
+    /// shown to have had no effect has not.
     pub fn has_called(&self, such: impl Fn(&str, Changes) -> bool) -> bool {
-        let begun = self.steps.iter().filter(|(_, row)| row.started);
+        let was_void = |row: &StepRun| row.stage == Stage::Disproved && row.attempts == 1;
+        let begun = self.steps.iter().filter(|(_, row)| row.started && !was_void(row));
         let mut kinds = begun.filter_map(|(path, _)| Some(&self.plan.step(path)?.kind));
         kinds.any(|kind| matches!(kind, StepKind::Action(call) if such(call.action.as_str(), call.traits.changes)))
     }

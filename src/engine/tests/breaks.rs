@@ -81,3 +81,19 @@ async fn a_run_that_has_only_looked_starts_nobody_in_a_pause() {
     assert_eq!(bed.until_rest(300).await.state(), "cancelled");
     assert_eq!(bed.patient.effects_of("host.service.start"), 0);
 }
+
+/// Its starts were written down, and quorate ended before any of them began.
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_run_whose_first_change_never_began_starts_nobody_in_a_pause() {
+    let hangs = Wrong::Hangs(Moment::Before);
+    let target = three().fault(Fault::new(Ask::Act, "host.service.start", hangs.clone()).from(1));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.end_majority().await;
+    bed.until(600, "they are to be started", async |bed| bed.patient.met(&hangs)).await;
+    bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
+    bed.patient.heal("host.service.start");
+    let bed = bed.crash().await;
+    assert_eq!(bed.until_rest(300).await.state(), "cancelled");
+    assert_eq!(bed.patient.effects_of("host.service.start"), 0);
+}
