@@ -34,6 +34,10 @@ use crate::{
 /// had the order not been given.
 const ORDERS: [&str; 4] = ["paused", "unpaused", "attested", "loss_acknowledged"];
 
+/// Said to the database before an entry is deleted by hand: without its last one it would seem to have lost commits.
+const KEEP_END: &str = "INSERT OR REPLACE INTO meta SELECT 'seq', \
+    max(max(seq), coalesce((SELECT value FROM meta WHERE key = 'seq'), 0)) FROM journal;";
+
 /// What a person can do about the folder as a whole.
 const RESTORE: &str = "restore a backup of the folder; or set the folder aside and begin with an \
     empty one: attempts, losses and what people ordered so far are then not known any more";
@@ -218,7 +222,7 @@ impl<'s> Report<'s> {
             {
                 format!(
                     "it holds only an order of a person. Stop the server, copy the folder, leave \
-                     it out with `sqlite3 {} 'DELETE FROM journal WHERE seq = {}'`, start, and \
+                     it out with `sqlite3 {} \"{KEEP_END} DELETE FROM journal WHERE seq = {}\"`, start, and \
                      give the order again if it still counts",
                     self.seen.path().display(),
                     entry.seq

@@ -173,7 +173,7 @@ async fn a_record_that_no_start_reads_is_named_with_its_way_out() {
     let exported = verb("export", dir.path()).await;
     assert_eq!((exported.code, exported.stdout.lines().count()), (0, 4), "{}", exported.stderr);
     // and the way out is one
-    change(dir.path(), "DELETE FROM journal WHERE seq IN (2, 3)");
+    change(dir.path(), &lines[1].split('"').nth(1).unwrap().replace("= 2", "IN (2, 3)"));
     assert_eq!(verb("check", dir.path()).await.code, 0);
 }
 
