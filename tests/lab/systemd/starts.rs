@@ -57,6 +57,9 @@ fn a_member_that_keeps_ending_is_not_found_started() {
             "{probed:?}"
         );
         assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(true)));
+        let back = bench.call("host.service.start", &[("ended_by", Value::str("crash"))]);
+        let probed = wait_for(target.probe(&back, &before));
+        assert!(matches!(&probed, Probed::Done(_)), "it is as it was found: {probed:?}");
     });
 }
 
@@ -70,5 +73,27 @@ fn a_member_that_stays_at_the_second_try_is_started() {
         bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once && sleep 0.25 || exec sleep 600'\nRestart=always\n");
         let started = bench.act("host.service.start");
         assert_eq!(started.get("pid").unwrap().to_text().unwrap(), bench.shown("MainPID"));
+    });
+}
+
+/// So it goes with every survivor that was restarted without a quorum.
+/// Rows: E2.
+#[test]
+fn a_member_that_systemd_ends_for_being_late_is_not_crashing() {
+    let test = "systemd::starts::a_member_that_systemd_ends_for_being_late_is_not_crashing";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.run("rm -rf /run/systemd/system/etcd.service.d");
+        let late =
+            "Type=notify\nExecStart=sleep 600\nTimeoutStartSec=30\nRestart=always\nRestartSec=2";
+        bench.install(&format!("[Service]\n{late}\n"));
+        bench.run("systemctl start --no-block etcd");
+        eventually(GENEROUS, "it was ended, and is waited for again", || {
+            let is_again = bench.shown("NRestarts") != "0" && bench.shown("MainPID") != "0";
+            assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(false)));
+            is_again
+        });
     });
 }

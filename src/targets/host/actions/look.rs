@@ -4,7 +4,7 @@
 //! therefore read here. A member that still answers is not down, whatever its host shows: then that is
 //! the wrong host, unless it showed the member while that served.
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use tokio::{net::TcpStream, time::timeout};
 
@@ -26,8 +26,8 @@ use crate::{
             places::Places,
             process::{self, Hang},
             service::{
-                Found, STATUS, Settings, found, has_just_crashed, repointed, seen_up, settings,
-                systemd, unstartable,
+                Found, STATUS, Settings, ends_again, found, repointed, seen_up, settings, systemd,
+                unstartable,
             },
             store, wal,
         },
@@ -118,16 +118,19 @@ fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
         ("data", Value::str(files::state(places)?.label())),
         ("database", Value::Bool(store::may_hold_writes(places)?)),
     ];
-    fields.extend(wal::owner(&places.wal()).map(|id| ("owner", Value::str(id.to_string()))));
+    fields.extend(owner(&places.wal()));
     fields.extend(mounts::unwritable(places).map(|why| ("unwritable", Value::str(why))));
     Ok(fields)
+}
+
+fn owner(log: &Path) -> Option<(&'static str, Value)> {
+    wal::owner(log).map(|id| ("owner", Value::str(id.to_string())))
 }
 
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let found = found(member, STATUS).await?;
-    let is_young =
-        matches!(&found, Found::Runs(process) if has_just_crashed(member, process).await);
+    let ends_again = matches!(&found, Found::Runs(process) if ends_again(member, process).await?);
     let hangs = match &found {
         Found::Runs(process) => process::hangs(process.pid).await,
         Found::Down | Found::Changes => None,
@@ -142,9 +145,13 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         }
         (Found::Runs(_) | Found::Down | Found::Changes, _) => None,
     };
-    // A disk that a process hangs on would keep us too.
     let data = match &hangs {
-        Some(_) => Vec::new(),
+        // A disk that a process hangs on would keep us too. Whose log it is tells whether this is the right machine.
+        Some(_) => {
+            let log = places.wal();
+            let owner = files::looked(&places.wal(), ANSWER, move |_| Ok(owner(&log))).await;
+            owner.ok().flatten().into_iter().collect()
+        }
         None => blocking(move |_| data(&places)).await?,
     };
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
@@ -153,7 +160,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let Settings { masked, concealed, restarts, left_by, disabled, failed } =
         settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
-    let crashing = is_young || (restarts && matches!(found, Found::Changes));
+    let crashing = ends_again || (restarts && matches!(found, Found::Changes));
     let answers = answers(on.cluster.etcd.tls.as_ref(), &member.peer).await;
     let fields = seen_up(&found)
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])

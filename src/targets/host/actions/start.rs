@@ -122,6 +122,17 @@ fn unmasks(on: On<'_>) -> bool {
     on.call.text("masked") == Some("unmask")
 }
 
+/// Whether it kept crashing when it was stopped, and so need not stay up. Of commands, `crash` says no more than that
+/// the one for the stop has failed.
+fn is_handed_back(on: On<'_>) -> Result<bool, Failure> {
+    let is_managed = !matches!(on.member()?.service, Service::Command(_));
+    Ok(is_managed && on.call.text("ended_by") == Some("crash"))
+}
+
+fn handed_back(changed: bool) -> Done {
+    Done { output: Value::map::<&str>([]), changed }
+}
+
 async fn log_mark(places: &Places) -> Result<Option<String>, Failure> {
     let places = places.clone();
     blocking(move |stop| wal::mark(&places, stop)).await
@@ -133,9 +144,13 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let ran = before.get("running").and_then(Value::as_bool).unwrap_or(false);
     let name = &member.name;
-    match settled(member).await? {
+    let need_not_stay = is_handed_back(on)?;
+    match if need_not_stay { found(member, STATUS).await? } else { settled(member).await? } {
         Found::Runs(process) if told::is_told(&places, process.pid).await? => {
             return Ok(Probed::Unknown(ending(member, &process)));
+        }
+        Found::Runs(_) | Found::Changes if need_not_stay => {
+            return Ok(Probed::Done(handed_back(!ran)));
         }
         Found::Runs(process) => {
             return Ok(if stays(member, &process).await?.is_some() {
@@ -310,10 +325,8 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     }
     let limit = COMMAND.saturating_sub(began.elapsed()).max(STATUS);
     let ordered = service::start(member, &args, limit).await;
-    // of commands, `crash` says no more than that the one for the stop has failed
-    let is_managed = !matches!(member.service, Service::Command(_));
-    if on.call.text("ended_by") == Some("crash") && is_managed && ordered.is_ok() && !joins {
-        return Ok(Done { output: Value::map::<&str>([]), changed: true });
+    if is_handed_back(on)? && ordered.is_ok() && !joins {
+        return Ok(handed_back(true));
     }
     let process = match ordered {
         Ok(()) => appeared(member).await?,

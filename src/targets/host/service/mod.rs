@@ -294,7 +294,7 @@ pub(super) struct Settings {
     pub(super) masked: Option<bool>,
     /// Whether a person's mask keeps its manager from reading what it would be started with.
     pub(super) concealed: bool,
-    /// Whether its manager has started it again after an end, or is about to.
+    /// Whether its manager has started it again after an end, or is about to; not one that it has itself ended as late.
     pub(super) restarts: bool,
     /// See [`left_by`].
     pub(super) left_by: Option<String>,
@@ -317,6 +317,16 @@ pub(super) async fn settings(member: &Member, run: RunId) -> Result<Settings, Fa
 pub(super) async fn has_just_crashed(member: &Member, process: &Process) -> bool {
     let Service::Systemd(unit) = &member.service else { return false };
     process::age(process.pid).is_none_or(|age| age < YOUNG) && systemd::was_restarted(unit).await
+}
+
+/// Whether such a process ends while it is young, too; that is waited for. One restart is no crash: systemd also ends
+/// a member that waits for its quorum for too long.
+pub(super) async fn ends_again(member: &Member, process: &Process) -> Result<bool, Failure> {
+    if !has_just_crashed(member, process).await {
+        return Ok(false);
+    }
+    tokio::time::sleep(YOUNG.saturating_sub(process::age(process.pid).unwrap_or(YOUNG))).await;
+    Ok(!matches!(says(member, STATUS).await?, Says::Runs(now) if now.pid == process.pid))
 }
 
 /// Why its manager could not start it now, where that is known.

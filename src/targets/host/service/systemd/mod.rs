@@ -316,7 +316,8 @@ pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failur
     Ok(Settings {
         masked: Some(shown.is_masked() || by.is_some()),
         concealed: shown.is_masked(),
-        restarts: shown.get("SubState").starts_with("auto-restart") || shown.was_restarted(),
+        restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())
+            && shown.get("Result") != "timeout",
         left_by: by.filter(|by| *by != run.to_string()),
         disabled: Some(shown.get("UnitFileState") == "disabled"),
         failed: shown.failed(),
