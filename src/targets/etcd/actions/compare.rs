@@ -126,14 +126,16 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
             format!("{missing} is not a voter, so it was not compared"),
         ));
     }
-    if all.windows(2).any(|pair| pair[0].compact_revision != pair[1].compact_revision) {
+    // one that lacks writes may lack a compaction, too: it differs, however often it is asked
+    let has_all = all.iter().all(|hashed| !hashed.lacks);
+    if has_all && all.windows(2).any(|pair| pair[0].compact_revision != pair[1].compact_revision) {
         return Err(Failure::new(
             ErrorKind::Moved,
             "the members were compacted while they were compared",
         ));
     }
-    let sentinel_read = all.iter().all(|hashed| !hashed.lacks)
-        && sentinel(cluster, call, &mut voice.api, &voice.status, &all, revision).await?;
+    let sentinel_read =
+        has_all && sentinel(cluster, call, &mut voice.api, &voice.status, &all, revision).await?;
     Ok(Done { output: output(call, &voters, &all, revision, sentinel_read), changed: false })
 }
 

@@ -52,7 +52,15 @@ async fn must_lack_nothing(
     let lacks =
         tokio::time::timeout(SHOWS, Box::pin(lacks(on.cluster, &mut voice.api, &member.client)))
             .await;
-    if !matches!(lacks, Ok(Ok(true))) {
+    let why = match lacks {
+        Ok(Ok(true)) => None,
+        Ok(Ok(false)) => return Ok(()),
+        Ok(Err(trouble)) => Some(trouble.detail),
+        Err(_) => Some("it is silent, as after a snapshot".to_owned()),
+    };
+    if let Some(why) = why {
+        let run = on.call.run;
+        tracing::info!(run.id = %run, member = name, why, "a learner's data is not checked before it votes");
         return Ok(());
     }
     let message = format!(
