@@ -1,6 +1,6 @@
 //! People's own scripts as steps of a repair, on machines that are reached by ssh.
 
-use std::fs;
+use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
 
 use serde_json::{Value, json};
 
@@ -99,6 +99,7 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
         let parked = await_run(&quorate, &["parked"]);
         assert_eq!(parked["steps"][0]["state"], "in_doubt", "{parked:#}");
         assert_eq!(shell.run(1, "cat /srv/times"), "once");
+        eventually(GENEROUS, "it has ended", || shell.ask(1, "pgrep -f 'sleep 432[2]'").is_err());
         cli(&quorate, &["resume", parked["id"].as_str().unwrap(), "--reason", "it did nothing"]);
         await_run(&quorate, &["succeeded"]);
         assert_eq!(shell.run(1, "cat /srv/times"), "once\nonce");
@@ -110,4 +111,44 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
         let why = denied["steps"][0]["failure"]["message"].to_string();
         assert!(why.contains("does not allow /srv/tell: add it to `programs`"), "{why}");
     });
+}
+
+/// A cable that is pulled tells neither end.
+/// Rows: E2, E22.
+#[test]
+fn a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated() {
+    let test = "scripts::a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let shell = machines.shell();
+        install(shell);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let own = playbook("own-counts", "/srv/counts", "      timeout: 5m\n");
+        fs::write(setup.dir().join("rules/playbooks/own.yaml"), own).unwrap();
+        let quorate = setup.start();
+        await_verdict(&quorate, "single");
+        cli(&quorate, &["run", "own-counts", "--cluster", CLUSTER, "--reason", "a test"]);
+        let sleeps = || {
+            let found = Command::new("pgrep").args(["-xf", "sleep 4322"]).output().unwrap();
+            let pids = String::from_utf8(found.stdout).unwrap();
+            pids.lines().any(|pid| is_on(hosts, pid))
+        };
+        eventually(GENEROUS, "it has begun", sleeps);
+        hosts.cut(1);
+        eventually(GENEROUS, "it has ended while the line is cut", || !sleeps());
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.lines().any(|line| line.contains("BAD") && line.contains("h1")), "{told}");
+        hosts.plug(1);
+        let parked = await_run(&quorate, &["parked"]);
+        assert_eq!(parked["steps"][0]["state"], "in_doubt", "{parked:#}");
+        assert_eq!(shell.run(1, "cat /srv/times"), "once");
+    });
+}
+
+/// Whether a process of this machine is one of `h1`.
+fn is_on(hosts: &Hosts, pid: &str) -> bool {
+    let network = |path: String| fs::metadata(path).map(|meta| meta.ino()).ok();
+    let own = network(format!("/run/netns/{}", hosts.host(1)));
+    own.is_some() && network(format!("/proc/{pid}/ns/net")) == own
 }

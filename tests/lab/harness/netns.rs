@@ -172,7 +172,7 @@ impl Hosts {
     }
 
     /// The namespace of host `n`.
-    pub(super) fn host(&self, n: u8) -> String {
+    pub(crate) fn host(&self, n: u8) -> String {
         format!("{}-h{n}", self.id)
     }
 }

@@ -5,15 +5,16 @@
 use std::{
     io::{self, Write as _},
     os::unix::process::{CommandExt as _, parent_id},
-    process::{Command, ExitCode, Stdio},
+    process::{Command, ExitCode},
     time::Duration,
 };
 
 #[expect(deprecated, reason = "see where it is used")]
 use rustix::thread::unshare;
 use rustix::{
+    fs::{FlockOperation, flock},
     process::{Signal, set_parent_process_death_signal},
-    thread::UnshareFlags,
+    thread::{UnshareFlags, set_name},
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -68,17 +69,21 @@ pub fn end_all_with(parent: u32, argv: &[String]) -> ExitCode {
         let mut told = hears(SignalKind::user_defined1())?;
         let mut ended = hears(SignalKind::child())?;
         tree::adopt().map_err(unbound)?;
+        // whoever kills all that is called quorate leaves somebody to end the script
+        set_name(c"script-keeper").map_err(|error| unbound(error.into()))?;
         let bound = set_parent_process_death_signal(Some(Signal::TERM));
         bound.map_err(|error| unbound(error.into()))?;
         if parent_id() != parent {
             return Err(Failure::new(ErrorKind::Other, "quorate has ended"));
         }
-        // the lock stays ours: a daemon that the script leaves would hold it for ever
-        let child = Command::new(program).args(words).stdin(Stdio::null()).spawn();
+        // It holds the lock, too: where we are killed all the same, nothing is run beside what is left of it.
+        let child = Command::new(program).args(words).spawn();
         let child = child.map_err(|error| cannot_run(program, &error))?.id();
         loop {
             tokio::select! {
                 _ = ended.recv() => if let Some(status) = tree::bury(child) {
+                    // a daemon that it has left would else hold the lock for ever
+                    flock(io::stdin(), FlockOperation::Unlock).ok();
                     return Ok(status);
                 },
                 _ = told.recv() => break,
