@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{GENEROUS, Layout, eventually},
+    harness::{GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
+    restart::libfaketime,
     story::{CLUSTER, automatic, await_verdict, try_route},
 };
 
@@ -44,4 +45,65 @@ fn what_a_repair_would_miss_is_told_with_what_to_do_until_it_is_there() {
         told.code == 0 && view["ok"] == true
     });
     assert_eq!((ok("tools"), ok("host")), (Some(1.0), Some(1.0)));
+}
+
+/// Waits until a line that is bad holds all these words.
+#[track_caller]
+fn await_bad(quorate: &Quorate, words: &[&str]) {
+    eventually(GENEROUS, &format!("the doctor says {words:?}"), || {
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        eprintln!("{told}");
+        told.lines().any(|line| ["BAD"].iter().chain(words).all(|word| line.contains(word)))
+    });
+}
+
+/// Rows: E10.
+#[test]
+fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
+    let etcd = Layout::of(3).start();
+    let library = format!("LD_PRELOAD={}", libfaketime().display());
+    let off_by = |seconds: &str| {
+        let (clock, own) = (format!("FAKETIME={seconds}"), "FAKETIME_DONT_FAKE_MONOTONIC=1");
+        json!({"command": ["/usr/bin/env", library, clock, own, PROGRAM, "agent"]})
+    };
+    let hello = json!({"Hello": {"version": "0.0.1", "machine": "m", "boot": "b", "now": "2026-01-01T00:00:00.000Z"}});
+    let length = u32::try_from(hello.to_string().len()).unwrap().to_be_bytes();
+    let said = etcd.dir().join("hello");
+    std::fs::write(
+        &said,
+        [&b"\nquorate agent 2\n"[..], &length, hello.to_string().as_bytes()].concat(),
+    )
+    .unwrap();
+    let quorate = automatic(&etcd)
+        .set("/clusters/0/hosts/h1/transport", off_by("-2"))
+        .set("/clusters/0/hosts/h2/transport", off_by("+2"))
+        .set("/clusters/0/hosts/h3/transport", json!({"command": ["/bin/cat", said, "-"]}))
+        .start();
+    await_bad(&quorate, &["clock", "h1", "one time server"]);
+    await_bad(&quorate, &["clock", "h2", "one time server"]);
+    await_bad(&quorate, &["h3", "is version \"0.0.1\"", "install the same on both"]);
+}
+
+/// Rows: E9, E23.
+#[test]
+fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
+    let test = "doctor::why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names";
+    Hosts::with(2, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(2).by_systemd(Unit::Debian, &machines).start();
+        let mut quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
+        await_verdict(&quorate, "healthy");
+        quorate.sigterm();
+        hosts.cut(2);
+        machines.shell().run(1, "kill -STOP $(systemctl show -P MainPID ssh)");
+        quorate.start();
+        await_bad(&quorate, &["h1", "its sshd says nothing"]);
+        await_bad(&quorate, &["h2", "the machine or its network is down"]);
+        hosts.plug(2);
+        quorate.edit(|config| {
+            let hosts = &mut config["clusters"][0]["hosts"];
+            hosts["h1"] = hosts["h2"].clone();
+        });
+        await_bad(&quorate, &["h2", "is the machine of h1"]);
+    });
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs,
+    path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -47,8 +48,8 @@ use crate::{
     },
 };
 
-/// How far a host's clock may be from ours: what is lost is told as a time, too.
-const SKEW: Duration = Duration::from_secs(2);
+/// How far a host's clock may be from ours: what is lost is told as a time, too. etcd warns from there on.
+const SKEW: Duration = Duration::from_secs(1);
 
 /// What a host has of what a repair of these members needs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,9 +59,10 @@ pub(crate) struct Examine {
     at_rest: Vec<MemberName>,
 }
 
-/// What it found, and its clock.
+/// What it found, and its clock before and after.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Examined {
+    began: Time,
     now: Time,
     found: Vec<Finding>,
     /// What was taken away from members at rest, in words.
@@ -77,6 +79,7 @@ impl Question for Examine {
     }
 
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Examined, Failure> {
+        let began = now();
         let members = self.members.iter().filter_map(|name| cluster.member(name.as_str()));
         let members: Vec<&Member> = members.collect();
         let mut found = Vec::new();
@@ -98,7 +101,7 @@ impl Question for Examine {
         });
         let (each, told): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
         found.extend(each.into_iter().flatten());
-        Ok(Examined { now: now(), found, swept: told.into_iter().flatten().collect() })
+        Ok(Examined { began, now: now(), found, swept: told.into_iter().flatten().collect() })
     }
 }
 
@@ -229,8 +232,8 @@ pub(crate) async fn examine(
     all
 }
 
-/// Hosts that call themselves by one id and are not one machine: who comes in place of the other is not
-/// noticed.
+/// Hosts that call themselves by one id. Where they are not one machine, who comes in place of the other is not
+/// noticed; where they are, what is done to one member is done to another one.
 fn clones(cluster: &Cluster) -> Vec<Finding> {
     let mut first = BTreeMap::new();
     let mut found = Vec::new();
@@ -245,9 +248,24 @@ fn clones(cluster: &Cluster) -> Vec<Finding> {
                  reboot it"
             );
             found.push(Finding::new(Capability::Host, host, Err(text)));
+        } else if let Some(dir) = shared_dir(cluster, host, other) {
+            let text = format!(
+                "is the machine of {other}, and both keep a member in {}: look where the `address` or `transport` of \
+                 each leads. Containers of one image need machine ids of their own",
+                dir.display()
+            );
+            found.push(Finding::new(Capability::Host, host, Err(text)));
         }
     }
     found
+}
+
+/// A data directory that the inventory names on both of two hosts.
+fn shared_dir<'c>(cluster: &'c Cluster, one: &HostName, other: &HostName) -> Option<&'c Path> {
+    let members = &cluster.etcd.members;
+    let of_one = members.iter().filter(|member| member.host == *one && one != other);
+    let mut dirs = of_one.map(|member| member.data_dir.as_path());
+    dirs.find(|dir| members.iter().any(|member| member.host == *other && member.data_dir == *dir))
 }
 
 async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<Finding> {
@@ -264,8 +282,8 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
     for (member, what) in &examined.swept {
         tracing::warn!(cluster = %cluster.name, %member, what, "what a run had left was found");
     }
-    // its clock was read between these two
-    let early = asked.since(examined.now).as_millis();
+    // it began after it was asked, and was done before now
+    let early = asked.since(examined.began).as_millis();
     let late = examined.now.since(now()).as_millis();
     let skew = early.max(late);
     let clock = if skew <= SKEW.as_millis() {
