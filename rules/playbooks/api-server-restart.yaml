@@ -28,9 +28,9 @@ spec:
       on_error: continue           # who cannot be asked is told at the end
     - name: etcd_first
       expect:
-        that: 'etcd.verdict in ["healthy", "degraded", "single"]'
+        that: 'etcd.has_quorum'
         message: >-
-          etcd is ${etcd.verdict}, and without it no API server works: nothing was restarted. Once etcd is back, they come
+          etcd has no quorum (${etcd.verdict}), and without it no API server works: nothing was restarted. Once etcd is back, they come
           back by themselves, a static pod within five minutes.
     - name: any_down
       expect:
@@ -61,7 +61,7 @@ spec:
         # one of those that were down is ready, one that was ready is not, or etcd is gone
         until: >-
           api.servers.exists(s, has(s.ready) && s.ready == (s.host in steps.found.output || s.host in steps.found.failed))
-          || !(etcd.verdict in ["healthy", "degraded", "single"])
+          || !etcd.has_quorum
         do:
           - name: runtime
             when: 'steps.found.output[h].look.trouble == "runtime"'
@@ -95,7 +95,7 @@ spec:
     - name: not_worse
       expect:
         that: >-
-          etcd.verdict in ["healthy", "degraded", "single"] && !api.servers.exists(s, has(s.ready) && !s.ready
+          etcd.has_quorum && !api.servers.exists(s, has(s.ready) && !s.ready
             && !(s.host in steps.found.output) && !(s.host in steps.found.failed))
         message: >-
           It got worse meanwhile: an API server that was ready is not any more, or etcd has lost its quorum. No other

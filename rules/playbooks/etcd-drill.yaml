@@ -19,7 +19,7 @@ spec:
       expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
     - name: all_there
       expect:
-        that: 'etcd.verdict in ["healthy", "single"]'
+        that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
         message: "The cluster is ${etcd.verdict}: nothing is rehearsed on its hosts now."
     - name: hosts_fit
       foreach:

@@ -38,4 +38,4 @@ spec:
           The cluster kept its id, and its revision was not raised. If writes were lost, clients that saw them go on
           believing in them: restart those that watch or cache. Of Kubernetes, that was done on the hosts with
           `control_plane: true`; kubelets and controllers that run elsewhere are left to you.
-  verify: 'etcd.verdict in ["healthy", "single"]'
+  verify: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'

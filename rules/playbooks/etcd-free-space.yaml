@@ -24,7 +24,7 @@ spec:
 
     - name: spare
       expect:
-        that: '"NOSPACE" in etcd.alarms || etcd.verdict in ["healthy", "single"]'
+        that: '"NOSPACE" in etcd.alarms || (etcd.verdict in ["healthy", "single"] && etcd.has_quorum)'
         message: >-
           The cluster has room, and not all its voters: a member that is defragmented does not answer, and may be the one
           too many. Nothing was changed. Bring back who is down first.

@@ -50,7 +50,7 @@ spec:
         do:
           - name: outside             # somebody may have promoted it since
             expect:
-              that: 'etcd.verdict in ["healthy", "single"] && !(set.outward[turn] in etcd.voters)'
+              that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !(set.outward[turn] in etcd.voters)'
               message: "The voters have changed, or one of them is missing: ${etcd.reason}."
           - name: away
             when: '!(has(etcd.voters) && set.outward[turn] in etcd.voters)'      # quorate may have been away since that

@@ -167,8 +167,7 @@ spec:
     - name: quorum                   # or the proof that those who can come back are too few for one
       wait:
         until: >-
-          etcd.verdict in ["healthy", "degraded"]
-            || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].follows) && etcd.members[m].follows))
+          etcd.has_quorum
             || size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) < quorum(size(etcd.voters))
         timeout: 2m
         poll: 1s
@@ -189,5 +188,4 @@ spec:
         timeout: 5m
         poll: 1s
   verify: >-
-    etcd.verdict in ["healthy", "degraded"]
-    || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].follows) && etcd.members[m].follows))
+    etcd.has_quorum

@@ -29,4 +29,4 @@ spec:
         note: >-
           The cluster kept its id, and its revision was not raised. Its servers were restarted. If writes were lost, restart
           the agents of k3s and the controllers that run as pods, too: they go on believing in them.
-  verify: 'etcd.verdict in ["healthy", "single"]'
+  verify: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'

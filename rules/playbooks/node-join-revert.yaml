@@ -34,7 +34,7 @@ spec:
     - name: quorum
       when: 'params.datastore == "etcd"'
       expect:
-        that: 'etcd.verdict in ["healthy", "degraded", "single"]'
+        that: 'etcd.has_quorum'
         message: >-
           etcd has no quorum, and nobody can be taken out without one. Of two voters one alone is none. Nothing was changed.
           Either start the one that was added (--initial-cluster-state=existing) and run this again, or give it up:
@@ -96,7 +96,7 @@ spec:
     - name: still_quorum        # without one nobody is known to be a member, and this one would be taken for gone
       when: 'size(steps.member.output) > 0'
       expect:
-        that: 'etcd.verdict in ["healthy", "degraded", "single"]'
+        that: 'etcd.has_quorum'
         message: "etcd has no quorum any more, so nobody was taken out, and the host is as it was. Resume when it has one."
     - name: out                 # one that cannot be taken out may need its kubelet, its pod and its certificates
       foreach:

@@ -52,7 +52,7 @@ spec:
           - name: room_for_it
             expect:
               that: >-
-                etcd.verdict in ["healthy", "single"] && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
+                etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
               message: "The cluster is unhealthy, or another member is joining: etcd takes one at a time. Nothing was changed."
           - name: unit
             host.service.look: {member: "${m}"}

@@ -127,6 +127,7 @@ pub fn etcd_value(judgement: &Judgement, survivor: Option<&str>, loss: Option<&L
     if judgement.is_unknown() {
         fields.remove(0); // an unknown verdict is absent like any other unknown reading
     }
+    fields.extend(judgement.known_quorum().map(|has| ("has_quorum", Value::Bool(has))));
     if !judgement.voters.is_empty() {
         let voters = judgement.voters.iter().map(|name| Value::str(name.as_str()));
         fields.push(("voters", Value::list(voters.collect())));

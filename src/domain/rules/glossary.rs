@@ -37,6 +37,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.verdict", "The verdict on its quorum; an unknown one is absent, as any other reading."),
     ("etcd.reason", "Why, for people."),
     ("etcd.voters", "The names of its voters; the peer URL of one that the inventory does not know."),
+    ("etcd.has_quorum", "Whether a linearizable read succeeds. The verdict `single` does not tell: it stays while the one voter is down."),
     ("etcd.alarms", "The kinds of alarms that stand."),
     ("etcd.committed.revision", "The revision at the last linearizable read."),
     ("etcd.committed.index", "The raft index at that read: the logs of a majority of the voters reached so far."),

@@ -134,6 +134,7 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
     [
         ("verdict", Type::Word(QUORUM_VERDICTS)),
         ("reason", Type::Str),
+        ("has_quorum", Type::Bool),
         ("voters", Type::list(Type::Str)),
         ("members", Type::map(member)),
         ("alarms", Type::list(Type::Str)),

@@ -254,6 +254,13 @@ impl Judgement {
         }
     }
 
+    /// Whether there is a quorum, where that is known. A single voter that is down has none.
+    pub fn known_quorum(&self) -> Option<bool> {
+        let is_down = |name| self.members.get(name).is_some_and(|it| it.alive == Some(false));
+        let is_over = matches!(self.quorum, Quorum::Single) && self.voters.iter().all(is_down);
+        (self.has_quorum() || self.lacks_quorum() || is_over).then(|| self.has_quorum())
+    }
+
     /// Whether most of the voters live; those that a run quiesced count as they did before.
     pub fn is_majority_alive(&self) -> bool {
         let lives = |name: &&MemberName| {
