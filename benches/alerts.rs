@@ -3,7 +3,6 @@
 //! ```text
 //! alerts owners                      nanoseconds to find an alert's cluster among 10 to 10,000
 //! alerts held FOLDER ALERTS          so many different alerts of seven labels: alerts per second, MB resident
-//! alerts restart FOLDER              milliseconds until they are read back, MB resident at most and after
 //! alerts rate FOLDER SENDERS ALERTS SECONDS    durable alerts per second, so many in a delivery, all of them news
 //! alerts refused FOLDER ALERTS       milliseconds of a delivery on a full disk with so many alerts held
 //! ```
@@ -59,7 +58,6 @@ fn main() -> Result<()> {
             Ok(())
         }
         ["held", dir, alerts] => runtime.block_on(hold(dir.as_ref(), alerts.parse()?)),
-        ["restart", dir] => runtime.block_on(restart(dir.as_ref())),
         ["rate", dir, senders, alerts, seconds] => {
             let lasts = Duration::from_secs(seconds.parse()?);
             runtime.block_on(rate(dir.as_ref(), senders.parse()?, alerts.parse()?, lasts))
@@ -74,8 +72,8 @@ fn main() -> Result<()> {
 
 fn inventory(clusters: usize) -> Result<Owners> {
     let named = (0..clusters).map(|number| {
-        let matches = Matchers::parse(&format!("{{cluster=\"prod-eu-{number:05}\"}}"))?;
-        Ok((format!("prod-eu-{number:05}").into(), matches))
+        let matches = Matchers::parse(&format!("{{cluster=\"cluster-{number:05}\"}}"))?;
+        Ok((format!("cluster-{number:05}").into(), matches))
     });
     Ok(Owners::new(named.collect::<Result<Vec<_>>>()?))
 }
@@ -84,7 +82,7 @@ fn inventory(clusters: usize) -> Result<Owners> {
 fn labels(number: usize, clusters: usize) -> Labels {
     Labels::new([
         ("alertname", "etcdInsufficientMembers"),
-        ("cluster", &format!("prod-eu-{:05}", number % clusters)),
+        ("cluster", &format!("cluster-{:05}", number % clusters)),
         ("instance", &format!("host-{number:07}.example:2379")),
         ("job", "kube-etcd"),
         ("namespace", "kube-system"),
@@ -183,19 +181,6 @@ async fn hold(dir: &Path, alerts: usize) -> Result<()> {
     bench.stop().await
 }
 
-async fn restart(dir: &Path) -> Result<()> {
-    let began = Instant::now();
-    let bench = Bench::start(open_embedded(dir, "bench")?).await?;
-    let took = began.elapsed().as_millis();
-    let counts = bench.intake.table().counts();
-    let (peak, now) = (memory("VmHWM")?, memory("VmRSS")?);
-    println!(
-        "{} alerts in {took} ms, {peak} MB at most, {now} MB after",
-        counts.firing + counts.resolved
-    );
-    bench.stop().await
-}
-
 async fn rate(dir: &Path, senders: usize, alerts: usize, lasts: Duration) -> Result<()> {
     let bench = Bench::start(open_embedded(dir, "bench")?).await?;
     let began = Instant::now();
@@ -236,7 +221,7 @@ async fn refuse(dir: &Path, alerts: usize) -> Result<()> {
     let large = |round: u32| {
         let value = "x".repeat(1 << 20);
         let labels =
-            Labels::new([("cluster", "prod-eu-00000"), ("n", &format!("{round}")), ("v", &value)]);
+            Labels::new([("cluster", "cluster-00000"), ("n", &format!("{round}")), ("v", &value)]);
         vec![incoming(labels, true, PAST)]
     };
     let mut took = Vec::new();

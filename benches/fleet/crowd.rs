@@ -7,13 +7,19 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use quorate::{
-    domain::{base::time::Time, cell::Cell},
+    domain::{
+        alert::{Incoming, labels::Labels},
+        base::time::Time,
+        cell::Cell,
+    },
     engine::clock::Clock,
     store::open_embedded,
 };
+use tokio_util::sync::CancellationToken;
 
-use super::house::{House, LOOK_EVERY, alert, fleet, name, processor, resident, tell};
+use super::house::{House, alert, fleet, name, processor, resident, tell};
 
 /// Webhooks of which the time is taken.
 const WEBHOOKS: usize = 2_000;
@@ -26,18 +32,13 @@ pub(crate) async fn clusters(dir: &Path, clusters: usize) -> Result<()> {
     let house = House::start(open_embedded(dir, "bench")?, fleet(clusters), Clock::start()).await?;
     tell("ready_ms", began.elapsed().as_secs_f64() * 1e3);
     seen(&house, clusters).await;
-    let (before, looks, clock) = (processor()?, looks(&house), Instant::now());
+    let (before, looks, clock) = (processor()?, house.looks()?, Instant::now());
     tokio::time::sleep(IDLE).await;
     let (spent, took) = (processor()? - before, clock.elapsed().as_secs_f64());
     tell("resident_mb", resident()?);
     tell("idle_cores", spent / took);
-    let looked = self::looks(&house).into_iter().zip(looks).filter(|(now, then)| now != then);
-    // each changed at least once; a healthy one three times
-    let changed = looked.count().max(1);
-    let of_them = took / LOOK_EVERY.as_secs_f64();
-    #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
-    tell("look_us", spent * 1e6 / (changed as f64 * of_them));
-    let waits = send(&house, clusters).await?;
+    tell("look_us", spent * 1e6 / (house.looks()? - looks));
+    let waits = send(&house, clusters, "idle", |sent| sent < WEBHOOKS).await?;
     tell("webhook_us", share(&waits, 50));
     tell("webhook_p99_us", share(&waits, 99));
     house.stop().await
@@ -56,12 +57,19 @@ fn looks(house: &House) -> Vec<Option<Time>> {
     cells.iter().map(|cell| cell.look().map(|look| look.evidence.at)).collect()
 }
 
-/// One alert each, about healthy clusters in turn; microseconds until it was acknowledged.
-async fn send(house: &House, clusters: usize) -> Result<Vec<f64>> {
+/// One new alert each that opens nothing, about healthy clusters in turn, for as long as `goes_on` says so of their
+/// number; microseconds until it was acknowledged.
+async fn send(
+    house: &House,
+    clusters: usize,
+    round: &str,
+    goes_on: impl Fn(usize) -> bool,
+) -> Result<Vec<f64>> {
     let mut waits = Vec::with_capacity(WEBHOOKS);
-    for number in 0..WEBHOOKS {
-        let cluster = name(number * 3 % clusters / 3 * 3);
-        let one = alert(&house.handle, &cluster, &number.to_string());
+    for number in (0..).take_while(|number| goes_on(*number)) {
+        let (cluster, n) = (name(number * 3 % clusters / 3 * 3), format!("{round}-{number}"));
+        let labels = Labels::new([("alertname", "Other"), ("cluster", &cluster), ("n", &n)]);
+        let one = Incoming { labels, ..alert(&house.handle, &cluster, "") };
         let began = Instant::now();
         let receipt = house.handle.observe(vec![one]).await?;
         waits.push(began.elapsed().as_secs_f64() * 1e6);
@@ -78,24 +86,30 @@ fn share(sorted: &[f64], of: usize) -> f64 {
 pub(crate) async fn storm(dir: &Path, clusters: usize, incidents: usize) -> Result<()> {
     let house = House::start(open_embedded(dir, "bench")?, fleet(clusters), Clock::start()).await?;
     seen(&house, clusters).await;
-    let idle = send(&house, clusters).await?;
+    let idle = send(&house, clusters, "idle", |sent| sent < WEBHOOKS).await?;
     tell("idle_p99_us", share(&idle, 99));
     // about clusters that have lost their majority or stay silent
     let sick: Vec<usize> = (0..clusters).filter(|number| number % 3 != 0).take(incidents).collect();
     ensure!(sick.len() == incidents, "{clusters} clusters are too few");
     let (began, opened) = (Instant::now(), house.handle.state().now());
+    let is_over = CancellationToken::new();
     let sending = async {
-        for number in &sick {
-            house.handle.observe(vec![alert(&house.handle, &name(*number), "")]).await?;
-        }
+        let _ends = is_over.drop_guard_ref();
+        let one = |number: &usize| vec![alert(&house.handle, &name(*number), "")];
+        try_join_all(sick.iter().map(|number| house.handle.observe(one(number)))).await?;
         while decided(&house, &sick) < incidents {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         anyhow::Ok(began.elapsed())
     };
-    let (took, others) = tokio::join!(sending, send(&house, clusters));
+    // as many as before at least, so that the share is the same one
+    let meanwhile =
+        send(&house, clusters, "storm", |sent| sent < WEBHOOKS || !is_over.is_cancelled());
+    let (took, others) = tokio::join!(sending, meanwhile);
+    let others = others?;
     tell("last_decision_s", took?.as_secs_f64());
-    tell("storm_p99_us", share(&others?, 99));
+    tell("storm_p99_us", share(&others, 99));
+    tell("storm_longest_us", others.last().copied().unwrap_or_default());
     let missed = gaps(&house, &sick, opened).await?;
     #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
     tell("gaps_missed", missed as f64);

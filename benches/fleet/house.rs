@@ -23,11 +23,12 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const SILENT_FOR: Duration = Duration::from_secs(2);
 
 /// Between two looks, as by default.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// An engine that runs.
 pub(crate) struct House {
     pub(crate) handle: Handle,
+    metrics: Arc<Metrics>,
     cancel: CancellationToken,
     task: JoinHandle<Result<(), Fatal>>,
 }
@@ -50,10 +51,22 @@ impl House {
             shutdown_grace: Duration::from_secs(5),
         };
         let metrics = Arc::new(Metrics::new("bench", "bench"));
-        let (engine, handle) = Engine::start(settings, clusters, store, metrics, clock).await?;
+        let (engine, handle) =
+            Engine::start(settings, clusters, store, metrics.clone(), clock).await?;
         let cancel = CancellationToken::new();
         let task = tokio::spawn(engine.run(cancel.clone()));
-        Ok(Self { handle, cancel, task })
+        Ok(Self { handle, metrics, cancel, task })
+    }
+
+    /// Looks so far, by the readings of client ports: each cluster has three.
+    pub(crate) fn looks(&self) -> Result<f64> {
+        let page = self.metrics.render();
+        let counts = page.lines().filter(|line| {
+            line.starts_with("quorate_probe_duration_seconds_count{")
+                && line.contains("target=\"etcd\"")
+        });
+        let counts = counts.map(|line| line.rsplit(' ').next().unwrap_or_default().parse::<f64>());
+        Ok(counts.sum::<Result<f64, _>>()? / 3.0)
     }
 
     pub(crate) async fn stop(self) -> Result<()> {

@@ -254,6 +254,7 @@ async fn follow(server: &Server, count: usize) -> Result<Duration> {
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
+    ensure!(!longest.is_zero(), "no incident was opened");
     Ok(longest)
 }
 
