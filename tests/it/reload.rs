@@ -18,6 +18,12 @@ async fn has_metric(app: &TestApp, line: &str) -> bool {
     app.get("/metrics").await.text.lines().any(|found| found == line)
 }
 
+async fn taken_at(app: &TestApp) -> i64 {
+    let name = "quorate_config_last_reload_success_timestamp_seconds ";
+    let page = app.get("/metrics").await.text;
+    page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
+}
+
 fn is_looked_at(cluster: &Value) -> bool {
     cluster["verdict"] == "healthy"
 }
@@ -71,17 +77,23 @@ async fn a_cluster_that_is_removed_closes_its_incident_and_says_why_and_works_ag
 async fn a_broken_file_changes_nothing_and_is_told_and_once_mended_all_is_taken() {
     let app = TestApp::from_files().await;
     assert!(has_metric(&app, "quorate_config_last_reload_successful 1").await);
-    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
+    let first = taken_at(&app).await;
+    while jiff::Timestamp::now().as_second() <= first + 1 {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
     app.edit("clusters.d/c1.yaml", "layout: hosts", "layout: host");
+    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
     let refused = app.reload().await;
     assert_eq!((refused.code, refused.error()), (422, "unusable"), "{}", refused.text);
     assert!(refused.message().contains("c1.yaml:4:"), "{}", refused.text);
     assert!(has_metric(&app, "quorate_config_last_reload_successful 0").await);
     assert_eq!(app.get("/api/v1/clusters/c2").await.code, 404, "all or nothing");
+    assert_eq!(taken_at(&app).await, first);
     app.eventually("/api/v1/clusters/c1", is_looked_at).await;
     app.edit("clusters.d/c1.yaml", "layout: host", "layout: hosts");
     taken(&app.reload().await, &["cluster c2 added"]);
     assert!(has_metric(&app, "quorate_config_last_reload_successful 1").await);
+    assert!(taken_at(&app).await > first);
     app.stop().await;
 }
 

@@ -107,7 +107,7 @@ fn majorities_that_are_gone_are_recovered() {
         seeds(50, 5).into_iter().map(|seed| Script::losses(seed, 2)).collect();
     let report = all(&scripts);
     assert!(report.losses >= 100, "{report:#?}");
-    assert!(report.recovered * 100 >= report.losses * 95, "{report:#?}");
+    assert!(report.recovered.min(report.rebuilt) * 100 >= report.losses * 95, "{report:#?}");
 }
 
 /// Whatever happens, in whatever order, no law is broken, and in the end everything is at rest. An hour
@@ -131,7 +131,7 @@ fn two_dozen_clusters_that_are_lost_together_are_recovered() {
     let report = all(&scripts);
     // the fixed seeds alone have as many kills: a fresh one may draw hardly any
     assert!(report.losses >= 72 && report.kills > 24, "{report:#?}");
-    assert!(report.recovered * 100 >= report.losses * 95, "{report:#?}");
+    assert!(report.recovered.min(report.rebuilt) * 100 >= report.losses * 95, "{report:#?}");
 }
 
 /// An engine that does this is no engine: each is caught by one of the first lives.
