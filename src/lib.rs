@@ -88,9 +88,11 @@
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
 //!   implementation of [`domain::cell::fault::FaultDomain`], and a word in
 //!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
-//!   choose for it. What holds for one domain alone, as for a drain in `domain/cell/run/cancel.rs`, passes a new one by.
+//!   choose for it. What holds for one domain alone passes a new one by: a drain in `domain/cell/run/cancel.rs`, and
+//!   in `domain/cell/aim.rs` what a run by hand is about.
 //!   Evidence that no look brings yet is a new input (below) from a method of [`targets::Target`], as
-//!   `domain/cell/nodes.rs` has it; expressions know it by `domain/rules/{vocabulary,bindings}.rs`.
+//!   `domain/cell/nodes.rs` has it, with its model in `sim/target.rs`; expressions know it by
+//!   `domain/rules/{vocabulary,bindings,glossary}.rs`. The reference and the schemas are written anew, as for an action.
 //! - *Where does a new input go?* A variant of [`domain::cell::input::Input`], and an arm in
 //!   `take`, below [`domain::cell::Cell::step`]; what brings it in is an effect ([`domain::cell::effect::Effect`],
 //!   performed in `engine/effects.rs`) or the shell (`engine/shell.rs`). The simulation performs

@@ -194,6 +194,7 @@ pub(super) async fn alert(
     let mut found = if least == most {
         state.alerts.by_fingerprint(least)
     } else {
+        // people type these, and seldom: it walks all alerts, a piece at a time
         let begins_so = Filter { prints: Some(least..=most), ..Filter::default() };
         state.alerts.page(None, 5, &begins_so).await.alerts
     };

@@ -1,7 +1,8 @@
 //! The numbers of alerts, by their fingerprints.
 //!
 //! The one hash table of `domain`: it is never walked, so nothing depends on its order. Fingerprints are scattered, and
-//! among a million a tree took over a microsecond for each.
+//! among a million a tree took over a microsecond for each. The price: each time their number has doubled, one delivery
+//! waits while the table is laid anew.
 
 use std::collections::BTreeSet;
 
