@@ -25,8 +25,8 @@ async fn given_up() -> (Bed, Run) {
     given_up_on(three().fail_from("etcd.member_add_learner", 1, ErrorKind::Tool)).await
 }
 
-async fn given_up_on(patient: FakeTarget) -> (Bed, Run) {
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+async fn given_up_on(target: FakeTarget) -> (Bed, Run) {
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(1200).await;
@@ -48,7 +48,7 @@ fn view(bed: &Bed, run: &Run) -> RunView {
     RunView::whole(&cell, cell.state.runs.get(&run.id).unwrap(), state.now())
 }
 
-pub(super) async fn act(patient: &FakeTarget, action: &str, args: &[(&str, Value)]) -> Value {
+pub(super) async fn act(target: &FakeTarget, action: &str, args: &[(&str, Value)]) -> Value {
     let args = args.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
     let call = Call::new(
         action,
@@ -56,30 +56,26 @@ pub(super) async fn act(patient: &FakeTarget, action: &str, args: &[(&str, Value
         crate::domain::base::id::RunId(uuid::Uuid::nil()),
         Time(0),
     );
-    let before = patient.before(&call).await.unwrap();
+    let before = target.before(&call).await.unwrap();
     let deadline = Deadline::after(Duration::from_mins(1));
-    patient
-        .act(&call, &before, &deadline)
-        .await
-        .unwrap_or_else(|e| panic!("{action}: {e:?}"))
-        .output
+    target.act(&call, &before, &deadline).await.unwrap_or_else(|e| panic!("{action}: {e:?}")).output
 }
 
 /// A person adds a member by hand, as the listed commands say.
-async fn join(patient: &FakeTarget, member: &str) {
+async fn join(target: &FakeTarget, member: &str) {
     let named = || ("member", Value::str(member));
-    act(patient, "host.service.stop", &[named()]).await;
-    act(patient, "etcd.data_out", &[named(), ("to", Value::str("failed"))]).await;
-    let added = act(patient, "etcd.member_add_learner", &[named()]).await;
+    act(target, "host.service.stop", &[named()]).await;
+    act(target, "etcd.data_out", &[named(), ("to", Value::str("failed"))]).await;
+    let added = act(target, "etcd.member_add_learner", &[named()]).await;
     let args = Value::map([
         ("initial-cluster-state", Value::str("existing")),
         ("initial-cluster", added.get("initial_cluster").unwrap().clone()),
     ]);
-    act(patient, "host.service.set_args", &[named(), ("args", args)]).await;
-    act(patient, "host.service.unmask", &[named()]).await;
-    act(patient, "host.service.start", &[named()]).await;
-    act(patient, "etcd.member_promote", &[("id", added.get("id").unwrap().clone())]).await;
-    act(patient, "host.service.reset_args", &[named()]).await;
+    act(target, "host.service.set_args", &[named(), ("args", args)]).await;
+    act(target, "host.service.unmask", &[named()]).await;
+    act(target, "host.service.start", &[named()]).await;
+    act(target, "etcd.member_promote", &[("id", added.get("id").unwrap().clone())]).await;
+    act(target, "host.service.reset_args", &[named()]).await;
 }
 
 /// Rows: E19, E21.
@@ -103,15 +99,15 @@ async fn what_a_run_left_that_was_given_up_is_told_until_the_cluster_is_whole() 
     assert_eq!(left(&bed), [("c1".into(), 1)], "who was not looked at yet may be well");
     bed.pass(30).await;
     assert_eq!(left(&bed), [("c1".into(), 2)], "a restart forgets nothing");
-    bed.patient.heal("etcd.member_add_learner");
-    join(&bed.patient, "m2").await;
+    bed.target.heal("etcd.member_add_learner");
+    join(&bed.target, "m2").await;
     bed.pass(70).await;
     assert_eq!(left(&bed), [("c1".into(), 1)]);
-    join(&bed.patient, "m3").await;
+    join(&bed.target, "m3").await;
     bed.pass(70).await;
     assert_eq!(left(&bed), []);
     assert!(view(&bed, &run).leftovers.is_empty());
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.pass(70).await;
     assert_eq!(left(&bed), [], "what comes later is not what the run left");
 }
@@ -120,9 +116,9 @@ async fn what_a_run_left_that_was_given_up_is_told_until_the_cluster_is_whole() 
 /// Rows: A6, E8, E19.
 #[tokio::test(start_paused = true)]
 async fn a_finalizer_that_was_given_up_is_told_until_the_cluster_is_whole() {
-    let patient = three().fail_from("host.service.reset_args", 1, ErrorKind::Tool);
-    let patient = patient.fail_from("etcd.compare", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+    let target = three().fail_from("host.service.reset_args", 1, ErrorKind::Tool);
+    let target = target.fail_from("etcd.compare", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(3600).await;
@@ -133,11 +129,11 @@ async fn a_finalizer_that_was_given_up_is_told_until_the_cluster_is_whole() {
     assert_eq!(shown[0].what, "step rejoin[m2].join.args left host.service.reset_args undone");
     assert_eq!(shown[0].commands, ["host.service.reset_args m2"]);
     assert_eq!((shown.len(), left(&bed)), (2, vec![("c1".into(), 2)]), "{shown:?}");
-    bed.patient.heal("host.service.reset_args");
-    act(&bed.patient, "host.service.reset_args", &[("member", Value::str("m2"))]).await;
+    bed.target.heal("host.service.reset_args");
+    act(&bed.target, "host.service.reset_args", &[("member", Value::str("m2"))]).await;
     bed.pass(70).await;
     assert_eq!(left(&bed), [("c1".into(), 2)], "nobody can see that: it is told on");
-    join(&bed.patient, "m3").await;
+    join(&bed.target, "m3").await;
     bed.pass(70).await;
     assert_eq!(left(&bed), []);
 }
@@ -155,15 +151,15 @@ fn listed(bed: &Bed, run: &Run) -> BTreeMap<String, (String, String)> {
 /// The restored directory is all there is of the cluster, with what clients wrote to it since.
 #[tokio::test(start_paused = true)]
 async fn the_data_of_the_survivor_is_never_to_be_moved_away() {
-    let patient = three().fail_from("host.service.start", 1, ErrorKind::Tool);
-    let (bed, run) = given_up_on(patient).await;
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let (bed, run) = given_up_on(target).await;
     let left = listed(&bed, &run);
     assert_eq!(left.keys().collect::<Vec<_>>(), ["m1", "m2", "m3"]);
     let (what, commands) = &left["m1"];
     assert_eq!(commands, "host.service.start m1");
     assert!(what.contains("move nothing"), "{what}");
     assert!(left["m2"].1.contains("etcd.data_out m2"), "{left:?}");
-    bed.patient.set("m1", State::Gone);
+    bed.target.set("m1", State::Gone);
     bed.pass(70).await;
     let (what, commands) = &listed(&bed, &run)["m1"];
     assert_eq!(commands, "", "started without its data it would be a cluster of its own");
@@ -173,10 +169,10 @@ async fn the_data_of_the_survivor_is_never_to_be_moved_away() {
 /// One that joined and is not seen well in a look is no stranger.
 #[tokio::test(start_paused = true)]
 async fn a_voter_of_the_new_list_is_only_to_be_started() {
-    let patient = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Tool);
-    let (bed, run) = given_up_on(patient).await;
+    let target = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Tool);
+    let (bed, run) = given_up_on(target).await;
     assert_eq!(listed(&bed, &run).keys().collect::<Vec<_>>(), ["m3"]);
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     // before quorate starts it by itself, once the grace is over
     let is_told = async |bed: &Bed| listed(bed, &run).contains_key("m2");
     bed.until(50, "m2 is told, too", is_told).await;

@@ -31,9 +31,9 @@ fn second() -> FakeTarget {
     FakeTarget::new(["n1", "n2", "n3"]).named("c2").revision(100)
 }
 
-async fn lose_second(bed: &Bed, patient: &FakeTarget) {
-    patient.set("n2", State::Gone);
-    patient.set("n3", State::Gone);
+async fn lose_second(bed: &Bed, target: &FakeTarget) {
+    target.set("n2", State::Gone);
+    target.set("n3", State::Gone);
     bed.alert_of("c2", QUORUM, &[], true).await;
 }
 
@@ -45,8 +45,8 @@ async fn outcome_of_second(bed: &Bed) -> Option<Outcome> {
 #[tokio::test(start_paused = true)]
 async fn a_look_that_panics_or_hangs_blinds_its_cluster_for_that_look_only() {
     for wrong in BREAKS {
-        let patient = three().fault(Fault::look(wrong.clone()).nth(5));
-        let bed = Bed::start(patient, Mode::Auto, 1000).await;
+        let target = three().fault(Fault::look(wrong.clone()).nth(5));
+        let bed = Bed::start(target, Mode::Auto, 1000).await;
         bed.pass(45).await;
         bed.lose_majority().await;
         let run = bed.until_rest(900).await;
@@ -58,8 +58,8 @@ async fn a_look_that_panics_or_hangs_blinds_its_cluster_for_that_look_only() {
 #[tokio::test(start_paused = true)]
 async fn a_proof_that_panics_or_hangs_is_made_again() {
     for wrong in BREAKS {
-        let patient = three().fault(Fault::new(Ask::Act, "etcd.compare", wrong.clone()).nth(2));
-        let bed = Bed::start(patient, Mode::Auto, 1000).await;
+        let target = three().fault(Fault::new(Ask::Act, "etcd.compare", wrong.clone()).nth(2));
+        let bed = Bed::start(target, Mode::Auto, 1000).await;
         bed.pass(30).await;
         bed.lose_majority().await;
         bed.until_rest(900).await;
@@ -89,8 +89,8 @@ async fn a_reconciliation_that_panics_or_hangs_is_made_again() {
 
 /// A repair one of whose calls breaks off or hangs, where it comes to rest.
 async fn with_a_broken_call(ask: Ask, action: &str, wrong: &Wrong) -> (Bed, Run) {
-    let patient = three().fault(Fault::new(ask, action, wrong.clone()));
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+    let target = three().fault(Fault::new(ask, action, wrong.clone()));
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(3 * 3600).await;
@@ -103,7 +103,7 @@ async fn a_call_that_breaks_off_or_hangs_before_the_point_of_no_return_is_taken_
     let [panics, hangs] = BREAKS;
     for (ask, wrong) in [(Ask::Before, &panics), (Ask::Before, &hangs), (Ask::Act, &hangs)] {
         let (bed, run) = with_a_broken_call(ask, "host.service.mask", wrong).await;
-        assert!(bed.patient.met(wrong), "{ask:?} {wrong:?}");
+        assert!(bed.target.met(wrong), "{ask:?} {wrong:?}");
         let (outcome, failure, _) = run.finished.expect("it ends by itself");
         let why = failure.unwrap().message;
         assert_eq!(outcome, Outcome::Undone, "{ask:?} {wrong:?}: {why}");
@@ -112,8 +112,8 @@ async fn a_call_that_breaks_off_or_hangs_before_the_point_of_no_return_is_taken_
             _ => "fence[m2].fence_mask: no result within 1m",
         };
         assert!(why.contains(told), "{why}");
-        let residue = ["m1", "m2", "m3"].map(|member| bed.patient.residue(member));
-        assert_eq!((bed.patient.runs("m1"), residue), (true, [false; 3]), "{ask:?} {wrong:?}");
+        let residue = ["m1", "m2", "m3"].map(|member| bed.target.residue(member));
+        assert_eq!((bed.target.runs("m1"), residue), (true, [false; 3]), "{ask:?} {wrong:?}");
     }
 }
 
@@ -133,8 +133,8 @@ async fn a_call_that_panics_or_hangs_after_the_point_of_no_return_ends_in_a_whol
             let run = bed.until_rest(3600).await;
             let ended = run.finished.map(|end| end.0);
             assert_eq!(ended, Some(Outcome::Succeeded), "{action} {wrong:?}: {:?}", run.parked);
-            assert_eq!(bed.patient.voters().len(), 3);
-            assert!(["m1", "m2", "m3"].iter().all(|member| !bed.patient.residue(member)));
+            assert_eq!(bed.target.voters().len(), 3);
+            assert!(["m1", "m2", "m3"].iter().all(|member| !bed.target.residue(member)));
         }
     }
 }
@@ -146,16 +146,16 @@ async fn an_act_that_panics_is_in_doubt() {
     for moment in [Moment::Before, Moment::After] {
         for action in ["host.service.mask", "etcd.restore", "etcd.member_promote"] {
             let panics = Wrong::Panics(moment);
-            let patient = three().fault(Fault::new(Ask::Act, action, panics.clone()));
-            let bed = Bed::start(patient, Mode::Auto, 1000).await;
+            let target = three().fault(Fault::new(Ask::Act, action, panics.clone()));
+            let bed = Bed::start(target, Mode::Auto, 1000).await;
             bed.pass(30).await;
             bed.lose_majority().await;
             let run = bed.until_rest(3 * 3600).await;
-            assert!(bed.patient.met(&panics), "{action}");
+            assert!(bed.target.met(&panics), "{action}");
             let why = run.parked.map(|parked| parked.why).unwrap_or_default();
             assert!(why.contains("panicked"), "{action} {moment:?}: {why}");
             assert!(run.unwind.is_none(), "{action} {moment:?}");
-            let calls = bed.patient.calls().into_iter().filter(|call| call.0 == action).count();
+            let calls = bed.target.calls().into_iter().filter(|call| call.0 == action).count();
             assert_eq!(calls, 1, "{action} {moment:?}");
         }
     }
@@ -350,19 +350,18 @@ async fn a_when_that_becomes_true_with_time_opens_its_incident_without_another_a
 #[tokio::test(start_paused = true)]
 async fn a_clock_that_was_set_back_holds_no_retry_still() {
     let action = "etcd.member_add_learner";
-    let patient = three().fail_from(action, 1, ErrorKind::UnhealthyCluster);
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+    let target = three().fail_from(action, 1, ErrorKind::UnhealthyCluster);
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
-    let retries =
-        async |bed: &Bed| bed.patient.calls().iter().filter(|c| c.0 == action).count() > 2;
+    let retries = async |bed: &Bed| bed.target.calls().iter().filter(|c| c.0 == action).count() > 2;
     bed.until(600, "it is tried again", retries).await;
     bed.task.abort();
-    let (store, calls) = (bed.store.restart(), bed.patient.calls().len());
+    let (store, calls) = (bed.store.restart(), bed.target.calls().len());
     let mut epoch = bed.now();
     epoch.0 -= 3_600_000;
-    let bed = Bed::on(bed.patient.clone(), store, bed.setup.clone(), epoch).await;
-    bed.until(120, "it goes on", async |bed| bed.patient.calls().len() > calls + 3).await;
+    let bed = Bed::on(bed.target.clone(), store, bed.setup.clone(), epoch).await;
+    bed.until(120, "it goes on", async |bed| bed.target.calls().len() > calls + 3).await;
 }
 
 /// Nothing is journalled of a calm cluster: what was observed alone tells how late it was, and else every read of
@@ -379,6 +378,6 @@ async fn a_clock_that_was_set_back_leaves_no_calm_cluster_unread() {
     bed.task.abort();
     let (store, mut epoch) = (bed.store.restart(), bed.now());
     epoch.0 -= 3_600_000;
-    let bed = Bed::on(bed.patient.clone(), store, bed.setup.clone(), epoch).await;
+    let bed = Bed::on(bed.target.clone(), store, bed.setup.clone(), epoch).await;
     bed.until(180, "it is read again", async |bed| last_read(bed) > before).await;
 }

@@ -31,19 +31,19 @@ async fn a_word_ends_with_the_return_of_the_member_and_the_next_outage_is_anothe
     let bed = bed().await;
     bed.stop_majority(36_000).await;
     assert_eq!(words(&bed).await, 2);
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     bed.until(60, "the words end", async |bed| words(bed).await == 0).await;
     let bed = bed.crash().await;
     bed.pass(30).await;
     assert_eq!(words(&bed).await, 0, "after a restart, too");
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_rest(300).await;
     assert_eq!(run.plan.playbook.as_str(), "etcd-start-members");
     assert_eq!(run.finished.unwrap().0, Outcome::Succeeded);
-    assert_eq!(bed.patient.effects_of("etcd.data_out"), 0, "nothing was rebuilt");
+    assert_eq!(bed.target.effects_of("etcd.data_out"), 0, "nothing was rebuilt");
 }
 
 /// Rows: E25.
@@ -51,7 +51,7 @@ async fn a_word_ends_with_the_return_of_the_member_and_the_next_outage_is_anothe
 async fn data_that_can_still_be_read_is_given_up_only_by_who_says_so() {
     let bed = bed().await;
     let hour = Terms::lasting(Duration::from_hours(1));
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     bed.pass(61).await;
     let refused = attest(&bed, hour).await.unwrap_err().to_string();
     for word in ["--despite-data", "h-m2", "revision 100"] {

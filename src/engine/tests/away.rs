@@ -37,16 +37,16 @@ async fn awaited(bed: &Bed) -> Option<String> {
 /// The lost voter `m3` was just taken out of its cluster, and the host on which it joins again is silent.
 async fn taken_out(fault: Option<Fault>) -> Bed {
     let late = Wrong::Late(Duration::from_secs(20));
-    let patient = three().fault(Fault::new(Ask::Act, "etcd.member_remove", late));
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Gone);
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_remove", late));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
     let is_past =
         async |bed: &Bed| bed.runs().await.first().is_some_and(|run| run.past_return.is_some());
     bed.until(900, "m3 is taken out", is_past).await;
     match fault {
-        Some(fault) => bed.patient.add_fault(fault),
-        None => bed.patient.set("m3", State::Unreachable),
+        Some(fault) => bed.target.add_fault(fault),
+        None => bed.target.set("m3", State::Unreachable),
     }
     bed
 }
@@ -61,10 +61,10 @@ async fn a_host_that_is_away_for_minutes_is_waited_for_and_that_is_told() {
     assert!(!is_parked(&runs[0]), "{:?}", runs[0].parked);
     let told = awaited(&bed).await.unwrap();
     assert!(told.contains("m3") && told.contains("then a person is asked"), "{told}");
-    bed.patient.set("m3", BACK);
+    bed.target.set("m3", BACK);
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
-    assert_eq!((bed.patient.voters().len(), awaited(&bed).await), (3, None));
+    assert_eq!((bed.target.voters().len(), awaited(&bed).await), (3, None));
 }
 
 /// Not even what stands there could be asked. A person who looked has it waited for anew.
@@ -80,7 +80,7 @@ async fn a_host_that_stays_away_is_given_up_after_a_quarter_of_an_hour() {
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.pass(600).await;
     assert!(!is_parked(&bed.runs().await[0]), "it has its time again");
-    bed.patient.heal("host.service.stop");
+    bed.target.heal("host.service.stop");
     assert_eq!(outcome(&bed.until_rest(300).await), Some(Outcome::Succeeded));
 }
 
@@ -90,11 +90,11 @@ async fn a_host_that_stays_away_is_given_up_after_a_quarter_of_an_hour() {
 async fn what_a_host_was_doing_when_it_went_away_is_asked_once_it_is_back() {
     let lags = Wrong::Lags(Duration::from_mins(5));
     let bed = taken_out(Some(Fault::new(Ask::Act, "etcd.data_out", lags.clone()))).await;
-    bed.until(120, "its data is moved", async |bed| bed.patient.met(&lags)).await;
-    bed.patient.set("m3", State::Unreachable);
+    bed.until(120, "its data is moved", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m3", State::Unreachable);
     bed.pass(480).await;
     assert!(!is_parked(&bed.runs().await[0]), "{:?}", bed.runs().await[0].parked);
-    bed.patient.set("m3", BACK);
+    bed.target.set("m3", BACK);
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
 }
@@ -104,15 +104,15 @@ async fn what_a_host_was_doing_when_it_went_away_is_asked_once_it_is_back() {
 #[tokio::test(start_paused = true)]
 async fn the_time_of_what_waits_for_a_member_stands_still_while_its_host_is_away() {
     let late = Wrong::Late(Duration::from_secs(20));
-    let patient = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Gone);
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(900, "m3 joins", async |bed| bed.patient.met(&late)).await;
-    bed.patient.set("m3", State::Unreachable);
+    bed.until(900, "m3 joins", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m3", State::Unreachable);
     bed.pass(420).await;
     assert!(!is_parked(&bed.runs().await[0]), "{:?}", bed.runs().await[0].parked);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m3", State::Up);
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
 }
@@ -121,13 +121,13 @@ async fn the_time_of_what_waits_for_a_member_stands_still_while_its_host_is_away
 /// Rows: A2, E6.
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_waits_no_longer_for_a_voter_that_people_have_given_up_since() {
-    let patient = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Unavailable);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    let target = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Unavailable);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;
-    let has_joined = async |bed: &Bed| bed.patient.effects_of("etcd.member_promote") == 1;
+    let has_joined = async |bed: &Bed| bed.target.effects_of("etcd.member_promote") == 1;
     bed.until(900, "one has joined", has_joined).await;
     bed.pass(60).await;
-    bed.patient.set("m1", State::Unreachable);
+    bed.target.set("m1", State::Unreachable);
     bed.pass(120).await;
     assert!(awaited(&bed).await.is_some(), "it may only boot");
     let (cluster, member) = ("c1".into(), "m1".into());
@@ -140,8 +140,8 @@ async fn a_rebuild_waits_no_longer_for_a_voter_that_people_have_given_up_since()
 /// Rows: E7, E8.
 #[tokio::test(start_paused = true)]
 async fn the_point_of_no_return_is_never_tried_again_unasked() {
-    let patient = three().fail_from("host.service.start", 1, ErrorKind::Unavailable);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Unavailable);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;
     let run = bed.until_rest(800).await;
     assert!(is_parked(&run) && run.past_return.is_some(), "{run:?}");
@@ -163,9 +163,9 @@ async fn what_a_loop_goes_through_is_read_again_until_it_is_known() {
         let bed = Bed::seen(three(), super::rest::small(steps)).await;
         bed.lose_majority().await;
         bed.until(300, "it runs", async |bed| !bed.runs().await.is_empty()).await;
-        bed.patient.set("m1", State::Unreachable);
+        bed.target.set("m1", State::Unreachable);
         bed.pass(seconds).await;
-        bed.patient.set("m1", BACK);
+        bed.target.set("m1", BACK);
         bed.pass(30).await;
         assert_eq!(bed.runs().await[0].finished.as_ref().map(|end| end.0), Some(ends));
     }

@@ -129,7 +129,7 @@ fn cluster(setup: &Setup) -> Cluster {
 
 /// One engine on one modelled cluster.
 pub(super) struct Bed {
-    pub(super) patient: FakeTarget,
+    pub(super) target: FakeTarget,
     pub(super) store: Arc<MemoryStore>,
     pub(super) handle: Handle,
     pub(super) metrics: Arc<Metrics>,
@@ -147,25 +147,25 @@ pub(super) struct Bed {
 
 impl Bed {
     /// Starts an engine; call within a paused runtime.
-    pub(super) async fn start(patient: FakeTarget, mode: Mode, budget: u64) -> Self {
-        Self::with(patient, Setup { budget, ..Setup::new(mode) }).await
+    pub(super) async fn start(target: FakeTarget, mode: Mode, budget: u64) -> Self {
+        Self::with(target, Setup { budget, ..Setup::new(mode) }).await
     }
 
     /// Starts an engine on something else than the usual.
-    pub(super) async fn with(patient: FakeTarget, setup: Setup) -> Self {
-        Self::on(patient, memory(), setup, Time(1_800_000_000_000)).await
+    pub(super) async fn with(target: FakeTarget, setup: Setup) -> Self {
+        Self::on(target, memory(), setup, Time(1_800_000_000_000)).await
     }
 
     /// The same, and lets it see for a while that all is well.
-    pub(super) async fn seen(patient: FakeTarget, setup: Setup) -> Self {
-        let bed = Self::with(patient, setup).await;
+    pub(super) async fn seen(target: FakeTarget, setup: Setup) -> Self {
+        let bed = Self::with(target, setup).await;
         bed.pass(30).await;
         bed
     }
 
     /// Starts an engine on a store that has something in it already.
     pub(super) async fn on(
-        patient: FakeTarget,
+        target: FakeTarget,
         store: Arc<MemoryStore>,
         setup: Setup,
         epoch: Time,
@@ -188,11 +188,11 @@ impl Bed {
         };
         let metrics = Arc::new(Metrics::new("test", "test"));
         let gate = Arc::new(Gate::default());
-        let gated = Arc::new(GatedTarget(patient.clone(), gate.clone()));
+        let gated = Arc::new(GatedTarget(target.clone(), gate.clone()));
         let journal = Arc::new(GatedStore(store.clone(), gate.clone()));
-        let kubernetes = patient.has_nodes().then_some(Kubernetes::InCluster);
+        let kubernetes = target.has_nodes().then_some(Kubernetes::InCluster);
         let mut cluster = Cluster { kubernetes, ..cluster(&setup) };
-        patient.place_hosts(&mut cluster);
+        target.place_hosts(&mut cluster);
         let first = (Arc::new(cluster), gated as Arc<dyn Target>);
         let others = setup.others.iter().map(|other| {
             let loss_budget = Some(LossBudget::Revisions(setup.budget));
@@ -210,7 +210,7 @@ impl Bed {
         let began = tokio::time::Instant::now();
         let (settings, clusters) = (kept, clusters);
         Self {
-            patient,
+            target,
             store,
             handle,
             metrics,
@@ -287,7 +287,7 @@ impl Bed {
 
     async fn begin_on(self, store: Arc<MemoryStore>) -> Self {
         let epoch = self.epoch.after(self.began.elapsed());
-        Self::on(self.patient, store, self.setup, epoch).await
+        Self::on(self.target, store, self.setup, epoch).await
     }
 
     /// Lets time pass.
@@ -401,8 +401,8 @@ impl Bed {
 
     /// Stops the majority's processes, with a person's word that they will not come back.
     pub(super) async fn stop_majority(&self, lasts: u64) {
-        self.patient.set("m2", State::Stopped);
-        self.patient.set("m3", State::Stopped);
+        self.target.set("m2", State::Stopped);
+        self.target.set("m3", State::Stopped);
         self.pass(11).await;
         for member in ["m2", "m3"] {
             self.attest(member, lasts).await.unwrap();
@@ -419,15 +419,15 @@ impl Bed {
 
     /// The majority is gone for good, and an alert says so.
     pub(super) async fn lose_majority(&self) {
-        self.patient.set("m2", State::Gone);
-        self.patient.set("m3", State::Gone);
+        self.target.set("m2", State::Gone);
+        self.target.set("m3", State::Gone);
         self.alert(QUORUM, &[], true).await;
     }
 
     /// The processes of the majority end, and their data stays; an alert says so.
     pub(super) async fn end_majority(&self) {
-        self.patient.set("m2", State::Stopped);
-        self.patient.set("m3", State::Stopped);
+        self.target.set("m2", State::Stopped);
+        self.target.set("m3", State::Stopped);
         self.alert(QUORUM, &[], true).await;
     }
 

@@ -19,14 +19,14 @@ fn ended(run: &Run) -> (&str, Option<Outcome>) {
 
 /// `m3` was lost and taken out, its new member could not join, and the run is parked. Then `m2` is lost.
 async fn lost_while_parked() -> Bed {
-    let patient = three().fail_from(ADD, 1, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Gone);
+    let target = three().fail_from(ADD, 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
     let run = bed.until_rest(1800).await;
     assert!(run.parked.is_some() && run.past_return.is_some(), "{run:?}");
-    bed.patient.heal(ADD);
-    bed.patient.set("m2", State::Gone);
+    bed.target.heal(ADD);
+    bed.target.set("m2", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed
 }
@@ -43,7 +43,7 @@ async fn until_rebuilt(bed: &Bed) {
     bed.until(1800, "it is rebuilt", rebuilt).await;
     let runs = bed.runs().await;
     assert_eq!(ended(&runs[1]), ("etcd-rebuild-hosts", Some(Outcome::Succeeded)));
-    assert_eq!((bed.patient.voters().len(), held(bed)), (3, 0));
+    assert_eq!((bed.target.voters().len(), held(bed)), (3, 0));
 }
 
 /// Nobody is there at night to end it.
@@ -73,16 +73,16 @@ async fn nothing_is_ended_while_the_cluster_is_paused() {
 /// Rows: A5, E21.
 #[tokio::test(start_paused = true)]
 async fn a_restart_whose_member_does_not_come_up_keeps_no_lost_quorum_from_being_repaired() {
-    let patient = three().fail_from("host.service.start", 1, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Hung);
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Hung);
     bed.alert("etcdMembersDown", &[], true).await;
     let run = bed.until_rest(1800).await;
     assert!(run.parked.is_some() && run.unwind.is_some(), "{run:?}");
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     bed.until(300, "it is given up", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(ended(&bed.runs().await[0]), ("etcd-restart-member", Some(Outcome::Failed)));
-    bed.patient.heal("host.service.start");
-    bed.until(900, "m2 is started", async |bed| bed.patient.runs("m2")).await;
+    bed.target.heal("host.service.start");
+    bed.until(900, "m2 is started", async |bed| bed.target.runs("m2")).await;
 }

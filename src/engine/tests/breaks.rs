@@ -23,24 +23,24 @@ use crate::{
 async fn a_learner_that_people_have_promoted_meanwhile_is_not_cleared_away() {
     let target = three().fail("etcd.member_promote", 1, ErrorKind::Tool);
     let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::LeftOut);
+    bed.target.set("m3", State::LeftOut);
     bed.alert("etcdMembersDown", &[], true).await;
     let late = Wrong::Late(Duration::from_secs(10));
-    bed.patient.add_fault(Fault::new(Ask::Act, "host.service.start", late.clone()));
-    bed.until(900, "it is started", async |bed| bed.patient.met(&late)).await;
+    bed.target.add_fault(Fault::new(Ask::Act, "host.service.start", late.clone()));
+    bed.until(900, "it is started", async |bed| bed.target.met(&late)).await;
     let hangs = Wrong::Hangs(Moment::Before);
-    bed.patient.add_fault(Fault::new(Ask::Act, "host.service.stop", hangs.clone()).from(1));
-    bed.until(60, "it is to be stopped", async |bed| bed.patient.met(&hangs)).await;
-    bed.patient.heal("host.service.stop");
+    bed.target.add_fault(Fault::new(Ask::Act, "host.service.stop", hangs.clone()).from(1));
+    bed.until(60, "it is to be stopped", async |bed| bed.target.met(&hangs)).await;
+    bed.target.heal("host.service.stop");
     let added =
         bed.runs().await[0].step("join[m3].again.add").unwrap().output().unwrap()["id"].clone();
     let args = [("id".to_owned(), Value::from_json(&added).unwrap())].into();
     let call = Call::new("etcd.member_promote", args, RunId(uuid::Uuid::nil()), bed.now());
-    bed.patient.act(&call, &Value::Null, &Deadline::after(Duration::from_secs(5))).await.unwrap();
-    let stops = bed.patient.effects_of("host.service.stop");
+    bed.target.act(&call, &Value::Null, &Deadline::after(Duration::from_secs(5))).await.unwrap();
+    let stops = bed.target.effects_of("host.service.stop");
     let bed = bed.crash().await;
     bed.until_rest(600).await;
-    assert_eq!(bed.patient.effects_of("host.service.stop"), stops);
+    assert_eq!(bed.target.effects_of("host.service.stop"), stops);
 }
 
 /// Rows: E6, E21.
@@ -56,17 +56,17 @@ async fn comes_back_after(ask: Ask, wrong: Wrong) {
     let fault = Fault::new(ask, "etcd.member_remove", wrong.clone()).from(2);
     let target = FakeTarget::new(members).named("c1").revision(100).fault(fault);
     let bed = Bed::seen(target, Setup { members: members.into(), ..Setup::new(Mode::Auto) }).await;
-    bed.patient.set("m4", State::Gone);
-    bed.patient.set("m5", State::Unreachable);
+    bed.target.set("m4", State::Gone);
+    bed.target.set("m5", State::Unreachable);
     bed.pass(30).await;
     bed.attest("m5", 3600).await.unwrap();
     bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(900, "it is to be removed", async |bed| bed.patient.met(&wrong)).await;
-    bed.patient.heal("etcd.member_remove");
-    bed.patient.set("m5", State::Up);
+    bed.until(900, "it is to be removed", async |bed| bed.target.met(&wrong)).await;
+    bed.target.heal("etcd.member_remove");
+    bed.target.set("m5", State::Up);
     let bed = bed.crash_for(20).await;
     assert_eq!(bed.until_rest(600).await.state(), "succeeded");
-    assert_eq!(bed.patient.effects_of("etcd.member_remove"), 1);
+    assert_eq!(bed.target.effects_of("etcd.member_remove"), 1);
 }
 
 /// Rows: B18.
@@ -76,10 +76,10 @@ async fn a_run_that_has_only_looked_starts_nobody_in_a_pause() {
     let target = three().fault(Fault::new(Ask::Act, "host.service.look", late.clone()));
     let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.end_majority().await;
-    bed.until(600, "it looks", async |bed| bed.patient.met(&late)).await;
+    bed.until(600, "it looks", async |bed| bed.target.met(&late)).await;
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
     assert_eq!(bed.until_rest(300).await.state(), "cancelled");
-    assert_eq!(bed.patient.effects_of("host.service.start"), 0);
+    assert_eq!(bed.target.effects_of("host.service.start"), 0);
 }
 
 /// Its starts were written down, and quorate ended before any of them began.
@@ -90,10 +90,10 @@ async fn a_run_whose_first_change_never_began_starts_nobody_in_a_pause() {
     let target = three().fault(Fault::new(Ask::Act, "host.service.start", hangs.clone()).from(1));
     let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.end_majority().await;
-    bed.until(600, "they are to be started", async |bed| bed.patient.met(&hangs)).await;
+    bed.until(600, "they are to be started", async |bed| bed.target.met(&hangs)).await;
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
-    bed.patient.heal("host.service.start");
+    bed.target.heal("host.service.start");
     let bed = bed.crash().await;
     assert_eq!(bed.until_rest(300).await.state(), "cancelled");
-    assert_eq!(bed.patient.effects_of("host.service.start"), 0);
+    assert_eq!(bed.target.effects_of("host.service.start"), 0);
 }

@@ -108,7 +108,7 @@ async fn a_pause_that_comes_after_the_order_holds_the_run_back() {
     bed.approve(&asking, None).await.unwrap();
     let ended = bed.until_rest(900).await;
     assert_ne!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
-    assert!(ended.past_return.is_none() && bed.patient.runs("m1"));
+    assert!(ended.past_return.is_none() && bed.target.runs("m1"));
 }
 
 /// With the old id nobody could tell two clusters apart, and the others would be a majority: their hosts are
@@ -119,7 +119,7 @@ async fn no_cluster_keeps_its_id_while_an_old_majority_could_come_back() {
     for state in [State::Unreachable, State::Unmounted] {
         let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
         for lost in ["m2", "m3"] {
-            bed.patient.set(lost, state);
+            bed.target.set(lost, state);
         }
         bed.pass(60).await;
         for lost in ["m2", "m3"] {
@@ -132,17 +132,17 @@ async fn no_cluster_keeps_its_id_while_an_old_majority_could_come_back() {
         let why = failure.unwrap().message;
         assert_eq!(outcome, Outcome::Undone, "{state:?}");
         assert!(why.contains("a second cluster") && why.contains("etcd-rebuild-hosts"), "{why}");
-        assert!(ended.past_return.is_none() && bed.patient.runs("m1"));
+        assert!(ended.past_return.is_none() && bed.target.runs("m1"));
     }
 }
 
 /// Its revision is not raised, so it is behind what was seen of the cluster, and stands on another directory.
-async fn forced_from_a_laggard(patient: FakeTarget) -> (Bed, Run) {
-    let bed = Bed::seen(patient, Setup::new(Mode::Propose)).await;
+async fn forced_from_a_laggard(target: FakeTarget) -> (Bed, Run) {
+    let bed = Bed::seen(target, Setup::new(Mode::Propose)).await;
     for lost in ["m2", "m3"] {
-        bed.patient.set(lost, State::Gone);
+        bed.target.set(lost, State::Gone);
     }
-    bed.patient.set("m1", State::Laggard(5));
+    bed.target.set("m1", State::Laggard(5));
     bed.pass(60).await;
     bed.command(Order::Look("c1".into())).await.unwrap();
     run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
@@ -158,16 +158,16 @@ async fn a_survivor_that_lagged_is_not_taken_for_an_emptied_member_when_the_clus
     let (bed, run) = forced_from_a_laggard(three()).await;
     assert_eq!(run.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
     assert_eq!(bed.known(|state| state.losses.size()).await, 1);
-    assert_eq!(bed.patient.voters().len(), 3);
+    assert_eq!(bed.target.voters().len(), 3);
 }
 
 /// Rows: E19, E21.
 #[tokio::test(start_paused = true)]
 async fn nor_when_the_run_is_given_up_before_it_saw_it() {
     let wrong = Wrong::FailsAfter(ErrorKind::Tool);
-    let patient = three().fault(Fault::new(Ask::Act, "host.service.start", wrong));
-    let (bed, run) = forced_from_a_laggard(patient).await;
-    assert!(run.parked.is_some() && run.past_return.is_some() && bed.patient.runs("m1"));
+    let target = three().fault(Fault::new(Ask::Act, "host.service.start", wrong));
+    let (bed, run) = forced_from_a_laggard(target).await;
+    assert!(run.parked.is_some() && run.past_return.is_some() && bed.target.runs("m1"));
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.pass(60).await;
     assert_eq!(bed.known(|state| state.losses.size()).await, 1);
@@ -181,9 +181,9 @@ async fn nor_when_the_run_is_given_up_before_it_saw_it() {
 #[tokio::test(start_paused = true)]
 async fn no_cluster_keeps_its_id_whose_survivor_was_started_with_the_flag() {
     let bed = Bed::seen(three().flagged("m1"), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m1", State::Stopped);
+    bed.target.set("m1", State::Stopped);
     for lost in ["m2", "m3"] {
-        bed.patient.set(lost, State::Gone);
+        bed.target.set(lost, State::Gone);
     }
     bed.pass(60).await;
     bed.attest("m1", 36_000).await.unwrap(); // its data is read where it stands
@@ -208,7 +208,7 @@ async fn an_old_member_of_a_cluster_that_kept_its_id_is_reported() {
     };
     bed.pass(60).await;
     assert_eq!(found(&bed).await, None);
-    bed.patient.set("m3", State::Old);
+    bed.target.set("m3", State::Old);
     bed.until(60, "it is told", async |bed| found(bed).await.is_some()).await;
     let text = found(&bed).await.unwrap();
     assert!(text.contains("old members are back") && text.contains("m3 (member "), "{text}");
@@ -226,7 +226,7 @@ async fn what_changes_nothing_is_run_as_often_as_somebody_wants_also_where_nothi
         };
         bed.until(60, "it is over", is_over).await;
     }
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,7 +238,7 @@ async fn a_playbook_that_does_not_fit_changes_nothing_and_says_why() {
         ("etcd-start-members", &[], State::Up, "nobody to start"),
     ] {
         let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-        bed.patient.set("m3", m3);
+        bed.target.set("m3", m3);
         bed.pass(600).await;
         run_with(&bed, playbook, params, &[Reason::Tolerance]).await.unwrap();
         let failure = bed.until_rest(300).await.finished.and_then(|end| end.1);
@@ -246,6 +246,6 @@ async fn a_playbook_that_does_not_fit_changes_nothing_and_says_why() {
             failure.as_ref().is_some_and(|one| one.message.contains(told)),
             "{playbook}: {failure:?}"
         );
-        assert_eq!(bed.patient.effects(), []);
+        assert_eq!(bed.target.effects(), []);
     }
 }

@@ -39,7 +39,7 @@ async fn reload(bed: &Bed, change: impl FnOnce(&mut Cluster)) {
 /// One more run that puts the data of `m3` aside, and has no watches.
 async fn rejoin(bed: &Bed) -> RunId {
     let before = bed.runs().await.len();
-    bed.patient.set("m3", State::LeftOut);
+    bed.target.set("m3", State::LeftOut);
     bed.alert("etcdMembersDown", &[], true).await;
     let is_done = async |bed: &Bed| {
         bed.runs().await.get(before).is_some_and(|run| run.state() == "succeeded")
@@ -71,10 +71,10 @@ async fn what_a_rebuild_keeps_goes_only_when_nobody_can_need_it_also_after_the_r
     let bed = bed.crash_for(WEEK).await;
     bed.until(4000, "the run is forgotten", async |bed| bed.runs().await.is_empty()).await;
     let bed = bed.crash().await;
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.pass(15).await;
     assert_refused(&bed, run, "healthy voter").await;
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m3", State::Up);
     reload(&bed, |cluster| cluster.mode = Mode::Observe).await;
     assert_refused(&bed, run, "only observed").await;
     reload(&bed, |cluster| cluster.etcd.backups.dir = "/elsewhere".into()).await;
@@ -84,11 +84,11 @@ async fn what_a_rebuild_keeps_goes_only_when_nobody_can_need_it_also_after_the_r
     assert_refused(&bed, run, "paused").await;
     bed.command(Order::Unpause("c1".into(), said())).await.unwrap();
     bed.pass(15).await;
-    assert_eq!(bed.patient.effects_of("clean"), 0);
+    assert_eq!(bed.target.effects_of("clean"), 0);
 
     bed.command(Order::Clean(run, said())).await.unwrap();
     bed.pass(15).await;
-    assert_eq!((bed.patient.effects_of("clean"), kept(&bed, run).await.is_there()), (1, false));
+    assert_eq!((bed.target.effects_of("clean"), kept(&bed, run).await.is_there()), (1, false));
     assert_refused(&bed, run, "not known to keep").await;
 }
 
@@ -108,18 +108,18 @@ async fn an_order_outlives_a_kill_and_ends_at_the_first_no() {
             _ = bed.command(Order::Clean(run, said())) => {}
         }
         let_pass(Duration::from_secs(1)).await;
-        bed.patient.set("m2", state);
+        bed.target.set("m2", state);
         let bed = bed.crash().await;
         bed.pass(20).await;
-        bed.patient.set("m2", State::Up);
+        bed.target.set("m2", State::Up);
         bed.pass(600).await;
         bed
     };
     let bed = killed(bed, State::Stopped).await;
     assert!(kept(&bed, run).await.stopped.unwrap().1.contains("healthy voter"));
-    assert_eq!(bed.patient.effects_of("clean"), 0);
+    assert_eq!(bed.target.effects_of("clean"), 0);
     let bed = killed(bed, State::Up).await;
-    assert_eq!((bed.patient.effects_of("clean"), kept(&bed, run).await.is_there()), (1, false));
+    assert_eq!((bed.target.effects_of("clean"), kept(&bed, run).await.is_there()), (1, false));
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,13 +128,13 @@ async fn beyond_keep_the_oldest_goes_by_itself_and_not_before_its_record_is_dura
     let (first, second) = (rejoin(&bed).await, rejoin(&bed).await);
     reload(&bed, |cluster| cluster.etcd.backups.keep = 2).await;
     bed.pass(600).await;
-    assert_eq!(bed.patient.effects_of("clean"), 0);
+    assert_eq!(bed.target.effects_of("clean"), 0);
     bed.gate.shut_after(1, true);
     reload(&bed, |cluster| cluster.etcd.backups.keep = 1).await;
-    assert_eq!(bed.patient.effects_of("clean"), 0);
+    assert_eq!(bed.target.effects_of("clean"), 0);
     let bed = bed.crash().await; // it keeps seven again: only the record has it go
     bed.pass(600).await;
-    let gone = bed.patient.effects().into_iter().filter(|(what, _)| what == "clean");
+    let gone = bed.target.effects().into_iter().filter(|(what, _)| what == "clean");
     assert_eq!(gone.map(|(_, of)| of).collect::<Vec<_>>(), [format!("{first}/m3")]);
     assert_eq!(kept(&bed, first).await.ordered.unwrap().0, "backups.keep");
     assert!(kept(&bed, second).await.is_there());

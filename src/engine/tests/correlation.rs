@@ -21,18 +21,18 @@ const API: &str = "KubeAPIDown";
 const SETTLED: u64 = 420;
 
 async fn seen() -> Bed {
-    let patient = three()
+    let target = three()
         .nodes(["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"])
         .zone("a", ["n1", "n4", "n5"])
         .zone("b", ["n2", "n6", "n7"])
         .zone("c", ["n3", "n8", "n9"]);
-    Bed::seen(patient, Setup { rules: Some(rules()), ..Setup::new(Mode::Auto) }).await
+    Bed::seen(target, Setup { rules: Some(rules()), ..Setup::new(Mode::Auto) }).await
 }
 
 /// What is the case and what is done about it, as a line.
 async fn line((name, happens, alerts): &Situation) -> String {
     let bed = seen().await;
-    happens(&bed.patient);
+    happens(&bed.target);
     for (alert, node) in *alerts {
         let labels = [("node", *node), ("instance", "10.0.0.7:8080")];
         let labels = if node.is_empty() { &labels[1..] } else { &labels[..] };
@@ -74,15 +74,15 @@ fn verdicts(cell: &Cell) -> String {
     format!("{etcd}, {}, {}", seen.servers.verdict.label(), counts.join(" "))
 }
 
-fn hosts_die(patient: &FakeTarget, members: &[&str]) {
+fn hosts_die(target: &FakeTarget, members: &[&str]) {
     for member in members {
-        patient.set(member, State::Unreachable);
+        target.set(member, State::Unreachable);
     }
 }
 
-fn nodes_die(patient: &FakeTarget, nodes: &[&str]) {
+fn nodes_die(target: &FakeTarget, nodes: &[&str]) {
     for node in nodes {
-        patient.set_node(node, NodeState::Dead);
+        target.set_node(node, NodeState::Dead);
     }
 }
 
@@ -150,7 +150,7 @@ async fn a_node_that_comes_and_goes_is_not_repaired() {
     let bed = seen().await;
     for round in 0..20 {
         let state = if round % 2 == 0 { NodeState::NotReady } else { NodeState::Ready };
-        bed.patient.set_node("n4", state);
+        bed.target.set_node("n4", state);
         bed.alert(NOT_READY, &[("node", "n4")], round % 2 == 0).await;
         bed.pass(45).await;
     }
@@ -166,7 +166,7 @@ async fn after_an_outage_no_node_is_touched_until_each_was_heard_again() {
     bed.lose_majority().await;
     bed.alert(API, &[], true).await;
     bed.alert(NOT_READY, &[("node", "n4")], true).await;
-    nodes_die(&bed.patient, &["n4"]);
+    nodes_die(&bed.target, &["n4"]);
     let rebuilt =
         async |bed: &Bed| bed.runs().await.first().is_some_and(|run| run.finished.is_some());
     let held = async |bed: &Bed| {
@@ -199,15 +199,15 @@ async fn a_response_that_watches_needs_no_alert() {
     for (_, text) in files.iter_mut().filter(|(name, _)| name.contains("node-not-ready")) {
         *text = text.replace("  memory:", "  watch: true\n  memory:");
     }
-    let patient = three().nodes(["n1", "n2", "n3", "n4"]);
-    let bed = Bed::seen(patient, Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
+    let target = three().nodes(["n1", "n2", "n3", "n4"]);
+    let bed = Bed::seen(target, Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
     bed.pass(600).await;
     assert!(bed.incidents().await.is_empty());
-    nodes_die(&bed.patient, &["n4"]);
+    nodes_die(&bed.target, &["n4"]);
     bed.until(600, "it is repaired", async |bed| !bed.runs().await.is_empty()).await;
     let incidents = bed.incidents().await;
     assert_eq!(incidents.len(), 1);
     assert!(incidents[0].timeline[0].1.contains("without an alert"));
-    bed.patient.set_node("n4", NodeState::Ready);
+    bed.target.set_node("n4", NodeState::Ready);
     bed.until(300, "it closes", async |bed| bed.closed().await.is_some()).await;
 }

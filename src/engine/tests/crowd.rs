@@ -54,8 +54,8 @@ async fn a_runaway_node_label_keeps_no_quorum_incident_from_opening_and_is_count
     assert_eq!(open(&bed, "node-not-ready").await, INCIDENTS_MAX);
     // one has no subject, the others no incident
     assert_eq!(refused(&bed), 1 + SUBJECTS_MAX - INCIDENTS_MAX);
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     assert_eq!(open(&bed, "etcd-quorum-lost").await, 1);
 }

@@ -51,8 +51,8 @@ async fn what_a_start_found_during_an_outage_without_an_alert_is_tried_again_too
     let during = examined_at(&bed).await;
     bed.pass(600).await;
     assert_eq!(examined_at(&bed).await, during);
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     bed.pass(60).await;
     assert!(examined_at(&bed).await > during);
 }

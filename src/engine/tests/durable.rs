@@ -50,11 +50,11 @@ async fn what_cannot_be_journalled_is_not_done() {
     bed.store.fail_next(u32::MAX);
     bed.pass(120).await;
     assert!(bed.runs().await.is_empty());
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
     bed.store.fail_next(0);
     let run = bed.until_rest(900).await;
     assert_eq!(run.finished.map(|(outcome, ..)| outcome), Some(Outcome::Succeeded));
-    assert_eq!(bed.patient.effects_of("etcd.restore"), 1);
+    assert_eq!(bed.target.effects_of("etcd.restore"), 1);
 }
 
 /// Rows: E22.
@@ -66,9 +66,9 @@ async fn a_run_stands_still_while_the_journal_fails_and_goes_on_afterwards() {
     bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
     bed.store.fail_next(u32::MAX);
     bed.pass(120).await;
-    let effects = bed.patient.effects().len();
+    let effects = bed.target.effects().len();
     bed.pass(120).await;
-    assert_eq!(bed.patient.effects().len(), effects);
+    assert_eq!(bed.target.effects().len(), effects);
     bed.store.fail_next(0);
     let run = bed.until_rest(900).await;
     assert_eq!(run.finished.map(|(outcome, ..)| outcome), Some(Outcome::Succeeded));
@@ -79,7 +79,7 @@ async fn a_run_stands_still_while_the_journal_fails_and_goes_on_afterwards() {
 #[tokio::test(start_paused = true)]
 async fn an_order_that_the_journal_does_not_take_is_refused_and_never_done() {
     let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     bed.pass(11).await;
     let pause = || Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
     bed.store.fail_next(u32::MAX);
@@ -155,13 +155,13 @@ async fn what_is_seen_is_written_once_a_minute_and_news_at_once() {
     let mut seen = BTreeSet::new();
     for _ in 0..60 {
         bed.pass(10).await;
-        assert!(bed.patient.write(1));
+        assert!(bed.target.write(1));
         seen.insert(kept(&bed).await.at);
     }
     assert!((9..=11).contains(&seen.len()), "{seen:?}");
     let last = bed.handle.state().cell("c1").unwrap().sight.observed.clone().unwrap();
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.pass(11).await;
     let row = kept(&bed).await;
     assert!(row.ended.is_some());

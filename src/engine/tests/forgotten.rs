@@ -15,15 +15,15 @@ use crate::{
 /// `m3` is lost and replaced. In the middle of this action quorate ends, and its store with it.
 async fn forgotten_at(action: &str) -> Bed {
     let late = Wrong::Late(Duration::from_secs(20));
-    let patient = three().fault(Fault::new(Ask::Act, action, late.clone()));
-    let bed = Bed::seen(patient.clone(), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Gone);
+    let target = three().fault(Fault::new(Ask::Act, action, late.clone()));
+    let bed = Bed::seen(target.clone(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(900, action, async |bed| bed.patient.met(&late)).await;
+    bed.until(900, action, async |bed| bed.target.met(&late)).await;
     bed.pass(1).await;
     let now = bed.now();
     bed.stop().await;
-    let bed = Bed::on(patient, memory(), Setup::new(Mode::Auto), now).await;
+    let bed = Bed::on(target, memory(), Setup::new(Mode::Auto), now).await;
     bed.pass(30).await;
     bed.alert("etcdMembersDown", &[], true).await;
     bed
@@ -42,7 +42,7 @@ async fn a_member_that_was_taken_out_joins_once_nobody_answers_for_its_run() {
     assert!(bed.runs().await.is_empty(), "another quorate may be at work");
     let run = bed.until_rest(7200).await;
     assert_eq!(ended(&run), ("etcd-rejoin-member", Some(Outcome::Succeeded)), "{run:?}");
-    assert!(bed.patient.voters().len() == 3 && !bed.patient.residue("m3"));
+    assert!(bed.target.voters().len() == 3 && !bed.target.residue("m3"));
 }
 
 /// It votes still, and nobody knows any more that its data is lost: a person says so.
@@ -55,5 +55,5 @@ async fn a_lost_voter_that_was_only_blocked_is_replaced_on_a_persons_word() {
     bed.attest("m3", 36_000).await.unwrap();
     let run = bed.until_rest(3600).await;
     assert_eq!(ended(&run), ("etcd-replace-member", Some(Outcome::Succeeded)), "{run:?}");
-    assert!(bed.patient.voters().len() == 3 && !bed.patient.residue("m3"));
+    assert!(bed.target.voters().len() == 3 && !bed.target.residue("m3"));
 }

@@ -257,7 +257,7 @@ impl Store for GatedStore {
     }
 }
 
-/// A patient whose effects stop at the gate.
+/// A target whose effects stop at the gate.
 #[derive(Clone)]
 pub(super) struct GatedTarget(pub(super) FakeTarget, pub(super) Arc<Gate>);
 

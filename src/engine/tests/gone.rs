@@ -20,7 +20,7 @@ async fn asks() -> (Bed, Run) {
 async fn again(bed: Bed, setup: Setup) -> Bed {
     bed.task.abort();
     let (store, epoch) = (bed.store.restart(), bed.now());
-    let bed = Bed::on(bed.patient.clone(), store, setup, epoch).await;
+    let bed = Bed::on(bed.target.clone(), store, setup, epoch).await;
     bed.pass(5).await;
     bed
 }
@@ -61,11 +61,11 @@ async fn a_cluster_that_is_removed_closes_its_incidents_and_its_run_is_parked_un
     assert!(line.contains("cluster c1 is not in the inventory any more"), "{line}");
     let parked = bed.until_rest(60).await.parked.expect("nothing can be done to it");
     assert!(parked.why.contains("not in the inventory any more"), "{}", parked.why);
-    let looks = bed.patient.calls().len();
+    let looks = bed.target.calls().len();
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     let ended = async |bed: &Bed| bed.runs().await[0].finished.is_some();
     bed.until(3600, "it ends", ended).await;
-    assert_eq!(bed.patient.calls().len(), looks, "nothing is done to it");
+    assert_eq!(bed.target.calls().len(), looks, "nothing is done to it");
     // nothing is open: the next start leaves it out
     let bed = again(bed, setup).await;
     assert!(bed.handle.state().cell("c1").is_none());

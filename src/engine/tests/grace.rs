@@ -18,20 +18,20 @@ async fn auto() -> Bed {
 
 async fn nothing_was_done(bed: &Bed) {
     assert!(bed.runs().await.is_empty());
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
 }
 
 /// Rows: B11, B22.
 #[tokio::test(start_paused = true)]
 async fn a_majority_that_is_back_within_the_grace_is_left_alone() {
     let bed = auto().await;
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     bed.pass(20).await;
     assert_eq!(bed.reason(RESPONSE).await, "grace");
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     bed.until(120, "it closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.closed().await, Some(Closed::NotConfirmed));
     assert!(bed.metrics.render().contains("reason=\"grace\""));
@@ -45,11 +45,11 @@ async fn a_contradiction_begins_the_grace_anew() {
     bed.stop_majority(3600).await;
     bed.alert(QUORUM, &[], true).await;
     bed.pass(45).await;
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     bed.pass(12).await;
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.pass(58).await;
     nothing_was_done(&bed).await;
     bed.until(60, "a run", async |bed| !bed.runs().await.is_empty()).await;
@@ -61,11 +61,11 @@ async fn samples_without_an_answer_make_a_gap_and_never_a_verdict() {
     let bed = auto().await;
     bed.lose_majority().await;
     bed.pass(45).await;
-    bed.patient.set_blind(true);
+    bed.target.set_blind(true);
     bed.until_reason(15, "blind").await;
     bed.pass(300).await;
     nothing_was_done(&bed).await;
-    bed.patient.set_blind(false);
+    bed.target.set_blind(false);
     bed.pass(58).await;
     nothing_was_done(&bed).await;
     bed.until(60, "a run", async |bed| !bed.runs().await.is_empty()).await;
@@ -88,11 +88,11 @@ async fn a_restart_of_the_responder_is_a_gap_like_any_other() {
 #[tokio::test(start_paused = true)]
 async fn two_alerts_61_s_apart_without_samples_do_nothing() {
     let bed = auto().await;
-    bed.patient.set_blind(true);
+    bed.target.set_blind(true);
     bed.lose_majority().await;
     bed.pass(61).await;
     bed.alert("etcdNoLeader", &[("instance", "m1")], true).await;
-    bed.patient.set_blind(false);
+    bed.target.set_blind(false);
     bed.pass(55).await;
     nothing_was_done(&bed).await;
 }
@@ -105,8 +105,8 @@ async fn members_that_live_are_never_touched_whatever_the_alert_says() {
     {
         let bed = auto().await;
         match what {
-            "one" => bed.patient.set("m3", State::Gone),
-            "cut" => bed.patient.set_partitioned(true),
+            "one" => bed.target.set("m3", State::Gone),
+            "cut" => bed.target.set_partitioned(true),
             _ => {}
         }
         bed.alert(QUORUM, &[], true).await;
@@ -138,8 +138,8 @@ async fn a_cluster_that_was_never_seen_whole_is_still_forming() {
 #[tokio::test(start_paused = true)]
 async fn a_member_on_an_emptied_directory_counts_as_gone() {
     let bed = auto().await;
-    bed.patient.set("m2", State::Amnesiac);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Amnesiac);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
 }
@@ -148,7 +148,7 @@ async fn a_member_on_an_emptied_directory_counts_as_gone() {
 #[tokio::test(start_paused = true)]
 async fn without_a_survivor_a_person_is_called() {
     let bed = auto().await;
-    bed.patient.set("m1", State::Gone);
+    bed.target.set("m1", State::Gone);
     bed.lose_majority().await;
     bed.until_reason(120, "no_survivor").await;
     let incidents = bed.incidents().await;
@@ -168,7 +168,7 @@ async fn a_resolved_alert_starts_nothing_and_a_silenced_one_is_context_only() {
     bed.pass(30).await;
     bed.lose_majority().await;
     bed.pass(5).await;
-    bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, true)]));
+    bed.target.set_alerts(Some(vec![bed.listed(QUORUM, true)]));
     bed.until_reason(120, "silenced").await;
     bed.pass(300).await;
     nothing_was_done(&bed).await;
@@ -181,7 +181,7 @@ async fn a_silence_from_the_last_seconds_of_the_grace_holds_the_repair_back() {
         bed.pass(idle).await;
         bed.lose_majority().await;
         bed.pass(54).await;
-        bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, true)]));
+        bed.target.set_alerts(Some(vec![bed.listed(QUORUM, true)]));
         bed.pass(300).await;
         nothing_was_done(&bed).await;
     }
@@ -195,9 +195,9 @@ async fn what_no_webhook_delivered_opens_nothing_by_the_list_alone() {
     let setup = Setup { alertmanager: true, ..Setup::new(Mode::Auto) };
     let bed = Bed::with(three(), setup).await;
     bed.pass(30).await;
-    bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, false)]));
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set_alerts(Some(vec![bed.listed(QUORUM, false)]));
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.pass(600).await;
     assert!(bed.incidents().await.is_empty());
     nothing_was_done(&bed).await;
@@ -209,12 +209,12 @@ async fn what_no_webhook_delivered_opens_nothing_by_the_list_alone() {
 async fn reconciliation_settles_what_fires_again_and_what_resolved() {
     let setup = Setup { alertmanager: true, ..Setup::new(Mode::Propose) };
     let bed = Bed::with(three(), setup).await;
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed.until(120, "an incident", async |bed| !bed.incidents().await.is_empty()).await;
-    bed.patient.set_alerts(Some(vec![bed.listed(QUORUM, false)]));
+    bed.target.set_alerts(Some(vec![bed.listed(QUORUM, false)]));
     bed.pass(70).await;
-    bed.patient.set_alerts(Some(Vec::new()));
+    bed.target.set_alerts(Some(Vec::new()));
     bed.pass(130).await;
     let firing = bed.handle.read(|state| state.alerts.counts().firing);
     assert_eq!(firing.await, Some(0));
@@ -225,7 +225,7 @@ async fn reconciliation_settles_what_fires_again_and_what_resolved() {
 #[tokio::test(start_paused = true)]
 async fn looks_that_wait_for_a_silent_member_are_close_enough_for_the_shipped_grace() {
     let bed = auto().await;
-    bed.patient.set_slow(Duration::from_millis(8_200));
+    bed.target.set_slow(Duration::from_millis(8_200));
     bed.lose_majority().await;
     bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
     // and the run, whose looks are as long, gets on
@@ -237,7 +237,7 @@ async fn looks_that_wait_for_a_silent_member_are_close_enough_for_the_shipped_gr
 #[tokio::test(start_paused = true)]
 async fn who_asks_for_a_look_that_brings_nothing_is_answered() {
     let bed = auto().await;
-    bed.patient.set_slow(Duration::from_hours(1));
+    bed.target.set_slow(Duration::from_hours(1));
     let asked = bed.handle.look_now("c1".into());
     tokio::time::timeout(Duration::from_mins(5), asked).await.expect("an answer");
 }
@@ -246,7 +246,7 @@ async fn who_asks_for_a_look_that_brings_nothing_is_answered() {
 #[tokio::test(start_paused = true)]
 async fn a_look_that_is_asked_for_during_another_one_comes_at_once() {
     let bed = auto().await;
-    bed.patient.set_slow(Duration::from_secs(4));
+    bed.target.set_slow(Duration::from_secs(4));
     let asked = async |after: u64| {
         bed.pass(after).await;
         tokio::time::timeout(Duration::from_secs(20), bed.handle.look_now("c1".into())).await

@@ -15,8 +15,8 @@ const RESPONSE: &str = "etcd-quorum-lost";
 /// Members whose data is there and that do not start are a question.
 #[tokio::test(start_paused = true)]
 async fn what_may_come_back_is_asked_about_and_a_person_s_word_settles_it() {
-    let patient = three().fail_from("host.service.start", 1, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup::frugal(Mode::Auto)).await;
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::frugal(Mode::Auto)).await;
     bed.end_majority().await;
     let run = bed.until_rest(300).await;
     let (outcome, failure, _) = run.finished.unwrap();
@@ -27,7 +27,7 @@ async fn what_may_come_back_is_asked_about_and_a_person_s_word_settles_it() {
     bed.pass(600).await;
     assert_eq!((bed.runs().await.len(), bed.reason(RESPONSE).await.as_str()), (1, "permanence"));
     assert!(bed.attest("m1", 3600).await.is_err(), "m1 is alive");
-    bed.patient.heal("host.service.start");
+    bed.target.heal("host.service.start");
     bed.attest("m2", 3600).await.unwrap();
     bed.attest("m3", 3600).await.unwrap();
     let rebuilt = async |bed: &Bed| {
@@ -41,14 +41,14 @@ async fn what_may_come_back_is_asked_about_and_a_person_s_word_settles_it() {
 /// Rows: B18, E5.
 #[tokio::test(start_paused = true)]
 async fn members_that_can_be_started_again_after_a_failed_start_are() {
-    let patient = three().fail_from("host.service.start", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 3).await;
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 3).await;
     bed.pass(30).await;
-    let both = |state| ["m2", "m3"].map(|name| bed.patient.set(name, state));
+    let both = |state| ["m2", "m3"].map(|name| bed.target.set(name, state));
     both(State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     bed.until_reason(300, "permanence").await;
-    bed.patient.heal("host.service.start");
+    bed.target.heal("host.service.start");
     both(State::Unreachable);
     bed.pass(300).await;
     assert_eq!(bed.runs().await.len(), 1);
@@ -102,15 +102,15 @@ async fn an_open_loss_and_the_daily_limit_leave_a_second_rebuild_to_a_person() {
 #[tokio::test(start_paused = true)]
 async fn tools_of_another_minor_hold_a_repair_back_until_they_fit() {
     let bed = Bed::seen(three(), Setup::frugal(Mode::Auto)).await;
-    bed.patient.set_tools("3.6.1");
-    bed.patient.set("m1", State::Silent);
+    bed.target.set_tools("3.6.1");
+    bed.target.set("m1", State::Silent);
     bed.lose_majority().await;
     bed.until_reason(120, "version").await;
     // Nobody says its version now: what was seen while all was well counts, after a restart too.
     let bed = bed.crash().await;
     bed.pass(300).await;
-    assert_eq!((bed.reason(RESPONSE).await.as_str(), bed.patient.effects().len()), ("version", 0));
-    bed.patient.set_tools("3.5.30");
+    assert_eq!((bed.reason(RESPONSE).await.as_str(), bed.target.effects().len()), ("version", 0));
+    bed.target.set_tools("3.5.30");
     bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
 }
 
@@ -157,8 +157,8 @@ async fn a_node_waits_while_quorum_is_in_question_and_no_longer() {
             && line.contains("node-not-ready")
             && line.contains("inhibited")
     }));
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     let free = async |bed: &Bed| bed.reason("node-not-ready").await != "inhibited";
     bed.until(60, "no longer", free).await;
 }
@@ -167,7 +167,7 @@ async fn a_node_waits_while_quorum_is_in_question_and_no_longer() {
 #[tokio::test(start_paused = true)]
 async fn the_ledger_knows_since_when_a_subject_is_unhealthy() {
     let bed = Bed::seen(three(), Setup::frugal(Mode::Propose)).await;
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     let since = bed.now();
     bed.alert(QUORUM, &[], true).await;
     bed.pass(100).await;
@@ -176,7 +176,7 @@ async fn the_ledger_knows_since_when_a_subject_is_unhealthy() {
         bed.known(|state| state.ledgers.values().next().and_then(|l| l.unhealthy_since)).await
     };
     assert_eq!(known(&bed).await, Some(since));
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m3", State::Up);
     bed.until(120, "it closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(known(&bed).await, None);
     assert!(bed.known(|state| state.ledgers.is_empty()).await);
@@ -206,8 +206,8 @@ async fn the_proof_is_repeated_after_ten_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
-    let patient = three().fail_from("etcd.compare", 2, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup::frugal(Mode::Auto)).await;
+    let target = three().fail_from("etcd.compare", 2, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::frugal(Mode::Auto)).await;
     let findings = async |bed: &Bed| bed.handle.read(|s| s.scrape(0).watch_findings).await.unwrap();
     let expected = |proofs| {
         [("c1".into(), "proof", proofs), ("c1".into(), "zombies", 0), ("c1".into(), "marks", 0)]
@@ -217,7 +217,7 @@ async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
     assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
     bed.pass(1300).await;
     assert_eq!(findings(&bed).await, expected(1));
-    bed.patient.heal("etcd.compare");
+    bed.target.heal("etcd.compare");
     bed.until(3600, "it is over", async |bed| findings(bed).await == expected(0)).await;
 }
 
@@ -227,7 +227,7 @@ async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
 async fn an_old_member_that_is_back_is_told_until_it_is_gone_and_no_longer() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     for member in ["m2", "m3"] {
-        bed.patient.set(member, State::Unreachable);
+        bed.target.set(member, State::Unreachable);
     }
     bed.alert(QUORUM, &[], true).await;
     bed.pass(11).await;
@@ -243,12 +243,12 @@ async fn an_old_member_that_is_back_is_told_until_it_is_gone_and_no_longer() {
         told.iter().any(|text| text.contains("m2 (cluster"))
     };
     assert!(!found(&bed).await);
-    bed.patient.set("m2", State::Up);
+    bed.target.set("m2", State::Up);
     bed.until(600, "it is told", found).await;
     let bed = bed.crash_for(8 * 24 * 3600).await;
     bed.pass(120).await;
     assert!(found(&bed).await, "it still answers");
-    bed.patient.set("m2", State::Gone);
+    bed.target.set("m2", State::Gone);
     let is_over = async |bed: &Bed| {
         bed.known(|state| state.findings.is_empty() && state.follow_ups.is_empty()).await
     };

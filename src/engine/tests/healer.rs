@@ -16,16 +16,16 @@ use crate::{
 
 const NOT_READY: &str = "KubeNodeNotReady";
 
-fn patient() -> FakeTarget {
+fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"])
 }
 
-async fn seen(patient: FakeTarget) -> Bed {
-    Bed::seen(patient, Setup { rules: Some(rules()), ..Setup::new(Mode::Auto) }).await
+async fn seen(target: FakeTarget) -> Bed {
+    Bed::seen(target, Setup { rules: Some(rules()), ..Setup::new(Mode::Auto) }).await
 }
 
 async fn lost(bed: &Bed) {
-    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.alert(NOT_READY, &[("node", "n4")], true).await;
 }
 
@@ -49,8 +49,8 @@ async fn repair_nodes_returns_error_when_kubelet_restart_fails() {
         *text = text.replace("host.run", "host.service.restart");
         *text = text.replace("argv: [/srv/restart], changes: service", "service: kubelet");
     }
-    let patient = patient().fail_from("host.service.restart", 1, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
+    let target = target().fail_from("host.service.restart", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
     lost(&bed).await;
     let (ended, why) = outcome(&bed, 0).await;
     assert_eq!(ended, Outcome::Undone);
@@ -67,7 +67,7 @@ async fn repair_with_custom_timeout() {
     for (_, text) in files.iter_mut().filter(|(name, _)| name == "restart.yaml") {
         *text = text.replace("timeout: 10m", "timeout: 1m").replace("  verify:", AFTER);
     }
-    let bed = Bed::seen(patient(), Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
+    let bed = Bed::seen(target(), Setup { rules: Some(files), ..Setup::new(Mode::Auto) }).await;
     lost(&bed).await;
     until_restarted(&bed).await;
     let (ended, why) = outcome(&bed, 0).await;
@@ -75,7 +75,7 @@ async fn repair_with_custom_timeout() {
     // its wait had three minutes, and is read every five seconds
     let took = bed.now().since(bed.runs().await[0].started_at).as_secs();
     assert!((60..=66).contains(&took), "{took} s");
-    assert_eq!((ended, bed.patient.effects_of("host.run")), (Outcome::Undone, 1));
+    assert_eq!((ended, bed.target.effects_of("host.run")), (Outcome::Undone, 1));
 }
 
 /// A further step, which never begins.
@@ -91,10 +91,10 @@ async fn health_records(bed: &Bed) -> usize {
 /// Rows: C5, C17, C20, C(a).
 #[tokio::test(start_paused = true)]
 async fn health_only_persists_when_state_changes() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    let bed = Bed::seen(target(), Setup::new(Mode::Auto)).await;
     bed.pass(600).await;
     assert_eq!(health_records(&bed).await, 0);
-    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(600).await;
     assert_eq!(health_records(&bed).await, 1);
     let since = async |bed: &Bed| {
@@ -106,7 +106,7 @@ async fn health_only_persists_when_state_changes() {
     let bed = bed.crash().await;
     bed.pass(60).await;
     assert_eq!((since(&bed).await, health_records(&bed).await), (before, 1));
-    bed.patient.set_node("n4", NodeState::Ready);
+    bed.target.set_node("n4", NodeState::Ready);
     bed.pass(600).await;
     assert_eq!((since(&bed).await, health_records(&bed).await), (None, 2));
 }
@@ -114,7 +114,7 @@ async fn health_only_persists_when_state_changes() {
 /// Rows: B(g), C(a), C(m).
 #[tokio::test(start_paused = true)]
 async fn backoff_and_the_limit_of_attempts_outlive_a_restart() {
-    let mut bed = seen(patient().fail_from("host.run", 1, ErrorKind::Tool)).await;
+    let mut bed = seen(target().fail_from("host.run", 1, ErrorKind::Tool)).await;
     lost(&bed).await;
     for nth in 0..3 {
         outcome(&bed, nth).await;
@@ -128,7 +128,7 @@ async fn backoff_and_the_limit_of_attempts_outlive_a_restart() {
 /// Rows: C2, C(b).
 #[tokio::test(start_paused = true)]
 async fn first_sight_repairs_nothing() {
-    let bed = seen(patient()).await;
+    let bed = seen(target()).await;
     lost(&bed).await;
     bed.pass(110).await;
     assert!(bed.runs().await.is_empty());
@@ -138,7 +138,7 @@ async fn first_sight_repairs_nothing() {
 /// Rows: C9, C(c).
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_well_is_neither_repaired_nor_counted() {
-    let bed = seen(patient()).await;
+    let bed = seen(target()).await;
     bed.alert(NOT_READY, &[("node", "n4")], true).await;
     bed.pass(900).await;
     assert_eq!((bed.runs().await.len(), attempts(&bed).await), (0, 0));
@@ -147,14 +147,14 @@ async fn a_node_that_is_well_is_neither_repaired_nor_counted() {
 /// Rows: C(d), E22.
 #[tokio::test(start_paused = true)]
 async fn a_crash_in_the_middle_of_a_repair_leaves_nothing_under_repair_for_ever() {
-    let bed = seen(patient().halt("host.run", 1, Moment::Before)).await;
+    let bed = seen(target().halt("host.run", 1, Moment::Before)).await;
     lost(&bed).await;
-    bed.patient.halted().await;
+    bed.target.halted().await;
     let bed = bed.crash().await;
     let run = bed.until_rest(900).await;
     // what came of a script only a person can tell
     assert!(run.parked.is_some());
-    bed.patient.set_node("n4", NodeState::Ready);
+    bed.target.set_node("n4", NodeState::Ready);
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(300, "nothing is under repair", async |bed| bed.closed().await.is_some()).await;
     assert!(bed.known(|state| state.open_run().is_none()).await);
@@ -163,8 +163,8 @@ async fn a_crash_in_the_middle_of_a_repair_leaves_nothing_under_repair_for_ever(
 /// Rows: C18, C(e).
 #[tokio::test(start_paused = true)]
 async fn of_two_orders_in_the_same_moment_one_is_told_that_a_repair_is_in_progress() {
-    let bed = seen(patient()).await;
-    bed.patient.set_node("n4", NodeState::NotReady);
+    let bed = seen(target()).await;
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(150).await;
     let (one, other) = tokio::join!(by_hand(&bed, "n4"), by_hand(&bed, "n4"));
     handed_over().await;
@@ -179,12 +179,12 @@ async fn of_two_orders_in_the_same_moment_one_is_told_that_a_repair_is_in_progre
 #[tokio::test(start_paused = true)]
 async fn a_cordoned_node_is_not_restarted_whether_it_is_ready_or_not() {
     for state in [NodeState::Ready, NodeState::NotReady] {
-        let bed = seen(patient()).await;
-        bed.patient.cordon("n4");
-        bed.patient.set_node("n4", state);
+        let bed = seen(target()).await;
+        bed.target.cordon("n4");
+        bed.target.set_node("n4", state);
         bed.alert(NOT_READY, &[("node", "n4")], true).await;
         bed.pass(900).await;
-        assert!(bed.patient.calls().is_empty(), "{state:?}");
+        assert!(bed.target.calls().is_empty(), "{state:?}");
     }
 }
 
@@ -192,9 +192,9 @@ async fn a_cordoned_node_is_not_restarted_whether_it_is_ready_or_not() {
 #[tokio::test(start_paused = true)]
 async fn a_command_that_hangs_holds_no_run_for_ever() {
     let wrong = Wrong::Hangs(Moment::Before);
-    let bed = seen(patient().fault(Fault::new(Ask::Act, "host.run", wrong).nth(1))).await;
+    let bed = seen(target().fault(Fault::new(Ask::Act, "host.run", wrong).nth(1))).await;
     lost(&bed).await;
-    bed.patient.halted().await;
+    bed.target.halted().await;
     let began = bed.now();
     let run = bed.until_rest(600).await;
     assert!(run.finished.is_some() || run.parked.is_some());

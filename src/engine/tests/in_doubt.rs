@@ -76,11 +76,11 @@ async fn resumed(bed: Bed) -> (Bed, Run) {
 #[tokio::test(start_paused = true)]
 async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
     let bed = cut_off_after(commits_until_the_start().await, false).await;
-    assert!(bed.patient.write(7), "the restored member serves");
-    let data = bed.patient.data("m1");
-    bed.patient.set("m1", State::Stopped);
+    assert!(bed.target.write(7), "the restored member serves");
+    let data = bed.target.data("m1");
+    bed.target.set("m1", State::Stopped);
     let (bed, run) = resumed(bed).await;
-    assert_eq!(bed.patient.data("m1"), data, "what was acknowledged is there");
+    assert_eq!(bed.target.data("m1"), data, "what was acknowledged is there");
     let parked = run.parked.expect("a person must look");
     assert!(parked.why.contains("log"), "{}", parked.why);
     assert!(parked.why.contains("starts it again"), "{}", parked.why);
@@ -88,7 +88,7 @@ async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded), "nobody else starts it");
-    assert!(bed.patient.data("m1") >= data, "what was acknowledged is there");
+    assert!(bed.target.data("m1") >= data, "what was acknowledged is there");
 }
 
 /// The host came up again, quorate a few seconds before its member.
@@ -96,11 +96,11 @@ async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
 #[tokio::test(start_paused = true)]
 async fn a_start_that_is_seen_a_moment_later_is_in_doubt_no_more() {
     let bed = cut_off_after(commits_until_the_start().await, false).await;
-    bed.patient.set("m1", State::Stopped);
+    bed.target.set("m1", State::Stopped);
     let bed = bed.crash_for(WORD + 100).await;
     bed.pass(5).await;
     assert!(bed.runs().await[0].parked.is_none(), "it is asked about again");
-    bed.patient.set("m1", State::Up);
+    bed.target.set("m1", State::Up);
     let run = bed.until_rest(WORD).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
 }
@@ -111,8 +111,8 @@ async fn a_start_that_never_took_effect_is_taken_back() {
     let bed = cut_off_after(commits_until_the_start().await, true).await;
     let (bed, run) = resumed(bed).await;
     assert_eq!(outcome(&run), Some(Outcome::Cancelled), "what it had read is too old by now");
-    assert_eq!(bed.patient.data("m1").map(|(_, revision)| revision), Some(100));
-    assert!(bed.patient.runs("m1"));
+    assert_eq!(bed.target.data("m1").map(|(_, revision)| revision), Some(100));
+    assert!(bed.target.runs("m1"));
 }
 
 /// A rebuild whose start of the restored member was decided, and is on its way to a disk that does not
@@ -121,7 +121,7 @@ async fn about_to_start() -> Bed {
     let bed = Bed::start(three(), Mode::Propose, 0).await;
     bed.pass(30).await;
     for member in ["m2", "m3"] {
-        bed.patient.set(member, State::Unreachable);
+        bed.target.set(member, State::Unreachable);
     }
     bed.pass(11).await;
     for member in ["m2", "m3"] {
@@ -149,7 +149,7 @@ async fn a_majority_that_is_back_before_a_start_that_came_late_is_left_alone() {
     let bed = about_to_start().await;
     bed.pass(300).await;
     for member in ["m2", "m3"] {
-        bed.patient.set(member, State::Up);
+        bed.target.set(member, State::Up);
     }
     bed.pass(300).await;
     bed.store.release();
@@ -157,8 +157,8 @@ async fn a_majority_that_is_back_before_a_start_that_came_late_is_left_alone() {
     assert!(start_of(&bed).await.started);
     let ended = run.finished.as_ref().map(|(outcome, ..)| *outcome);
     assert!(matches!(ended, Some(Outcome::Undone | Outcome::Cancelled)), "{ended:?}");
-    assert_eq!(bed.patient.data("m1").map(|(_, revision)| revision), Some(100), "the old data");
-    assert_eq!(bed.patient.voters().len(), 3, "the old cluster");
+    assert_eq!(bed.target.data("m1").map(|(_, revision)| revision), Some(100), "the old data");
+    assert_eq!(bed.target.voters().len(), 3, "the old cluster");
 }
 
 /// Nothing came in between: it is looked at anew, and started.
@@ -166,10 +166,10 @@ async fn a_majority_that_is_back_before_a_start_that_came_late_is_left_alone() {
 #[tokio::test(start_paused = true)]
 async fn a_start_that_came_late_is_made_after_another_look() {
     let bed = about_to_start().await;
-    let calls = bed.patient.effects_of("host.service.start");
+    let calls = bed.target.effects_of("host.service.start");
     bed.pass(600).await;
     bed.store.release();
-    let started = async |bed: &Bed| bed.patient.effects_of("host.service.start") > calls;
+    let started = async |bed: &Bed| bed.target.effects_of("host.service.start") > calls;
     bed.until(300, "it is started", started).await;
     assert_eq!(start_of(&bed).await.attempts, 2, "the first try never began");
     assert!(bed.runs().await[0].past_return.is_some());
@@ -179,15 +179,15 @@ async fn a_start_that_came_late_is_made_after_another_look() {
 #[tokio::test(start_paused = true)]
 async fn a_step_that_is_still_at_work_parks_the_run_and_nothing_is_touched() {
     let lags = Wrong::Lags(Duration::from_hours(1));
-    let patient = three().fault(Fault::new(Ask::Act, "etcd.restore", lags));
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+    let target = three().fault(Fault::new(Ask::Act, "etcd.restore", lags));
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(1200).await;
     let parked = run.parked.expect("a person must look");
     assert!(parked.why.contains("still runs"), "{}", parked.why);
     assert!(run.unwind.is_none());
-    assert_eq!(bed.patient.effects_of("host.service.start"), 0);
+    assert_eq!(bed.target.effects_of("host.service.start"), 0);
     bed.pass(3600).await;
-    assert_eq!(bed.patient.effects_of("etcd.restore"), 1, "it took effect in the end");
+    assert_eq!(bed.target.effects_of("etcd.restore"), 1, "it took effect in the end");
 }

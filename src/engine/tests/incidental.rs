@@ -35,13 +35,13 @@ async fn a_run_succeeds_whatever_becomes_of_its_notes_and_silences() {
     ];
     for action in ["alertmanager.silence", "alertmanager.expire", "notify"] {
         for (ask, wrong) in &wrongs {
-            let patient = three().fault(Fault::new(*ask, action, wrong.clone()).from(1));
-            patient.set_alerts(Some(Vec::new()));
-            let bed = Bed::seen(patient, small(STEPS)).await;
+            let target = three().fault(Fault::new(*ask, action, wrong.clone()).from(1));
+            target.set_alerts(Some(Vec::new()));
+            let bed = Bed::seen(target, small(STEPS)).await;
             bed.lose_majority().await;
             let run = bed.until_rest(900).await;
             assert_eq!(run.state(), "succeeded", "{action} {wrong:?}: {:?}", run.parked);
-            assert!(bed.patient.met(wrong), "{action} {wrong:?}");
+            assert!(bed.target.met(wrong), "{action} {wrong:?}");
         }
     }
 }

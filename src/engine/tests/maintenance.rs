@@ -63,7 +63,7 @@ async fn a_question_is_taken_back_when_a_window_begins_and_comes_again_after_it(
     let (outcome, why, _) = bed.until_rest(60).await.finished.unwrap();
     assert_eq!(outcome, Outcome::Cancelled);
     assert!(why.unwrap().message.contains("maintenance"));
-    assert_eq!(bed.patient.effects_of("host.service.mask"), 0);
+    assert_eq!(bed.target.effects_of("host.service.mask"), 0);
     let is_clean = |one: &Ledger| (one.failures, one.denials) == (0, 0);
     assert!(bed.known(move |state| state.ledgers.values().all(is_clean)).await);
     bed.until(900, "it asks again", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
@@ -77,9 +77,9 @@ async fn a_run_that_is_at_work_does_not_pass_its_point_of_no_return_in_a_window(
     windows(&bed, &[(240, 3600)]).await;
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
-    assert_eq!((bed.patient.effects_of("etcd.restore"), run.past_return), (1, None));
+    assert_eq!((bed.target.effects_of("etcd.restore"), run.past_return), (1, None));
     assert!(run.finished.unwrap().1.unwrap().message.contains("maintenance window"));
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,7 +91,7 @@ async fn a_run_that_was_approved_just_before_a_window_takes_no_member_down_in_it
     windows(&bed, &[(1, 3600)]).await;
     bed.approve(&asking, None).await.unwrap();
     let (outcome, why, _) = bed.until_rest(900).await.finished.unwrap();
-    assert_eq!((outcome, bed.patient.effects_of("host.service.stop")), (Outcome::Cancelled, 0));
+    assert_eq!((outcome, bed.target.effects_of("host.service.stop")), (Outcome::Cancelled, 0));
     assert!(why.unwrap().message.contains("maintenance window"));
     assert!(bed.known(|state| state.ledgers.values().all(|one| one.failures == 0)).await);
 }
@@ -121,7 +121,7 @@ async fn a_window_counts_by_the_wall_clock_too() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;
     bed.pass(5).await;
-    let (target, store) = (bed.patient.clone(), bed.store.clone());
+    let (target, store) = (bed.target.clone(), bed.store.clone());
     let wall = bed.now().before(Duration::from_hours(24));
     bed.stop().await;
     let bed = Bed::on(target, store.restart(), Setup::new(Mode::Auto), wall).await;

@@ -18,15 +18,15 @@ use crate::{
     sim::{Ask, FakeTarget, Fault, Filled, Moment, NodeState, PlaneState, State, Wrong},
 };
 
-fn patient() -> FakeTarget {
+fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"]).planes(["h-m1", "h-m2"])
 }
 
 /// No restart has helped `n4`, and the second run asks whether to drain it.
-async fn asking(patient: FakeTarget) -> Bed {
-    let patient = patient.fail_from("host.service.restart", 1, ErrorKind::Tool);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::Dead);
+async fn asking(target: FakeTarget) -> Bed {
+    let target = target.fail_from("host.service.restart", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set_node("n4", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     bed.until(1500, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
     bed
@@ -34,9 +34,9 @@ async fn asking(patient: FakeTarget) -> Bed {
 
 /// It got its yes, and the drain takes its time.
 async fn draining() -> Bed {
-    let bed = asking(patient().halt("kubernetes.drain", 1, Moment::Before)).await;
+    let bed = asking(target().halt("kubernetes.drain", 1, Moment::Before)).await;
     bed.approve(&bed.runs().await[1], None).await.unwrap();
-    bed.patient.halted().await;
+    bed.target.halted().await;
     bed
 }
 
@@ -49,29 +49,29 @@ async fn end(bed: &Bed, nth: usize) -> (Outcome, String) {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_is_drained_no_further() {
     let bed = draining().await;
-    bed.patient.set_node("n4", NodeState::Ready);
+    bed.target.set_node("n4", NodeState::Ready);
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
-    assert_eq!(bed.patient.restraints(), [""; 0]);
+    assert_eq!(bed.target.restraints(), [""; 0]);
 }
 
 /// Rows: C9.
 #[tokio::test(start_paused = true)]
 async fn a_drain_makes_way_for_the_api_servers() {
     let bed = draining().await;
-    bed.patient.set_plane("h-m1", PlaneState::Stopped);
-    bed.patient.set_plane("h-m2", PlaneState::Stopped);
+    bed.target.set_plane("h-m1", PlaneState::Stopped);
+    bed.target.set_plane("h-m2", PlaneState::Stopped);
     bed.alert("KubeAPIDown", &[], true).await;
-    bed.until(400, "one serves", async |bed| bed.patient.serves("h-m1")).await;
-    bed.until(120, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+    bed.until(400, "one serves", async |bed| bed.target.serves("h-m1")).await;
+    bed.until(120, "nothing is left", async |bed| bed.target.restraints().is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn neither_a_question_about_a_node_nor_a_drain_keeps_a_member_of_etcd_waiting() {
     for is_approved in [false, true] {
-        let bed = if is_approved { draining().await } else { asking(patient()).await };
-        bed.patient.set("m3", State::Stopped);
+        let bed = if is_approved { draining().await } else { asking(target()).await };
+        bed.target.set("m3", State::Stopped);
         bed.alert("etcdMembersDown", &[], true).await;
-        bed.until(600, "m3 is started", async |bed| bed.patient.runs("m3")).await;
+        bed.until(600, "m3 is started", async |bed| bed.target.runs("m3")).await;
         assert!(end(&bed, 1).await.1.contains("etcd-member-down of this cluster goes first"));
     }
 }
@@ -81,19 +81,19 @@ async fn neither_a_question_about_a_node_nor_a_drain_keeps_a_member_of_etcd_wait
 #[tokio::test(start_paused = true)]
 async fn a_yes_settles_nothing_that_the_question_did_not_show() {
     let bed =
-        Bed::seen(patient().halt("kubernetes.drain", 1, Moment::Before), Setup::new(Mode::Auto))
+        Bed::seen(target().halt("kubernetes.drain", 1, Moment::Before), Setup::new(Mode::Auto))
             .await;
-    bed.patient.set_node("n3", NodeState::NotReady);
-    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.target.set_node("n3", NodeState::NotReady);
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(30).await;
     run_with(&bed, "node-replace", &[("node", "n3")], &[]).await.unwrap();
     let run = bed.until_asked().await;
     assert!(run.ask.as_ref().is_some_and(|(_, ask)| ask.why.is_some()));
     bed.approve(&run, None).await.unwrap();
-    bed.patient.halted().await;
-    bed.patient.set("m2", State::Stopped);
+    bed.target.halted().await;
+    bed.target.set("m2", State::Stopped);
     assert!(end(&bed, 0).await.1.contains("etcd has no quorum without"));
-    assert_eq!(bed.patient.effects_of("kubernetes.delete"), 0);
+    assert_eq!(bed.target.effects_of("kubernetes.delete"), 0);
 }
 
 /// Rows: C(f), C(j).
@@ -101,12 +101,12 @@ async fn a_yes_settles_nothing_that_the_question_did_not_show() {
 async fn nodes_that_fall_silent_are_no_success_of_a_restart_of_their_network() {
     let slow =
         Fault::new(Ask::Act, "kubernetes.rollout_restart", Wrong::Late(Duration::from_secs(25)));
-    let bed = Bed::seen(patient().fault(slow), Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::NotReady);
+    let bed = Bed::seen(target().fault(slow), Setup::new(Mode::Auto)).await;
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(30).await;
     run_with(&bed, "network-restart", &[], &[]).await.unwrap();
     let run = bed.until_asked().await;
-    bed.patient.set_node("n3", NodeState::Dead);
+    bed.target.set_node("n3", NodeState::Dead);
     bed.pass(35).await; // it takes longer than this to be seen
     bed.approve(&run, None).await.unwrap();
     assert!(end(&bed, 0).await.1.contains("Nodes are silent"));
@@ -117,20 +117,20 @@ async fn nodes_that_fall_silent_are_no_success_of_a_restart_of_their_network() {
 async fn a_pause_that_cannot_be_ended_holds_no_cluster_and_is_ended_later() {
     let resume = "kubernetes.resume_healers";
     let bed =
-        Bed::seen(patient().fail_from(resume, 1, ErrorKind::Denied), Setup::new(Mode::Auto)).await;
+        Bed::seen(target().fail_from(resume, 1, ErrorKind::Denied), Setup::new(Mode::Auto)).await;
     run_with(&bed, "node-drain", &[("node", "n4")], &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
     assert!(end(&bed, 0).await.1.contains("all its steps are done"));
-    bed.patient.heal(resume);
+    bed.target.heal(resume);
     bed.pass(60).await;
-    assert_eq!(bed.patient.restraints(), ["n4 is cordoned"], "somebody works on it");
+    assert_eq!(bed.target.restraints(), ["n4 is cordoned"], "somebody works on it");
 }
 
 /// Rows: E15.
 #[tokio::test(start_paused = true)]
 async fn while_etcd_is_full_no_node_is_blamed_or_drained() {
     let bed = draining().await;
-    drop(bed.patient.clone().full(Filled::History));
+    drop(bed.target.clone().full(Filled::History));
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
     bed.pass(20).await;
     let why = bed.handle.state().cell("c1").unwrap().node("n4").unwrap().why.to_string();
@@ -142,7 +142,7 @@ async fn a_pause_of_the_cluster_stops_a_drain() {
     let bed = draining().await;
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
-    assert_eq!(bed.patient.restraints(), [""; 0]);
+    assert_eq!(bed.target.restraints(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -150,7 +150,7 @@ async fn a_maintenance_window_stops_a_drain() {
     let bed = draining().await;
     super::maintenance::windows(&bed, &[(5, 3600)]).await;
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
-    assert_eq!(bed.patient.restraints(), [""; 0]);
+    assert_eq!(bed.target.restraints(), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,11 +169,11 @@ async fn a_drain_goes_on_when_a_host_is_added_and_not_when_the_cluster_is_only_o
 /// Rows: C9.
 #[tokio::test(start_paused = true)]
 async fn an_api_server_that_stays_down_beside_another_keeps_no_node_from_its_repair() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
-    bed.patient.set_plane("h-m2", PlaneState::Broken);
+    let bed = Bed::seen(target(), Setup::new(Mode::Auto)).await;
+    bed.target.set_plane("h-m2", PlaneState::Broken);
     bed.alert("KubeAPIDown", &[], true).await;
     bed.pass(600).await;
-    bed.patient.set_node("n4", NodeState::Dead);
+    bed.target.set_node("n4", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     let is_repaired =
         |run: &Run| run.plan.playbook.as_str() == "node-restart-kubelet" && run.finished.is_some();
@@ -185,21 +185,21 @@ async fn an_api_server_that_stays_down_beside_another_keeps_no_node_from_its_rep
         bed.known(move |state| state.open_incidents().find(of_api).unwrap().quarantine).await
     };
     assert_eq!(quarantine(&bed).await, Quarantined::No);
-    bed.patient.set_plane("h-m1", PlaneState::Broken);
+    bed.target.set_plane("h-m1", PlaneState::Broken);
     bed.until(120, "one is due", async |bed| quarantine(bed).await == Quarantined::Due).await;
-    bed.patient.set_plane("h-m1", PlaneState::Up);
+    bed.target.set_plane("h-m1", PlaneState::Up);
     bed.until(900, "it begins", async |bed| matches!(quarantine(bed).await, Quarantined::Since(_)))
         .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_question_about_one_member_keeps_no_outage_of_the_api_servers_waiting() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Propose)).await;
-    bed.patient.set("m3", State::Stopped);
+    let bed = Bed::seen(target(), Setup::new(Mode::Propose)).await;
+    bed.target.set("m3", State::Stopped);
     bed.alert("etcdMembersDown", &[], true).await;
     bed.until(600, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
-    bed.patient.set_plane("h-m1", PlaneState::Stopped);
-    bed.patient.set_plane("h-m2", PlaneState::Stopped);
+    bed.target.set_plane("h-m1", PlaneState::Stopped);
+    bed.target.set_plane("h-m2", PlaneState::Stopped);
     bed.alert("KubeAPIDown", &[], true).await;
     let is_about_them =
         |run: &Run| run.is_asking() && run.plan.playbook.as_str() == "api-server-restart";
@@ -210,15 +210,15 @@ async fn a_question_about_one_member_keeps_no_outage_of_the_api_servers_waiting(
 #[tokio::test(start_paused = true)]
 async fn a_node_that_its_hook_deletes_was_replaced() {
     let slow = Fault::new(Ask::Act, "http.request", Wrong::Late(Duration::from_mins(1)));
-    let bed = Bed::seen(patient().fault(slow), Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::NotReady);
+    let bed = Bed::seen(target().fault(slow), Setup::new(Mode::Auto)).await;
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(30).await;
     run_with(&bed, "node-replace", &[("node", "n4"), ("hook", "https://machines.example/")], &[])
         .await
         .unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
     bed.pass(10).await;
-    bed.patient.delete_node("n4");
+    bed.target.delete_node("n4");
     assert_eq!(end(&bed, 0).await, (Outcome::Succeeded, String::new()));
 }
 
@@ -228,31 +228,31 @@ async fn a_node_that_its_hook_deletes_was_replaced() {
 async fn a_restart_of_which_nobody_knows_what_came_holds_no_cluster() {
     for action in ["host.service.restart", "host.static_pod.move_out"] {
         let lost = Fault::new(Ask::Act, action, Wrong::Lags(Duration::from_hours(9))).nth(1);
-        let bed = Bed::seen(patient().fault(lost), Setup::new(Mode::Auto)).await;
+        let bed = Bed::seen(target().fault(lost), Setup::new(Mode::Auto)).await;
         if action == "host.service.restart" {
-            bed.patient.set_node("n4", NodeState::Dead);
+            bed.target.set_node("n4", NodeState::Dead);
             bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
         } else {
-            bed.patient.set_plane("h-m1", PlaneState::Stopped);
+            bed.target.set_plane("h-m1", PlaneState::Stopped);
             bed.alert("KubeAPIDown", &[], true).await;
         }
         assert!(bed.until_rest(900).await.parked.is_some());
         assert!(end(&bed, 0).await.1.contains("nobody knows whether it took effect"));
-        assert_eq!(bed.patient.restraints(), [""; 0]);
+        assert_eq!(bed.target.restraints(), [""; 0]);
     }
 }
 
 /// The yes is quicker than the second look.
 #[tokio::test(start_paused = true)]
 async fn a_yes_drains_no_node_that_is_seen_to_be_back() {
-    let bed = asking(patient()).await;
-    bed.patient.set_node("n4", NodeState::Ready);
+    let bed = asking(target()).await;
+    bed.target.set_node("n4", NodeState::Ready);
     while bed.handle.state().cell("c1").unwrap().node("n4").unwrap().verdict.label() != "ready" {
         bed.pass(1).await;
     }
     bed.approve(&bed.runs().await[1], None).await.unwrap();
     assert_eq!(end(&bed, 1).await.0, Outcome::Cancelled);
-    assert_eq!(bed.patient.effects_of("kubernetes.cordon"), 0);
+    assert_eq!(bed.target.effects_of("kubernetes.cordon"), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,15 +261,15 @@ async fn a_machine_that_answers_is_not_off_whatever_was_said() {
     // its host; its host, whose kubelet is about to be started; only the member on it
     let signs: [Sign; 3] = [
         ("n4", |_| ()),
-        ("n4", |patient| patient.set_trouble("h-n4", Trouble::Starts)),
-        ("n3", |patient| patient.power_off("h-m3")),
+        ("n4", |target| target.set_trouble("h-n4", Trouble::Starts)),
+        ("n3", |target| target.power_off("h-m3")),
     ];
     for (node, sign) in signs {
-        let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
-        sign(&bed.patient);
+        let bed = Bed::seen(target(), Setup::new(Mode::Auto)).await;
+        sign(&bed.target);
         said_to_be_off(&bed, node).await;
         assert!(end(&bed, 0).await.1.contains("so it is not off"));
-        assert_eq!(bed.patient.effects_of("kubernetes.taint"), 0);
+        assert_eq!(bed.target.effects_of("kubernetes.taint"), 0);
     }
 }
 
@@ -277,34 +277,34 @@ async fn a_machine_that_answers_is_not_off_whatever_was_said() {
 #[tokio::test(start_paused = true)]
 async fn the_host_of_a_run_is_asked_before_those_of_a_crowd() {
     for is_off in [false, true] {
-        let (patient, crowd) = (patient(), (10..30).map(|n| format!("n{n}")));
-        crowd.clone().for_each(|node| patient.set_node(&node, NodeState::Dead));
-        let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+        let (target, crowd) = (target(), (10..30).map(|n| format!("n{n}")));
+        crowd.clone().for_each(|node| target.set_node(&node, NodeState::Dead));
+        let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
         for node in crowd {
             bed.alert("KubeNodeNotReady", &[("node", &node)], true).await;
         }
         if is_off {
-            bed.patient.power_off("h-n4");
+            bed.target.power_off("h-n4");
         }
         said_to_be_off(&bed, "n4").await;
         bed.pass(60).await;
-        assert_eq!(bed.patient.effects_of("kubernetes.taint"), usize::from(is_off));
+        assert_eq!(bed.target.effects_of("kubernetes.taint"), usize::from(is_off));
     }
 }
 
 /// Rows: C(f).
 #[tokio::test(start_paused = true)]
 async fn a_run_that_has_evicted_pods_is_not_called_undone() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
+    let bed = Bed::seen(target(), Setup::new(Mode::Auto)).await;
     said_to_be_off(&bed, "n4").await;
     let (outcome, why) = end(&bed, 0).await;
     assert!(outcome == Outcome::Failed && why.contains("step drain"), "{outcome:?}: {why}");
-    assert_eq!(bed.patient.restraints(), [""; 0]);
+    assert_eq!(bed.target.restraints(), [""; 0]);
 }
 
 /// The kubelet of a node is dead, and a person has it replaced.
 async fn said_to_be_off(bed: &Bed, node: &str) {
-    bed.patient.set_node(node, NodeState::Dead);
+    bed.target.set_node(node, NodeState::Dead);
     bed.pass(120).await;
     let params = [("node", node), ("off", "seen"), ("hook", "https://machines.example/")];
     run_with(bed, "node-replace", &params, &[]).await.unwrap();
@@ -313,23 +313,23 @@ async fn said_to_be_off(bed: &Bed, node: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_was_said_to_be_off_and_boots_is_in_service_again() {
-    let bed = Bed::seen(patient(), Setup::new(Mode::Auto)).await;
-    bed.patient.power_off("h-n4");
+    let bed = Bed::seen(target(), Setup::new(Mode::Auto)).await;
+    bed.target.power_off("h-n4");
     said_to_be_off(&bed, "n4").await;
-    bed.until(30, "it is tainted", async |bed| bed.patient.restraints().len() == 3).await;
-    bed.patient.set_node("n4", NodeState::Ready);
-    bed.until(45, "nothing is left", async |bed| bed.patient.restraints().is_empty()).await;
+    bed.until(30, "it is tainted", async |bed| bed.target.restraints().len() == 3).await;
+    bed.target.set_node("n4", NodeState::Ready);
+    bed.until(45, "nothing is left", async |bed| bed.target.restraints().is_empty()).await;
 }
 
 /// Rows: E26.
 #[tokio::test(start_paused = true)]
 async fn a_restart_that_another_healer_kept_away_is_tried_again_before_any_drain() {
-    let patient = patient().fail("kubernetes.pause_healers", 1, ErrorKind::Conflict);
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::Dead);
+    let target = target().fail("kubernetes.pause_healers", 1, ErrorKind::Conflict);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set_node("n4", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     bed.until(600, "it is restarted", async |bed| {
-        bed.patient.effects_of("host.service.restart") == 1
+        bed.target.effects_of("host.service.restart") == 1
     })
     .await;
 }
@@ -338,13 +338,13 @@ async fn a_restart_that_another_healer_kept_away_is_tried_again_before_any_drain
 async fn a_manifest_that_had_to_be_left_aside_is_put_back_later() {
     let back = "host.static_pod.move_in";
     let bed =
-        Bed::seen(patient().fail_from(back, 1, ErrorKind::Unavailable), Setup::new(Mode::Auto))
+        Bed::seen(target().fail_from(back, 1, ErrorKind::Unavailable), Setup::new(Mode::Auto))
             .await;
-    bed.patient.set_plane("h-m1", PlaneState::Stopped);
+    bed.target.set_plane("h-m1", PlaneState::Stopped);
     bed.alert("KubeAPIDown", &[], true).await;
     bed.until_rest(900).await;
     end(&bed, 0).await;
-    bed.patient.heal(back);
-    bed.until(30, "it serves", async |bed| bed.patient.serves("h-m1")).await;
+    bed.target.heal(back);
+    bed.until(30, "it serves", async |bed| bed.target.serves("h-m1")).await;
     assert_eq!(bed.runs().await.len(), 1);
 }

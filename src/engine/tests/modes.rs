@@ -38,7 +38,7 @@ async fn members_whose_processes_ended_are_started_again_and_nothing_is_rebuilt(
         assert!(run.ask.is_none(), "it destroys nothing: nobody is asked");
         let started = [("host.service.start", "m2"), ("host.service.start", "m3")];
         let started = started.map(|(action, member)| (action.to_owned(), member.to_owned()));
-        assert_eq!(bed.patient.effects(), started);
+        assert_eq!(bed.target.effects(), started);
         bed.until(300, "it closes", async |bed| bed.closed().await.is_some()).await;
         assert_eq!(bed.closed().await, Some(Closed::Recovered));
         assert!(bed.known(|state| state.losses.is_empty()).await);
@@ -52,8 +52,8 @@ async fn where_nothing_may_be_done_it_is_told_what_would_be() {
     bed.until_reason(120, "observe").await;
     let standing = bed.incidents().await[0].standing.clone().unwrap();
     assert!(standing.text.contains("etcd-start-members"), "{}", standing.text);
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     let rebuilds = async |bed: &Bed| {
         let incidents = bed.incidents().await;
         incidents[0].standing.as_ref().is_some_and(|s| s.text.contains("etcd-rebuild-hosts"))
@@ -61,7 +61,7 @@ async fn where_nothing_may_be_done_it_is_told_what_would_be() {
     bed.until(120, "the other playbook is named", rebuilds).await;
     bed.pass(600).await;
     assert!(bed.runs().await.is_empty());
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
 }
 
 /// A site that wants to be asked before anything is started, too.
@@ -79,13 +79,13 @@ async fn who_proposes_asks_before_the_first_step_that_changes_anything() {
     bed.end_majority().await;
     let run = bed.until_asked().await;
     bed.pass(60).await;
-    assert_eq!(bed.patient.effects(), [], "nothing is touched before the yes");
+    assert_eq!(bed.target.effects(), [], "nothing is touched before the yes");
     let ask = run.ask.as_ref().map(|(_, ask)| ask.clone()).unwrap();
     assert!(ask.commands.iter().any(|line| line.contains("host.service.start m3")), "{ask:#?}");
     bed.approve(&run, None).await.unwrap();
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded));
-    assert!(bed.patient.runs("m2") && bed.patient.runs("m3"));
+    assert!(bed.target.runs("m2") && bed.target.runs("m3"));
 }
 
 /// Rows: B18.
@@ -100,7 +100,7 @@ async fn a_no_to_a_question_in_a_loop_leaves_everything_as_it_is_and_it_comes_ag
     bed.until_reason(30, "approval").await;
     assert!(bed.known(|state| state.ledgers.values().all(|l| l.failures == 0)).await);
     bed.until(300, "asks again", async |bed| bed.runs().await.len() == 2).await;
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
 }
 
 /// Rows: B18.
@@ -114,8 +114,8 @@ async fn a_no_to_one_outage_holds_no_question_about_the_next_one_back() {
     let denials =
         async || bed.known(|state| state.ledgers.values().map(|l| l.denials).sum::<u32>()).await;
     assert_eq!(denials().await, 1_u32);
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     bed.until(300, "it is over", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(denials().await, 0);
 }
@@ -137,7 +137,7 @@ async fn a_no_holds_when_the_mode_becomes_auto_and_a_question_that_expired_does_
         bed.until(900, "another", async |bed| bed.runs().await.get(1).is_some_and(rests)).await;
         let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why);
         assert_eq!(why.as_deref(), is_denied.then_some("ann said no before: looked at it"));
-        assert_eq!(bed.patient.effects_of("etcd.restore"), usize::from(!is_denied));
+        assert_eq!(bed.target.effects_of("etcd.restore"), usize::from(!is_denied));
     }
 }
 
@@ -153,18 +153,17 @@ async fn a_no_holds_for_a_playbook_that_asks_nothing_by_itself_too() {
     let bed = bed.crash().await;
     bed.until(300, "it asks", async |bed| bed.runs().await.get(1).is_some_and(Run::is_asking))
         .await;
-    assert_eq!(bed.patient.effects(), []);
+    assert_eq!(bed.target.effects(), []);
     bed.approve(&bed.runs().await[1], None).await.unwrap();
-    bed.until(300, "it goes on", async |bed| bed.patient.runs("m2") && bed.patient.runs("m3"))
-        .await;
+    bed.until(300, "it goes on", async |bed| bed.target.runs("m2") && bed.target.runs("m3")).await;
 }
 
 /// Rows: B18.
 #[tokio::test(start_paused = true)]
 async fn a_no_to_what_was_ordered_by_hand_holds_when_the_alert_comes() {
     let mut bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.pass(30).await;
     bed.handle.look_now("c1".into()).await;
     run_with(&bed, "etcd-rebuild-hosts", &[], &[]).await.unwrap();
@@ -182,15 +181,15 @@ async fn a_no_to_what_was_ordered_by_hand_holds_when_the_alert_comes() {
 #[tokio::test(start_paused = true)]
 async fn where_auto_may_not_decide_it_prepares_and_asks() {
     let bed = Bed::seen(three(), Setup::frugal(Mode::Auto)).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
-    bed.patient.set("m1", State::Laggard(5));
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    bed.target.set("m1", State::Laggard(5));
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
     let why = run.ask.as_ref().and_then(|(_, ask)| ask.why.clone()).unwrap();
     assert!(why.starts_with("loss_budget: "), "{why}");
     assert!(run.step("save[m1].snapshot").is_some(), "it is prepared");
-    assert!(bed.patient.runs("m1"), "and serves");
+    assert!(bed.target.runs("m1"), "and serves");
     assert!(bed.metrics.render().contains("reason=\"loss_budget\"} 1"));
     bed.approve(&run, None).await.unwrap();
     assert_eq!(outcome(&bed.until_rest(900).await), Some(Outcome::Succeeded));
@@ -201,24 +200,24 @@ async fn where_auto_may_not_decide_it_prepares_and_asks() {
 async fn masked_members_are_left_to_who_masked_them() {
     let bed = Bed::seen(three(), Setup::frugal(Mode::Auto)).await;
     for member in ["m2", "m3"] {
-        act(&bed.patient, "host.service.mask", &[("member", Value::str(member))]).await;
+        act(&bed.target, "host.service.mask", &[("member", Value::str(member))]).await;
     }
-    let before = bed.patient.effects();
+    let before = bed.target.effects();
     bed.end_majority().await;
     let run = bed.until_rest(300).await;
     let step = run.step("start[m2].not_masked").unwrap().stage.clone();
     assert!(format!("{step:?}").contains("m2 is masked"), "{step:?}");
     bed.until_reason(60, "permanence").await;
-    assert_eq!(bed.patient.effects(), before, "nobody was started");
+    assert_eq!(bed.target.effects(), before, "nobody was started");
 }
 
 /// Their disks are new, and somebody wants one of them off. Rows: E25, E26.
 #[tokio::test(start_paused = true)]
 async fn who_is_asked_for_a_rebuild_is_told_whom_it_unmasks() {
     let bed = Bed::seen(three(), Setup::frugal(Mode::Propose)).await;
-    act(&bed.patient, "host.service.mask", &[("member", Value::str("m2"))]).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    act(&bed.target, "host.service.mask", &[("member", Value::str("m2"))]).await;
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
     let evidence = run.ask.as_ref().map(|(_, ask)| ask.evidence.clone()).unwrap();

@@ -17,9 +17,9 @@ const RESPONSE: &str = "etcd-member-down";
 const OLD: &str = "http://m3:2380";
 
 /// The machine of `m3` died.
-async fn dead(patient: FakeTarget, setup: Setup) -> Bed {
-    let bed = Bed::seen(patient, setup).await;
-    bed.patient.set("m3", State::Unreachable);
+async fn dead(target: FakeTarget, setup: Setup) -> Bed {
+    let bed = Bed::seen(target, setup).await;
+    bed.target.set("m3", State::Unreachable);
     bed.alert("etcdMembersDown", &[], true).await;
     bed.pass(300).await;
     assert_eq!(bed.reason(RESPONSE).await, "no_playbook", "it may come back");
@@ -28,7 +28,7 @@ async fn dead(patient: FakeTarget, setup: Setup) -> Bed {
 
 /// The entry of `m3` names another machine from now on, under this name.
 async fn name_another(bed: &Bed, name: &str) {
-    bed.patient.move_away("m3", name);
+    bed.target.move_away("m3", name);
     let (cluster, target) = bed.clusters[0].clone();
     let mut cluster = Cluster::clone(&cluster);
     let place =
@@ -56,11 +56,11 @@ async fn assert_moved(bed: &Bed, name: &str) {
     let (run, outcome) = ended(bed).await;
     bed.show().await;
     assert_eq!((run.plan.playbook.as_str(), outcome), ("etcd-move-member", Outcome::Succeeded));
-    let effects = bed.patient.effects();
+    let effects = bed.target.effects();
     let removed: Vec<_> = effects.iter().filter(|(what, _)| what == "etcd.member_remove").collect();
     assert_eq!(removed, [&("etcd.member_remove".into(), "00000000000000a3".into())]);
-    assert_eq!(bed.patient.voters().len(), 3);
-    assert!(bed.patient.voters().contains(&name.into()) && bed.patient.runs(name));
+    assert_eq!(bed.target.voters().len(), 3);
+    assert!(bed.target.voters().contains(&name.into()) && bed.target.runs(name));
     assert!(!effects.iter().any(|(_, subject)| subject == "m2"), "{effects:?}");
     bed.until(300, "it is well", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.known(|state| state.attested.len()).await, 0, "the word is over");
@@ -109,7 +109,7 @@ async fn the_old_member_stays_where_a_person_says_no_or_one_more_is_lost_meanwhi
         let run = bed.until_asked().await;
         assert_eq!(run.plan.destroyed, [OLD.into()]);
         if one_more {
-            bed.patient.set("m2", State::Stopped);
+            bed.target.set("m2", State::Stopped);
             bed.pass(1).await;
             drop(bed.approve(&run, None).await);
         } else {
@@ -117,8 +117,8 @@ async fn the_old_member_stays_where_a_person_says_no_or_one_more_is_lost_meanwhi
         }
         let (run, _) = ended(&bed).await;
         assert_eq!(run.past_return, None);
-        assert_eq!(bed.patient.effects_of("etcd.member_remove"), 0);
-        assert!(!bed.patient.residue("m3") && !bed.patient.runs("m3"));
+        assert_eq!(bed.target.effects_of("etcd.member_remove"), 0);
+        assert!(!bed.target.residue("m3") && !bed.target.runs("m3"));
     }
 }
 
@@ -126,14 +126,14 @@ async fn the_old_member_stays_where_a_person_says_no_or_one_more_is_lost_meanwhi
 #[tokio::test(start_paused = true)]
 async fn two_that_are_lost_with_their_machines_are_both_taken_out_and_two_others_join() {
     let members = ["m1", "m2", "m3", "m4", "m5"];
-    let patient = FakeTarget::new(members).named("c1").revision(100);
+    let target = FakeTarget::new(members).named("c1").revision(100);
     let setup = Setup { members: members.into(), ..Setup::new(Mode::Auto) };
-    let bed = dead(patient, setup).await;
+    let bed = dead(target, setup).await;
     name_another(&bed, "m6").await;
-    bed.patient.set("m5", State::Gone);
+    bed.target.set("m5", State::Gone);
     bed.attest(OLD, 36_000).await.unwrap();
     let (run, outcome) = ended(&bed).await;
     assert_eq!((run.plan.playbook.as_str(), outcome), ("etcd-move-member", Outcome::Succeeded));
-    bed.until(3600, "both have joined", async |bed| bed.patient.voters().len() == 5).await;
-    assert!(bed.patient.voters().contains(&"m6".into()));
+    bed.until(3600, "both have joined", async |bed| bed.target.voters().len() == 5).await;
+    assert!(bed.target.voters().contains(&"m6".into()));
 }

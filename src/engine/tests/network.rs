@@ -18,12 +18,12 @@ async fn broken() -> Bed {
     let rules = shipped().into_iter().map(|(name, text)| {
         (name, text.replace(", mode: propose", "").replace("      mode: propose\n", ""))
     });
-    let patient = three().nodes(["n1", "n2", "n3", "n4"]);
-    let patient = patient.fail_from("kubernetes.network", 1, ErrorKind::NotFound);
+    let target = three().nodes(["n1", "n2", "n3", "n4"]);
+    let target = target.fail_from("kubernetes.network", 1, ErrorKind::NotFound);
     let bed =
-        Bed::seen(patient, Setup { rules: Some(rules.collect()), ..Setup::new(Mode::Auto) }).await;
+        Bed::seen(target, Setup { rules: Some(rules.collect()), ..Setup::new(Mode::Auto) }).await;
     for node in BROKEN {
-        bed.patient.set_node(node, NodeState::NotReady);
+        bed.target.set_node(node, NodeState::NotReady);
     }
     bed.pass(300).await;
     bed
@@ -34,12 +34,12 @@ async fn assert_asked_then_applied(bed: &Bed) {
     bed.until(600, "it asks", async |bed| last(bed).await.is_some_and(|run| run.is_asking())).await;
     let run = last(bed).await.unwrap();
     assert_eq!(run.plan.params["file"].as_str(), Some("/cni.yaml"));
-    assert_eq!(bed.patient.effects_of("kubernetes.apply"), 0);
+    assert_eq!(bed.target.effects_of("kubernetes.apply"), 0);
     bed.approve(&run, None).await.unwrap();
     bed.pass(60).await;
     assert_eq!(last(bed).await.unwrap().finished.map(|end| end.0), Some(Outcome::Succeeded));
     let calls =
-        bed.patient.calls().into_iter().map(|(action, _)| action).collect::<Vec<_>>().join(" ");
+        bed.target.calls().into_iter().map(|(action, _)| action).collect::<Vec<_>>().join(" ");
     assert!(calls.ends_with("pause_gitops kubernetes.apply"), "{calls}");
 }
 
@@ -71,12 +71,12 @@ async fn who_orders_a_manifest_is_asked_too() {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_were_ready_all_along_are_no_success_after_a_restart_of_ours() {
     let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Auto)).await;
-    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.target.set_node("n4", NodeState::NotReady);
     bed.pass(30).await;
     run_with(&bed, "network-restart", &[], &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
     bed.until(60, "the plugin is restarted", async |bed| restarts(bed) == 1).await;
-    bed.patient.set_node("n4", NodeState::NotReady);
+    bed.target.set_node("n4", NodeState::NotReady);
     let bed = bed.restart().await;
     bed.until(900, "it did not help: kube-proxy is next", async |bed| restarts(bed) == 2).await;
 }
@@ -85,9 +85,9 @@ async fn nodes_that_were_ready_all_along_are_no_success_after_a_restart_of_ours(
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_kept_away_before_keeps_no_restart_from_having_helped() {
     let bed = Bed::seen(three().nodes(["n1", "n2", "n3", "n4"]), Setup::new(Mode::Auto)).await;
-    bed.patient.cordon("n4");
-    bed.patient.set_node("n4", NodeState::Dead);
-    bed.patient.set_node("n3", NodeState::NotReady);
+    bed.target.cordon("n4");
+    bed.target.set_node("n4", NodeState::Dead);
+    bed.target.set_node("n3", NodeState::NotReady);
     bed.pass(120).await;
     run_with(&bed, "network-restart", &[], &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
@@ -98,7 +98,7 @@ async fn a_node_that_was_kept_away_before_keeps_no_restart_from_having_helped() 
 }
 
 fn restarts(bed: &Bed) -> usize {
-    bed.patient.effects_of("kubernetes.rollout_restart")
+    bed.target.effects_of("kubernetes.rollout_restart")
 }
 
 /// Rows: C(f).
@@ -107,11 +107,11 @@ async fn a_manifest_that_brings_no_node_back_has_failed_and_is_not_called_undone
     let bed = broken().await;
     run_with(&bed, "network-apply", &[("file", "/cni.yaml"), ("sha256", "ab")], &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
-    bed.until(60, "it is applied", async |bed| bed.patient.effects_of("kubernetes.apply") == 1)
+    bed.until(60, "it is applied", async |bed| bed.target.effects_of("kubernetes.apply") == 1)
         .await;
     for node in BROKEN {
-        bed.patient.set_node(node, NodeState::NotReady);
-        bed.patient.cordon(node);
+        bed.target.set_node(node, NodeState::NotReady);
+        bed.target.cordon(node);
     }
     assert_eq!(bed.until_rest(900).await.finished.map(|end| end.0), Some(Outcome::Failed));
 }
@@ -124,7 +124,7 @@ async fn a_network_whose_nodes_fall_silent_has_not_recovered() {
         [(NodeState::NotReady, true), (NodeState::Dead, true), (NodeState::Ready, false)]
     {
         for node in BROKEN {
-            bed.patient.set_node(node, state);
+            bed.target.set_node(node, state);
             bed.alert("KubeNodeNotReady", &[("node", node)], true).await;
         }
         bed.pass(300).await;
@@ -142,7 +142,7 @@ async fn an_incident_of_the_network_opens_again_also_where_most_nodes_relapse() 
     bed.pass(300).await;
     assert!(!is_open(&bed).await);
     for node in BROKEN {
-        bed.patient.set_node(node, NodeState::NotReady);
+        bed.target.set_node(node, NodeState::NotReady);
     }
     bed.until(120, "it opens", async |bed| is_open(bed).await).await;
 }

@@ -13,12 +13,12 @@ use crate::{
     targets::Target,
 };
 
-fn patient() -> FakeTarget {
+fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"])
 }
 
 async fn seen() -> Bed {
-    Bed::seen(patient(), Setup::new(Mode::Auto)).await
+    Bed::seen(target(), Setup::new(Mode::Auto)).await
 }
 
 /// What is said of the API servers, and of each node.
@@ -47,7 +47,7 @@ async fn check(bed: &Bed, within: u64, api: &str, nodes: [&str; 4]) {
 #[tokio::test(start_paused = true)]
 async fn a_node_is_confirmed_to_be_away_and_its_incident_closes_when_it_is_back() {
     let bed = seen().await;
-    bed.patient.set_node("n1", NodeState::Dead);
+    bed.target.set_node("n1", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
     check(&bed, 90, "up", ["unreachable", "ready", "ready", "ready"]).await;
     let repaired =
@@ -65,15 +65,15 @@ async fn a_node_is_confirmed_to_be_away_and_its_incident_closes_when_it_is_back(
 async fn nothing_is_said_of_nodes_from_before_an_outage_until_their_leases_move() {
     let bed = seen().await;
     check(&bed, 1, "up", ["ready"; 4]).await;
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     check(&bed, 20, "down", ["unknown"; 4]).await;
-    bed.patient.set_node("n1", NodeState::Dead);
+    bed.target.set_node("n1", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
     bed.pass(300).await;
     check(&bed, 1, "down", ["unknown"; 4]).await;
     assert_eq!(bed.reason("node-not-ready").await, "unknown");
-    bed.patient.set("m2", State::Up);
+    bed.target.set("m2", State::Up);
     check(&bed, 30, "up", ["unknown"; 4]).await;
     check(&bed, 30, "up", ["unknown", "ready", "ready", "ready"]).await;
     check(&bed, 90, "up", ["unreachable", "ready", "ready", "ready"]).await;
@@ -83,7 +83,7 @@ async fn nothing_is_said_of_nodes_from_before_an_outage_until_their_leases_move(
 #[tokio::test(start_paused = true)]
 async fn an_api_server_that_hangs_delays_no_look_at_etcd() {
     let bed = seen().await;
-    bed.patient.set_api(ApiState::Hangs);
+    bed.target.set_api(ApiState::Hangs);
     check(&bed, 30, "unknown", ["unknown"; 4]).await;
     for _ in 0..20 {
         bed.pass(5).await;
@@ -91,14 +91,14 @@ async fn an_api_server_that_hangs_delays_no_look_at_etcd() {
         let ago = bed.now().since(looked.await.unwrap());
         assert!(ago.as_secs() <= 10, "{ago:?}");
     }
-    bed.patient.set_api(ApiState::Runs);
+    bed.target.set_api(ApiState::Runs);
     check(&bed, 100, "up", ["ready"; 4]).await;
 }
 
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
 async fn nodes_are_followed_for_the_entry_in_force_and_for_nobody_after_the_end() {
-    let (old, new) = (patient(), patient());
+    let (old, new) = (target(), target());
     let bed = Bed::seen(old.clone(), Setup::new(Mode::Auto)).await;
     assert_eq!(old.following(), 1);
     let other = |target: &FakeTarget| {
@@ -126,8 +126,8 @@ async fn a_run_waits_for_a_node_by_what_is_seen_since_it_asked() {
     - name: ready
       wait: {until: 'api.verdict == "up" && nodes["n1"].ready', timeout: 3m, poll: 5s}
 "#;
-    let bed = Bed::seen(patient(), small(steps)).await;
-    bed.patient.set_node("n1", NodeState::NotReady);
+    let bed = Bed::seen(target(), small(steps)).await;
+    bed.target.set_node("n1", NodeState::NotReady);
     let by_hand = ByHand {
         cluster: "c1".into(),
         playbook: "etcd-rebuild-hosts".into(),
@@ -138,7 +138,7 @@ async fn a_run_waits_for_a_node_by_what_is_seen_since_it_asked() {
     bed.command(Order::Run(Box::new(by_hand))).await.unwrap();
     bed.pass(30).await;
     assert!(bed.runs().await[0].finished.is_none(), "it was ready at the look before");
-    bed.patient.set_node("n1", NodeState::Ready);
+    bed.target.set_node("n1", NodeState::Ready);
     let began = bed.now();
     let run = bed.until_rest(60).await;
     assert_eq!(run.finished.map(|(outcome, ..)| outcome), Some(Outcome::Succeeded));
@@ -151,7 +151,7 @@ async fn what_leases_showed_during_an_incident_does_not_outlive_it() {
     let bed = seen().await;
     bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
     bed.until(600, "it closes", async |bed| bed.closed().await.is_some()).await;
-    bed.patient.set_node("n2", NodeState::Dead);
+    bed.target.set_node("n2", NodeState::Dead);
     check(&bed, 90, "up", ["ready", "unreachable", "ready", "ready"]).await;
 }
 
@@ -164,7 +164,7 @@ async fn since_when_a_node_has_its_verdict_outlives_a_restart() {
     let mut bed = seen().await;
     for state in [NodeState::NotReady, NodeState::Dead] {
         let began = bed.now();
-        bed.patient.set_node("n1", state);
+        bed.target.set_node("n1", state);
         bed.pass(120).await;
         let before = since(&bed).await;
         assert!(before >= began);

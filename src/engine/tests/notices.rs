@@ -7,14 +7,14 @@ use crate::{
     targets::notice::About,
 };
 
-fn patient() -> FakeTarget {
+fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"])
 }
 
 /// The kubelet of `n4` is dead, and an alert says so.
-async fn lost(patient: FakeTarget, mode: Mode) -> Bed {
-    let bed = Bed::seen(patient, Setup::new(mode)).await;
-    bed.patient.set_node("n4", NodeState::Dead);
+async fn lost(target: FakeTarget, mode: Mode) -> Bed {
+    let bed = Bed::seen(target, Setup::new(mode)).await;
+    bed.target.set_node("n4", NodeState::Dead);
     bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     bed
 }
@@ -26,12 +26,12 @@ fn of_n4(reason: &'static str) -> (&'static str, About) {
 /// Rows: B18, C14.
 #[tokio::test(start_paused = true)]
 async fn a_node_is_told_that_its_repair_begins_and_how_it_ended() {
-    let fails = patient().fail_from("host.service.restart", 1, ErrorKind::Tool);
-    for (patient, end) in [(patient(), "RepairSucceeded"), (fails, "RepairFailed")] {
-        let bed = lost(patient, Mode::Auto).await;
+    let fails = target().fail_from("host.service.restart", 1, ErrorKind::Tool);
+    for (target, end) in [(target(), "RepairSucceeded"), (fails, "RepairFailed")] {
+        let bed = lost(target, Mode::Auto).await;
         bed.until_rest(600).await;
         handed_over().await;
-        let mut told = bed.patient.told();
+        let mut told = bed.target.told();
         told.retain(|(reason, _)| *reason != "RepairSkipped");
         assert_eq!(told, [of_n4("RepairStarted"), of_n4(end)]);
     }
@@ -40,21 +40,21 @@ async fn a_node_is_told_that_its_repair_begins_and_how_it_ended() {
 /// Rows: B18.
 #[tokio::test(start_paused = true)]
 async fn a_node_is_told_once_that_its_repair_is_skipped() {
-    let bed = lost(patient(), Mode::Observe).await;
+    let bed = lost(target(), Mode::Observe).await;
     bed.pass(1800).await;
-    assert_eq!(bed.patient.told(), [of_n4("RepairSkipped")]);
+    assert_eq!(bed.target.told(), [of_n4("RepairSkipped")]);
 }
 
 /// Rows: B15, B18.
 #[tokio::test(start_paused = true)]
 async fn a_loss_is_told_beside_the_cluster_where_that_holds_a_kubernetes() {
     let loss = vec![("PossibleDataLoss", About::Cluster)];
-    for (patient, told) in [(patient(), loss), (three(), Vec::new())] {
-        let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+    for (target, told) in [(target(), loss), (three(), Vec::new())] {
+        let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
         bed.lose_majority().await;
         bed.until_rest(1200).await;
         handed_over().await;
         assert_eq!(bed.known(|state| state.losses.size()).await, 1);
-        assert_eq!(bed.patient.told(), told);
+        assert_eq!(bed.target.told(), told);
     }
 }

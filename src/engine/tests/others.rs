@@ -11,12 +11,12 @@ use crate::{
 /// Rows: E21.
 #[tokio::test(start_paused = true)]
 async fn of_two_quorates_one_rebuilds_and_the_other_one_waits_until_the_cluster_is_well() {
-    let patient = three();
-    let one = Bed::start(patient.clone(), Mode::Auto, 3).await;
-    let other = Bed::start(patient, Mode::Auto, 3).await;
+    let target = three();
+    let one = Bed::start(target.clone(), Mode::Auto, 3).await;
+    let other = Bed::start(target, Mode::Auto, 3).await;
     one.pass(30).await;
-    one.patient.set("m2", State::Gone);
-    one.patient.set("m3", State::Gone);
+    one.target.set("m2", State::Gone);
+    one.target.set("m3", State::Gone);
     one.alert(QUORUM, &[], true).await;
     other.alert(QUORUM, &[], true).await;
     for bed in [&one, &other] {
@@ -41,9 +41,9 @@ async fn of_two_quorates_one_rebuilds_and_the_other_one_waits_until_the_cluster_
 /// Rows: E21.
 #[tokio::test(start_paused = true)]
 async fn a_cluster_that_another_quorate_gives_back_is_repaired() {
-    let patient = three();
-    let asking = Bed::start(patient.clone(), Mode::Propose, 3).await;
-    let bed = Bed::start(patient, Mode::Auto, 3).await;
+    let target = three();
+    let asking = Bed::start(target.clone(), Mode::Propose, 3).await;
+    let bed = Bed::start(target, Mode::Auto, 3).await;
     bed.pass(30).await;
     asking.lose_majority().await;
     let run = asking.until_asked().await;
@@ -60,12 +60,12 @@ async fn a_cluster_that_another_quorate_gives_back_is_repaired() {
 /// Rows: E21.
 #[tokio::test(start_paused = true)]
 async fn the_claim_that_a_run_of_ours_left_behind_costs_no_attempt() {
-    let patient = three().fail("etcd.choose_survivor", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 3).await;
+    let target = three().fail("etcd.choose_survivor", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 3).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let first = bed.until_rest(900).await;
-    bed.patient.show_claim(first.id, bed.now());
+    bed.target.show_claim(first.id, bed.now());
     bed.until(1800, "its incident closes", async |bed| bed.closed().await.is_some()).await;
     let ends: Vec<_> = bed.runs().await.into_iter().map(|run| run.finished.unwrap().0).collect();
     assert_eq!(ends, [Outcome::Undone, Outcome::Succeeded]);

@@ -20,7 +20,7 @@ async fn repair(trouble: Option<(usize, Commit)>) -> (Vec<(String, String)>, boo
     let ended = run.finished.map(|end| end.0);
     assert_eq!(ended, Some(Outcome::Succeeded), "{trouble:?}: {:?}", run.parked);
     let reached = trouble.is_some_and(|(nth, _)| bed.gate.seen() - before >= nth);
-    (bed.patient.effects(), reached)
+    (bed.target.effects(), reached)
 }
 
 /// Rows: E22.

@@ -15,8 +15,8 @@ fn three() -> FakeTarget {
 async fn a_majority_that_is_gone_for_good_is_rebuilt_from_the_survivor() {
     let bed = Bed::start(three(), Mode::Auto, 1000).await;
     bed.pass(30).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdInsufficientMembers", &[], true).await;
     bed.until(30, "grace", async |bed| bed.reason("etcd-quorum-lost").await == "grace").await;
     bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
@@ -32,7 +32,7 @@ async fn a_majority_that_is_gone_for_good_is_rebuilt_from_the_survivor() {
 async fn conditions_that_follow_each_other_share_a_look_and_none_sees_one_from_before_an_effect() {
     let bed = Bed::start(three(), Mode::Auto, 1000).await;
     bed.pass(30).await;
-    bed.patient.set_slow(std::time::Duration::from_secs(1));
+    bed.target.set_slow(std::time::Duration::from_secs(1));
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
     let at = |step: &str| run.step(&format!("rejoin[m2].join.{step}")).unwrap().at;

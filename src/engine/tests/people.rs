@@ -14,8 +14,8 @@ use crate::{
     sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
 };
 
-async fn asked(patient: FakeTarget) -> (Bed, Run) {
-    let bed = Bed::start(patient, Mode::Propose, 0).await;
+async fn asked(target: FakeTarget) -> (Bed, Run) {
+    let bed = Bed::start(target, Mode::Propose, 0).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_asked().await;
@@ -30,7 +30,7 @@ fn outcome(run: &Run) -> Option<Outcome> {
 #[tokio::test(start_paused = true)]
 async fn a_yes_to_what_was_seen_lets_it_go_on_and_a_yes_to_something_else_does_not() {
     let (bed, run) = asked(three()).await;
-    assert_eq!(bed.patient.effects_of("host.service.stop"), 0, "nothing is fenced before the yes");
+    assert_eq!(bed.target.effects_of("host.service.stop"), 0, "nothing is fenced before the yes");
     let digest = run.ask.as_ref().map(|(_, ask)| ask.digest.clone());
     let yes = |digest| Order::Approve { run: run.id, said: said(), digest, max_loss: None };
     let other = bed.command(yes(Some("00".into()))).await;
@@ -49,7 +49,7 @@ async fn a_no_is_taken_back_held_off_and_counted_for_ever() {
     bed.command(Order::Deny(run.id, said())).await.unwrap();
     assert_eq!(outcome(&bed.until_rest(60).await), Some(Outcome::Cancelled));
     bed.until_reason(30, "approval").await;
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
     let bed = bed.crash().await;
     assert_eq!(
         bed.known(|state| state.ledgers.values().map(Ledger::attempts).sum::<u64>()).await,
@@ -66,7 +66,7 @@ async fn a_question_nobody_answers_expires_after_fifteen_minutes() {
     assert!(bed.runs().await[0].is_asking());
     let run = bed.until_rest(60).await;
     assert_eq!(outcome(&run), Some(Outcome::Cancelled));
-    assert_eq!(bed.patient.effects_of("host.service.stop"), 0);
+    assert_eq!(bed.target.effects_of("host.service.stop"), 0);
     assert!(bed.approve(&run, None).await.is_err());
     // Nobody is asked all night without a pause, and nobody's silence uses the attempts up.
     for _ in 0..4 {
@@ -80,23 +80,23 @@ async fn a_question_nobody_answers_expires_after_fifteen_minutes() {
 /// Rows: E5, B11.
 #[tokio::test(start_paused = true)]
 async fn a_majority_that_is_back_after_the_yes_cancels_without_backoff() {
-    let patient = three().halt("host.service.stop", 1, Moment::Before);
-    let bed = Bed::start(patient, Mode::Propose, 0).await;
+    let target = three().halt("host.service.stop", 1, Moment::Before);
+    let bed = Bed::start(target, Mode::Propose, 0).await;
     bed.pass(30).await;
     bed.stop_majority(36_000).await;
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
     bed.approve(&run, None).await.unwrap();
-    bed.patient.halted().await;
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.halted().await;
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     let run = bed.until_rest(300).await;
     bed.show().await;
     assert_eq!(outcome(&run), Some(Outcome::Cancelled));
     bed.until(300, "it closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.closed().await, Some(Closed::RecoveredByItself));
     assert!(bed.known(|state| state.ledgers.values().all(|l| l.failures == 0)).await);
-    assert!(["m1", "m2", "m3"].iter().all(|m| bed.patient.runs(m) && !bed.patient.residue(m)));
+    assert!(["m1", "m2", "m3"].iter().all(|m| bed.target.runs(m) && !bed.target.residue(m)));
 }
 
 /// Rows: E25.
@@ -116,8 +116,8 @@ async fn what_changed_between_the_yes_and_the_point_of_no_return_is_refused_and_
     assert_eq!(outcome(&run), Some(Outcome::Undone));
     let why = run.finished.unwrap().1.unwrap();
     assert_eq!(why.kind, ErrorKind::RefusedByGuard, "{}", why.message);
-    assert!(bed.patient.runs("m1") && bed.patient.data("m2").is_some());
-    assert!(!bed.patient.residue("m2"));
+    assert!(bed.target.runs("m1") && bed.target.data("m2").is_some());
+    assert!(!bed.target.residue("m2"));
 }
 
 /// Rows: E1, E25.
@@ -125,16 +125,16 @@ async fn what_changed_between_the_yes_and_the_point_of_no_return_is_refused_and_
 async fn more_loss_than_was_accepted_is_refused_at_the_point_of_no_return() {
     let bed = Bed::start(three(), Mode::Propose, 0).await;
     bed.pass(30).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
-    bed.patient.set("m1", State::Laggard(5));
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    bed.target.set("m1", State::Laggard(5));
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
     bed.approve(&run, Some(3)).await.unwrap();
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Undone));
     assert!(run.finished.unwrap().1.unwrap().message.contains("3 were accepted"));
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -145,7 +145,7 @@ async fn a_pause_after_the_yes_is_kept_at_the_point_of_no_return() {
     bed.approve(&run, None).await.unwrap();
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Undone));
-    assert!(run.past_return.is_none() && bed.patient.runs("m1"));
+    assert!(run.past_return.is_none() && bed.target.runs("m1"));
 }
 
 /// Rows: B18.
@@ -158,7 +158,7 @@ async fn a_pause_turns_a_rebuild_back_before_its_next_action() {
     bed.until(600, "a run", async |bed| !bed.runs().await.is_empty()).await;
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
     assert_eq!(outcome(&bed.until_rest(300).await), Some(Outcome::Cancelled));
-    assert_eq!(bed.patient.effects_of("host.service.stop"), 0);
+    assert_eq!(bed.target.effects_of("host.service.stop"), 0);
 }
 
 /// Rows: E22, E23.
@@ -187,18 +187,18 @@ async fn a_parked_run_waits_for_a_person_who_resumes_or_abandons_it() {
 /// Rows: E6.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_could_not_rejoin_rejoins_from_the_start_when_resumed() {
-    let patient = three().fail("etcd.member_add_learner", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 9).await;
+    let target = three().fail("etcd.member_add_learner", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 9).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
     let parked = run.parked.unwrap();
     assert!(parked.why.contains("verify"), "{}", parked.why);
-    assert_eq!(bed.patient.voters().len(), 2);
+    assert_eq!(bed.target.voters().len(), 2);
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded));
-    assert_eq!(bed.patient.voters().len(), 3);
+    assert_eq!(bed.target.voters().len(), 3);
     bed.until(300, "closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.runs().await.len(), 1);
 }
@@ -206,8 +206,8 @@ async fn a_member_that_could_not_rejoin_rejoins_from_the_start_when_resumed() {
 /// Rows: E6.
 #[tokio::test(start_paused = true)]
 async fn a_join_that_fails_again_and_again_is_tried_anew_each_time() {
-    let patient = three().fail_from("etcd.member_promote", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 9).await;
+    let target = three().fail_from("etcd.member_promote", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 9).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
@@ -216,14 +216,14 @@ async fn a_join_that_fails_again_and_again_is_tried_anew_each_time() {
         assert!(parked.why.contains("promote"), "{}", parked.why);
         assert!(!parked.why.contains("empty_data"), "{}", parked.why);
         if heals {
-            bed.patient.heal("etcd.member_promote");
+            bed.target.heal("etcd.member_promote");
         }
         bed.command(Order::Resume(run.id, said())).await.unwrap();
         bed.pass(1).await;
         bed.until_rest(900).await;
     }
     assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded));
-    assert_eq!(bed.patient.voters().len(), 3);
+    assert_eq!(bed.target.voters().len(), 3);
 }
 
 /// Nobody sees whether members are off that were given up: also in mode `auto` a person says yes, and reads
@@ -244,20 +244,20 @@ async fn a_member_that_was_not_fenced_keeps_its_data_and_is_left_out() {
     let slow = Fault::new(Ask::Act, "etcd.restore", Wrong::Late(Duration::from_mins(1)));
     let bed = Bed::start(three().fault(slow), Mode::Auto, 9).await;
     bed.pass(30).await;
-    let data = bed.patient.data("m2");
-    bed.patient.set("m2", State::Unreachable);
-    bed.patient.set("m3", State::Gone);
+    let data = bed.target.data("m2");
+    bed.target.set("m2", State::Unreachable);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed.pass(11).await;
     bed.attest("m2", 36_000).await.unwrap();
     approve_unseen(&bed, &["m2"]).await;
-    let restored = async |bed: &Bed| bed.patient.effects_of("etcd.restore") == 1;
+    let restored = async |bed: &Bed| bed.target.effects_of("etcd.restore") == 1;
     bed.until(600, "it restores", restored).await;
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     let run = bed.until_rest(900).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
-    assert_eq!(bed.patient.data("m2"), data);
-    assert_eq!(bed.patient.voters(), ["m1".into(), "m3".into()]);
+    assert_eq!(bed.target.data("m2"), data);
+    assert_eq!(bed.target.voters(), ["m1".into(), "m3".into()]);
     let note = run.step("left_out[m2].report").and_then(|row| row.output()?.get("note").cloned());
     let note = note.unwrap().to_string();
     assert!(note.contains("old data") && note.contains("compared with nothing"), "{note}");
@@ -269,35 +269,35 @@ async fn a_member_that_was_not_fenced_keeps_its_data_and_is_left_out() {
 async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() {
     for started in [false, true] {
         let late = Wrong::Late(Duration::from_secs(30));
-        let patient = three().fault(Fault::new(Ask::Act, "etcd.data_in", late));
-        let bed = Bed::start(patient, Mode::Auto, 9).await;
+        let target = three().fault(Fault::new(Ask::Act, "etcd.data_in", late));
+        let bed = Bed::start(target, Mode::Auto, 9).await;
         bed.pass(30).await;
         bed.lose_majority().await;
-        let swapped = async |bed: &Bed| bed.patient.effects_of("etcd.data_in") == 1;
+        let swapped = async |bed: &Bed| bed.target.effects_of("etcd.data_in") == 1;
         bed.until(600, "it is swapped", swapped).await;
         let m1 = ("member", crate::domain::rules::expr::Value::str("m1"));
-        super::abandoned::act(&bed.patient, "host.service.unmask", &[m1]).await;
+        super::abandoned::act(&bed.target, "host.service.unmask", &[m1]).await;
         let paused = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
         bed.command(paused).await.unwrap();
         if started {
-            bed.patient.set("m1", State::Up);
-            assert!(bed.patient.write(3), "somebody else started it, and it served");
-            bed.patient.set("m1", State::Stopped);
+            bed.target.set("m1", State::Up);
+            assert!(bed.target.write(3), "somebody else started it, and it served");
+            bed.target.set("m1", State::Stopped);
         }
-        let served = bed.patient.data("m1");
+        let served = bed.target.data("m1");
         let run = bed.until_rest(900).await;
         bed.show().await;
-        let effects = bed.patient.effects();
+        let effects = bed.target.effects();
         let m1 = effects.iter().filter(|(_, subject)| subject == "m1").map(|(action, _)| &**action);
         let after: Vec<&str> = m1.skip_while(|action| *action != "host.service.unmask").collect();
         assert_eq!(after[1], "host.service.mask", "{after:?}");
         if started {
             assert!(run.parked.unwrap().why.contains("started on it"));
-            assert_eq!(bed.patient.data("m1"), served, "what clients wrote stays where it is");
+            assert_eq!(bed.target.data("m1"), served, "what clients wrote stays where it is");
             assert_eq!(after.len(), 2, "nothing else is taken back: {after:?}");
         } else {
             assert_eq!(outcome(&run), Some(Outcome::Cancelled));
-            assert!(bed.patient.runs("m1"));
+            assert!(bed.target.runs("m1"));
         }
     }
 }
@@ -315,8 +315,8 @@ fn small(steps: &str) -> Setup {
     Setup { rules: Some(files), ..Setup::new(Mode::Auto) }
 }
 
-async fn on_small(patient: FakeTarget, steps: &str) -> Bed {
-    let bed = Bed::with(patient, small(steps)).await;
+async fn on_small(target: FakeTarget, steps: &str) -> Bed {
+    let bed = Bed::with(target, small(steps)).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     bed
@@ -338,16 +338,16 @@ const UNTOLD: &str = r#"
 async fn an_undo_of_which_nobody_knows_whether_it_is_needed_parks_and_is_asked_again() {
     for resumes in [true, false] {
         let bed = on_small(three(), UNTOLD).await;
-        let waits = async |bed: &Bed| bed.patient.effects_of("host.service.mask") == 1;
+        let waits = async |bed: &Bed| bed.target.effects_of("host.service.mask") == 1;
         bed.until(300, "it waits", waits).await;
-        bed.patient.set("m1", State::Unreachable);
+        bed.target.set("m1", State::Unreachable);
         let run = bed.until_rest(300).await;
         let why = run.parked.clone().unwrap().why;
         assert!(why.contains("step a") && why.contains("etcd.members"), "{why}");
-        assert_eq!(bed.patient.effects_of("host.service.unmask"), 0);
+        assert_eq!(bed.target.effects_of("host.service.unmask"), 0);
         let bed = bed.crash().await;
         let verb = if resumes {
-            bed.patient.set("m1", State::Up);
+            bed.target.set("m1", State::Up);
             Order::Resume
         } else {
             Order::Abandon
@@ -356,7 +356,7 @@ async fn an_undo_of_which_nobody_knows_whether_it_is_needed_parks_and_is_asked_a
         bed.until(300, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
         let (ended, unmasked) = if resumes { (Outcome::Undone, 1) } else { (Outcome::Failed, 0) };
         assert_eq!(outcome(&bed.runs().await[0]), Some(ended));
-        assert_eq!(bed.patient.effects_of("host.service.unmask"), unmasked);
+        assert_eq!(bed.target.effects_of("host.service.unmask"), unmasked);
     }
 }
 
@@ -378,15 +378,15 @@ async fn who_gives_up_before_the_point_of_no_return_has_it_taken_back() {
             host.service.set_args: {member: "${m}", args: {x: "1"}}
             finally: [{host.service.reset_args: {member: "${m}"}}]
 "#;
-    let patient = three().fail("host.service.reset_args", 1, ErrorKind::Tool);
-    let bed = on_small(patient, steps).await;
+    let target = three().fail("host.service.reset_args", 1, ErrorKind::Tool);
+    let bed = on_small(target, steps).await;
     let run = bed.until_rest(300).await;
     let parked = run.parked.clone().unwrap();
     assert!(parked.why.contains("taken back"), "{}", parked.why);
     assert!(parked.armed.iter().any(|line| line.contains("unmask")), "{:?}", parked.armed);
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(300, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
-    assert_eq!(bed.patient.effects_of("host.service.unmask"), 1);
+    assert_eq!(bed.target.effects_of("host.service.unmask"), 1);
 }
 
 /// The restored member does not start, and is mended by a person.
@@ -407,7 +407,7 @@ async fn a_start_that_failed_at_the_point_of_no_return_goes_on_when_resumed() {
         bed.command(Order::Resume(run.id, said())).await.unwrap();
         bed.until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
         assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded), "{mode:?}");
-        assert_eq!(bed.patient.voters().len(), 3);
+        assert_eq!(bed.target.voters().len(), 3);
     }
 }
 
@@ -415,24 +415,24 @@ async fn a_start_that_failed_at_the_point_of_no_return_goes_on_when_resumed() {
 /// Rows: A22, A24, E6.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_joined_after_all_is_left_alone_when_the_run_is_resumed() {
-    let patient = three().fail_after("etcd.member_promote", 1, ErrorKind::Tool);
-    let bed = Bed::start(patient, Mode::Auto, 9).await;
+    let target = three().fail_after("etcd.member_promote", 1, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 9).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
     let why = run.parked.clone().unwrap().why;
     assert!(why.contains("rejoin[m2].join.promote"), "{why}");
-    assert_eq!(bed.patient.voters().len(), 3);
+    assert_eq!(bed.target.voters().len(), 3);
     let changes = |bed: &Bed| {
         ["host.service.stop", "etcd.data_out", "etcd.member_remove"]
-            .map(|action| bed.patient.effects_of(action))
+            .map(|action| bed.target.effects_of(action))
     };
     let before = changes(&bed);
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(outcome(&bed.runs().await[0]), Some(Outcome::Succeeded));
-    assert_eq!((bed.patient.voters().len(), changes(&bed)), (3, before));
-    assert!(!bed.patient.residue("m2"));
+    assert_eq!((bed.target.voters().len(), changes(&bed)), (3, before));
+    assert!(!bed.target.residue("m2"));
 }
 
 /// Both hosts answer nothing and a person says that they will not come back: the one member that is
@@ -443,7 +443,7 @@ async fn one_member_is_rebuilt_alone_where_no_other_host_answers() {
     let bed = Bed::start(three(), Mode::Auto, 9).await;
     bed.pass(30).await;
     for member in ["m2", "m3"] {
-        bed.patient.set(member, State::Unreachable);
+        bed.target.set(member, State::Unreachable);
     }
     bed.alert(QUORUM, &[], true).await;
     bed.pass(11).await;
@@ -454,7 +454,7 @@ async fn one_member_is_rebuilt_alone_where_no_other_host_answers() {
     let run = bed.until_rest(900).await;
     bed.show().await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded));
-    assert_eq!(bed.patient.voters(), ["m1".into()]);
+    assert_eq!(bed.target.voters(), ["m1".into()]);
     let noted = |member: &str| {
         let note = run.step(&format!("left_out[{member}].report"));
         note.and_then(|row| row.output()?.get("note")?.as_str().map(str::to_owned))

@@ -100,7 +100,7 @@ async fn second_acts(permits: usize, later: usize) -> bool {
     bed.pass(30).await;
     bed.lose_majority().await;
     let is_stuck =
-        async |bed: &Bed| bed.patient.calls().iter().any(|(call, _)| call == "host.service.stop");
+        async |bed: &Bed| bed.target.calls().iter().any(|(call, _)| call == "host.service.stop");
     bed.until(300, "c1 is stuck", is_stuck).await;
     bed.reload_limits(later).await;
     other.set("m2", State::Gone);
@@ -175,7 +175,7 @@ async fn a_rebuild_that_nobody_was_asked_about_turns_back_when_the_mode_becomes_
     let late = Fault::new(Ask::Act, "etcd.data_copy", Wrong::Late(Duration::from_secs(30)));
     let bed = Bed::seen(three().fault(late), Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;
-    bed.until(600, "the survivor is stopped", async |bed| !bed.patient.runs("m1")).await;
+    bed.until(600, "the survivor is stopped", async |bed| !bed.target.runs("m1")).await;
     let (cluster, target) = bed.clusters[0].clone();
     let cluster = Cluster { mode: Mode::Propose, ..Cluster::clone(&cluster) };
     bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;

@@ -57,7 +57,7 @@ async fn a_run_does_not_spin_where_its_playbook_cannot_be_read_any_more() {
         let run = bed.until_asked().await;
         let store = with_an_unreadable_playbook(&bed.store).await;
         bed.task.abort();
-        let bed = Bed::on(bed.patient.clone(), store, bed.setup.clone(), bed.now()).await;
+        let bed = Bed::on(bed.target.clone(), store, bed.setup.clone(), bed.now()).await;
         let before = journal(&bed.store).await.len();
         for _ in 0..300 {
             tokio::task::yield_now().await;
@@ -89,8 +89,8 @@ pub(super) fn small(steps: &str) -> Setup {
     Setup { rules: Some(files), ..Setup::new(Mode::Auto) }
 }
 
-async fn on_small(patient: FakeTarget, steps: &str) -> Bed {
-    let bed = Bed::with(patient, small(steps)).await;
+async fn on_small(target: FakeTarget, steps: &str) -> Bed {
+    let bed = Bed::with(target, small(steps)).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     bed
@@ -108,9 +108,9 @@ const ARGS_IN_FORCE: &str = r#"
 /// Rows: A6, E8, E22.
 #[tokio::test(start_paused = true)]
 async fn a_kill_around_a_failing_finalizer_never_ends_a_run_well() {
-    let patient = || three().fail("host.service.reset_args", 1, ErrorKind::Tool);
+    let target = || three().fail("host.service.reset_args", 1, ErrorKind::Tool);
     for n in 1.. {
-        let bed = Bed::with(patient(), small(ARGS_IN_FORCE)).await;
+        let bed = Bed::with(target(), small(ARGS_IN_FORCE)).await;
         bed.pass(30).await;
         bed.gate.shut_after(n, false);
         bed.lose_majority().await;
@@ -120,14 +120,14 @@ async fn a_kill_around_a_failing_finalizer_never_ends_a_run_well() {
             run = bed.until_rest(300) => Some(run),
         };
         if let Some(run) = rest {
-            assert!(n > 4 && run.parked.is_some() && bed.patient.residue("m2"));
+            assert!(n > 4 && run.parked.is_some() && bed.target.residue("m2"));
             break;
         }
         let_pass(Duration::from_secs(1)).await;
         let bed = bed.crash().await;
         let run = bed.until_rest(900).await;
         let well = run.finished.is_some_and(|end| end.0 == Outcome::Succeeded);
-        assert!(!(well && bed.patient.residue("m2")), "killed after commit {n}");
+        assert!(!(well && bed.target.residue("m2")), "killed after commit {n}");
     }
 }
 
@@ -146,12 +146,12 @@ const UNTOLD_ARGUMENTS: &str = r#"
 #[tokio::test(start_paused = true)]
 async fn an_undo_whose_arguments_cannot_be_known_is_not_called_done() {
     for resumes in [false, true] {
-        let patient = three().fail_after("host.service.mask", 1, ErrorKind::Timeout);
-        let bed = on_small(patient, UNTOLD_ARGUMENTS).await;
+        let target = three().fail_after("host.service.mask", 1, ErrorKind::Timeout);
+        let bed = on_small(target, UNTOLD_ARGUMENTS).await;
         let run = bed.until_rest(300).await;
         let why = run.parked.clone().unwrap_or_else(|| panic!("{:?}", run.finished)).why;
         assert!(why.contains("step a") && why.contains("etcd.members"), "{why}");
-        assert!(bed.patient.residue("m2"));
+        assert!(bed.target.residue("m2"));
         let verb = if resumes { Order::Resume } else { Order::Abandon };
         bed.command(verb(run.id, said())).await.unwrap();
         bed.pass(5).await;
@@ -180,8 +180,8 @@ const AT_ONCE: &str = r#"
 "#;
 
 /// How a run of it ends, killed after its `n`th commit; `None` once it ends before that.
-async fn killed_at_once(patient: FakeTarget, n: usize, effects_too: bool) -> (Bed, bool) {
-    let bed = Bed::with(patient, small(AT_ONCE)).await;
+async fn killed_at_once(target: FakeTarget, n: usize, effects_too: bool) -> (Bed, bool) {
+    let bed = Bed::with(target, small(AT_ONCE)).await;
     bed.pass(30).await;
     bed.gate.shut_after(n, effects_too);
     bed.lose_majority().await;
@@ -200,7 +200,7 @@ async fn killed_at_once(patient: FakeTarget, n: usize, effects_too: bool) -> (Be
 }
 
 fn residue(bed: &Bed) -> usize {
-    ["m1", "m2", "m3"].iter().filter(|member| bed.patient.residue(member)).count()
+    ["m1", "m2", "m3"].iter().filter(|member| bed.target.residue(member)).count()
 }
 
 /// Rows: B12, E22.
@@ -244,8 +244,8 @@ async fn a_member_that_fails_among_several_takes_all_of_them_back() {
 #[tokio::test(start_paused = true)]
 async fn a_finalizer_that_fails_for_one_of_several_parks_and_is_made_up_for() {
     for call in 1..=3 {
-        let patient = three().fail("host.service.reset_args", call, ErrorKind::Tool);
-        let bed = on_small(patient, AT_ONCE).await;
+        let target = three().fail("host.service.reset_args", call, ErrorKind::Tool);
+        let bed = on_small(target, AT_ONCE).await;
         let run = bed.until_rest(300).await;
         assert!(run.parked.is_some(), "{:?}", run.finished);
         bed.command(Order::Resume(run.id, said())).await.unwrap();

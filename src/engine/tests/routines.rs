@@ -15,7 +15,7 @@ use crate::{
 /// Backups are due every hour from now on, and each takes minutes.
 async fn schedule(bed: &Bed) {
     let slow = Wrong::Late(Duration::from_mins(3));
-    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.verify_snapshot", slow).from(1));
+    bed.target.add_fault(Fault::new(Ask::Act, "etcd.verify_snapshot", slow).from(1));
     let (cluster, target) = bed.clusters[0].clone();
     let schedule = vec![("etcd-backup".into(), Duration::from_hours(1))];
     let cluster = Cluster { schedule, ..Cluster::clone(&cluster) };
@@ -45,7 +45,7 @@ async fn a_backup_gives_way_to_a_repair_and_is_made_after_it() {
 #[tokio::test(start_paused = true)]
 async fn an_incident_that_would_run_nothing_keeps_no_backup_away() {
     let bed = Bed::seen(three(), Setup::new(Mode::Observe)).await;
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
     bed.pass(1200).await;
     schedule(&bed).await;
@@ -57,7 +57,7 @@ async fn an_incident_that_would_run_nothing_keeps_no_backup_away() {
 async fn a_drill_that_is_in_no_schedule_gives_way_too() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     let slow = Wrong::Late(Duration::from_mins(20));
-    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
+    bed.target.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
     super::by_hand::run_with(&bed, "etcd-drill", &[], &[]).await.unwrap();
     bed.pass(30).await;
     bed.end_majority().await;
@@ -70,7 +70,7 @@ async fn a_drill_that_is_in_no_schedule_gives_way_too() {
 async fn a_drill_is_given_up_while_it_runs_and_its_snapshot_can_be_cleaned_up() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     let slow = Wrong::Late(Duration::from_mins(20));
-    bed.patient.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
+    bed.target.add_fault(Fault::new(Ask::Act, "etcd.drill", slow).from(1));
     super::by_hand::run_with(&bed, "etcd-drill", &[], &[]).await.unwrap();
     bed.pass(30).await;
     let run = bed.runs().await[0].id;

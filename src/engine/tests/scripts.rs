@@ -40,7 +40,7 @@ async fn killed_everywhere(steps: &str) -> usize {
         let_pass(Duration::from_secs(1)).await;
         let bed = bed.crash().await;
         let run = bed.until_rest(900).await;
-        let done = bed.patient.effects_of("host.run");
+        let done = bed.target.effects_of("host.run");
         assert!(done <= 1 || steps.contains("changes: nothing"), "killed after commit {n}: {done}");
         if run.parked.is_some() {
             parked += 1;
@@ -48,7 +48,7 @@ async fn killed_everywhere(steps: &str) -> usize {
             bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
             let ended = bed.runs().await[0].finished.clone().map(|end| end.0);
             assert_eq!(ended, Some(Outcome::Succeeded), "killed after commit {n}");
-            assert_eq!(bed.patient.effects_of("host.run"), done + 1, "once more on his word");
+            assert_eq!(bed.target.effects_of("host.run"), done + 1, "once more on his word");
         }
     }
     parked
@@ -94,6 +94,6 @@ async fn one_that_a_stop_kept_from_beginning_asks_nobody() {
         let bed = bed.restart().await;
         let run = bed.until_rest(900).await;
         assert!(run.parked.is_none(), "stopped at commit {n}: {:?}", run.parked);
-        assert_eq!(bed.patient.effects_of("host.run"), 1, "stopped at commit {n}");
+        assert_eq!(bed.target.effects_of("host.run"), 1, "stopped at commit {n}");
     }
 }

@@ -50,12 +50,12 @@ async fn look(bed: &Bed, before: &Before, what: &str) -> Before {
     let news = past_return.iter().any(|run| !before.past_return.contains(run));
     assert!(!(before.led && news), "{what}: a cluster with a leader was rebuilt");
     let best = (open == 0)
-        .then(|| MEMBERS.iter().filter_map(|m| bed.patient.data(m)).map(|(_, r)| r).max())
+        .then(|| MEMBERS.iter().filter_map(|m| bed.target.data(m)).map(|(_, r)| r).max())
         .flatten();
     if let (Some(then), Some(now)) = (before.best, best) {
         assert!(now >= then, "{what}: revision {then} became {now}");
     }
-    let led = !bed.patient.voters().is_empty();
+    let led = !bed.target.voters().is_empty();
     Before { attempts, past_return, best, led }
 }
 
@@ -63,11 +63,11 @@ async fn look(bed: &Bed, before: &Before, what: &str) -> Before {
 async fn happens(bed: Bed, dice: &mut Dice, lost: &mut bool) -> (Bed, String) {
     let member = MEMBERS[usize::try_from(dice.below(3)).unwrap_or(0)];
     let what = match dice.below(12) {
-        0 => set(&bed.patient, member, State::Stopped),
-        1 | 2 => set(&bed.patient, member, State::Up),
+        0 => set(&bed.target, member, State::Stopped),
+        1 | 2 => set(&bed.target, member, State::Up),
         3 if dice.below(3) == 0 => {
             *lost = true;
-            set(&bed.patient, member, State::Gone)
+            set(&bed.target, member, State::Gone)
         }
         3 | 4 => {
             bed.alert(QUORUM, &[], true).await;
@@ -79,10 +79,10 @@ async fn happens(bed: Bed, dice: &mut Dice, lost: &mut bool) -> (Bed, String) {
         }
         6 => return (bed.crash_for(dice.below(90)).await, "kill".into()),
         7 => {
-            bed.patient.set_blind(dice.below(3) == 0);
+            bed.target.set_blind(dice.below(3) == 0);
             "blind, or not".into()
         }
-        8 => format!("writes: {}", bed.patient.write(5)),
+        8 => format!("writes: {}", bed.target.write(5)),
         9 => {
             drop(bed.attest(member, 1200).await);
             format!("attest {member}")
@@ -99,8 +99,8 @@ async fn happens(bed: Bed, dice: &mut Dice, lost: &mut bool) -> (Bed, String) {
     (bed, what)
 }
 
-fn set(patient: &FakeTarget, member: &str, state: State) -> String {
-    patient.set(member, state);
+fn set(target: &FakeTarget, member: &str, state: State) -> String {
+    target.set(member, state);
     format!("{member} {state:?}")
 }
 
@@ -136,7 +136,7 @@ async fn live(seed: u64, mode: Mode, steps: u32) {
         bed = next;
         let what = format!("seed {seed} {mode:?}, step {step}: {what}");
         // the event itself may take data or a leader away: measured after it
-        before.led = !bed.patient.voters().is_empty();
+        before.led = !bed.target.voters().is_empty();
         before.best = before.best.filter(|_| !lost);
         bed.pass(5 + dice.below(60)).await;
         before = look(&bed, &before, &what).await;

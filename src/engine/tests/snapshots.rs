@@ -171,7 +171,7 @@ async fn an_open_run_outlives_snapshots_and_kills() {
     bed.approve(&run, Some(1000)).await.unwrap();
     let run = bed.until_rest(900).await;
     assert_eq!(run.finished.map(|(outcome, ..)| outcome), Some(Outcome::Succeeded));
-    assert_eq!(bed.patient.effects_of("etcd.restore"), 1);
+    assert_eq!(bed.target.effects_of("etcd.restore"), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ use crate::{
 async fn rebuilt(filled: Filled) -> (Bed, Run) {
     let bed = Bed::start(three().full(filled), Mode::Auto, 1000).await;
     bed.pass(30).await;
-    assert!(!bed.patient.write(1), "it was full before");
+    assert!(!bed.target.write(1), "it was full before");
     bed.lose_majority().await;
     let run = bed.until_rest(1200).await;
     (bed, run)
@@ -25,7 +25,7 @@ async fn a_full_cluster_takes_writes_after_its_rebuild() {
     let (bed, run) = rebuilt(Filled::History).await;
     let ended = run.finished.map(|end| end.0);
     assert_eq!(ended, Some(Outcome::Succeeded), "{:?}", run.parked);
-    assert!(bed.patient.write(1));
+    assert!(bed.target.write(1));
 }
 
 /// Rows: E15.
@@ -34,5 +34,5 @@ async fn a_cluster_whose_keys_fill_it_is_never_called_repaired() {
     let (bed, run) = rebuilt(Filled::Keys).await;
     let why = run.parked.expect("a person has to make room").why;
     assert!(why.contains("above its quota"), "{why}");
-    assert_eq!(bed.patient.effects_of("etcd.member_add_learner"), 0, "it is made larger first");
+    assert_eq!(bed.target.effects_of("etcd.member_add_learner"), 0, "it is made larger first");
 }

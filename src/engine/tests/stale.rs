@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// Has members that are gone repaired; what was journalled.
-async fn repaired(patient: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>) {
-    let bed = Bed::seen(patient, Setup::new(Mode::Auto)).await;
+async fn repaired(target: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>) {
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
     for member in gone {
-        bed.patient.set(member, State::Gone);
+        bed.target.set(member, State::Gone);
     }
     bed.alert("etcdMembersDown", &[], true).await;
     bed.until_rest(900).await;
@@ -35,8 +35,8 @@ async fn repaired(patient: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>
 async fn forced() -> (Bed, Batch, Vec<Entry>) {
     let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
     let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
     bed.pass(30).await;
     for _ in 0..2 {
         bed.command(Order::Look("c1".into())).await.unwrap();
@@ -52,8 +52,8 @@ async fn forced() -> (Bed, Batch, Vec<Entry>) {
 }
 
 /// How often members were stopped, and their data moved.
-fn harm(patient: &FakeTarget) -> [usize; 3] {
-    ["host.service.stop", "etcd.data_out", "etcd.data_in"].map(|it| patient.effects_of(it))
+fn harm(target: &FakeTarget) -> [usize; 3] {
+    ["host.service.stop", "etcd.data_out", "etcd.data_in"].map(|it| target.effects_of(it))
 }
 
 /// Starts on these entries, and one more record, beside a whole cluster.
@@ -67,14 +67,14 @@ async fn start_on(whole: Bed, before: Batch, entries: &[Entry], more: Option<Rec
     let append = Append { stream, expected_n: 0, fence: Fence(1), entries };
     let old = memory();
     old.commit(Batch { appends: vec![append], ..before }).await.unwrap();
-    let (patient, setup, now) = (whole.patient.clone(), whole.setup.clone(), whole.now());
+    let (target, setup, now) = (whole.target.clone(), whole.setup.clone(), whole.now());
     whole.stop().await;
-    Bed::on(patient, old, setup, now).await
+    Bed::on(target, old, setup, now).await
 }
 
 /// Starts on these entries beside a whole cluster, resumes what is parked, and finds all members as they were.
 async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
-    let were = harm(&whole.patient);
+    let were = harm(&whole.target);
     let bed = start_on(whole, before, entries, None).await;
     let run = bed.until_rest(3600).await;
     if run.parked.is_some() {
@@ -83,8 +83,8 @@ async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
         bed.until_rest(3600).await;
     }
     bed.show().await;
-    assert!(bed.patient.write(1));
-    assert_eq!(harm(&bed.patient), were);
+    assert!(bed.target.write(1));
+    assert_eq!(harm(&bed.target), were);
 }
 
 /// At `single` a leader of three is not taken for the member that was restored.
@@ -116,9 +116,9 @@ async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it
     let (bed, ..) = repaired(three(), &["m2", "m3"]).await;
     // the last four looks are two at each member that joins
     let nth =
-        bed.patient.calls().iter().filter(|(action, _)| action == "host.service.look").count() - 3;
-    let patient = three().fail("host.service.look", u32::try_from(nth).unwrap(), ErrorKind::Tool);
-    let (bed, before, journal) = repaired(patient, &["m2", "m3"]).await;
+        bed.target.calls().iter().filter(|(action, _)| action == "host.service.look").count() - 3;
+    let target = three().fail("host.service.look", u32::try_from(nth).unwrap(), ErrorKind::Tool);
+    let (bed, before, journal) = repaired(target, &["m2", "m3"]).await;
     let run = bed.runs().await.swap_remove(0);
     assert!(run.step(stray).is_some_and(|step| step.stage.is_broken()), "{:?}", run.parked);
     // what people would do by hand
@@ -142,7 +142,7 @@ async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_br
                 entry.kind == "step_started" && entry.body.contains(&format!("\"step\":\"{step}\""))
             });
             // a host answers sooner than a look at all of them comes in
-            bed.patient.set_slow(Duration::from_secs(3));
+            bed.target.set_slow(Duration::from_secs(3));
             assert_harmless(bed, before, &journal[..=begun.unwrap()]).await;
         }
     }
@@ -151,7 +151,7 @@ async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_br
 #[tokio::test(start_paused = true)]
 async fn a_run_that_had_changed_nothing_is_asked_all_that_it_expected_again() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::LeftOut);
+    bed.target.set("m3", State::LeftOut);
     bed.pass(30).await;
     let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
     bed.alert("etcdMembersDown", &[], true).await;
@@ -159,10 +159,10 @@ async fn a_run_that_had_changed_nothing_is_asked_all_that_it_expected_again() {
     assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-rejoin-member", "succeeded"));
     let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
     let last = journal.iter().position(|entry| entry.body.contains("\"step\":\"nobodys\""));
-    let removed = bed.patient.effects_of("etcd.member_remove");
+    let removed = bed.target.effects_of("etcd.member_remove");
     let bed = start_on(bed, before, &journal[..=last.unwrap()], None).await;
     assert_eq!(bed.until_rest(900).await.state(), "cancelled");
-    assert_eq!(bed.patient.effects_of("etcd.member_remove"), removed);
+    assert_eq!(bed.target.effects_of("etcd.member_remove"), removed);
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,11 +170,11 @@ async fn a_voter_that_people_have_added_is_left_alone_also_while_it_is_down_or_n
     for state in [State::Silent, State::Stopped] {
         let (whole, before, journal) = repaired(three(), &["m3"]).await;
         let last = journal.iter().rposition(|entry| entry.body.contains("\"step\":\"remove\""));
-        let were = harm(&whole.patient);
-        whole.patient.set("m3", state);
+        let were = harm(&whole.target);
+        whole.target.set("m3", state);
         let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
         assert!(bed.until_rest(900).await.parked.is_some(), "{state:?}");
-        assert_eq!(harm(&bed.patient), were, "{state:?}");
+        assert_eq!(harm(&bed.target), were, "{state:?}");
     }
 }
 
@@ -182,17 +182,17 @@ async fn a_voter_that_people_have_added_is_left_alone_also_while_it_is_down_or_n
 async fn a_start_that_was_begun_is_not_done_again_to_a_member_that_is_left_out_by_now() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.alert("etcdMembersDown", &[], true).await;
     assert_eq!(bed.until_rest(900).await.state(), "succeeded");
     let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
     let is_it = |entry: &Entry| entry.kind == "step_started" && entry.body.contains("].process\"");
     let begun = journal.iter().position(is_it).unwrap();
-    bed.patient.set("m3", State::LeftOut);
-    let started = bed.patient.effects_of("host.service.start");
+    bed.target.set("m3", State::LeftOut);
+    let started = bed.target.effects_of("host.service.start");
     let bed = start_on(bed, before, &journal[..=begun], None).await;
     assert_ne!(bed.until_rest(900).await.state(), "succeeded");
-    assert_eq!(bed.patient.effects_of("host.service.start"), started);
+    assert_eq!(bed.target.effects_of("host.service.start"), started);
 }
 
 /// Rows: E2.
@@ -210,9 +210,9 @@ async fn a_step_whose_connection_broke_before_it_took_effect_is_done_again_but_n
 #[tokio::test(start_paused = true)]
 async fn a_survivor_that_was_written_to_behind_the_fence_keeps_its_data() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m2", State::Gone);
-    bed.patient.set("m3", State::Gone);
-    bed.patient.add_fault(Fault::new(
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    bed.target.add_fault(Fault::new(
         Ask::Act,
         "etcd.data_copy",
         Wrong::Late(Duration::from_mins(1)),
@@ -220,13 +220,13 @@ async fn a_survivor_that_was_written_to_behind_the_fence_keeps_its_data() {
     bed.alert("etcdMembersDown", &[], true).await;
     let is_held = async |bed: &Bed| bed.runs().await.iter().any(|run| run.step("copy").is_some());
     bed.until(900, "it is fenced", is_held).await;
-    let (cluster, revision) = bed.patient.data("m1").unwrap();
-    let patient = bed.patient.clone().revision(revision + 17);
+    let (cluster, revision) = bed.target.data("m1").unwrap();
+    let target = bed.target.clone().revision(revision + 17);
     bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     let run = bed.runs().await.swap_remove(0);
     assert!(run.past_return.is_none(), "{}", run.state());
     assert!(run.step("still_unmoved").is_some_and(|step| step.stage.is_broken()));
-    assert_eq!(patient.data("m1"), Some((cluster, revision + 17)));
+    assert_eq!(target.data("m1"), Some((cluster, revision + 17)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -238,14 +238,14 @@ async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_rec
         } else {
             repaired(three(), &["m2", "m3"]).await
         };
-        let were = harm(&whole.patient);
+        let were = harm(&whole.target);
         let last =
             journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
         let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
         let run = bed.until_rest(3600).await;
         assert!(run.parked.is_some(), "{}", run.state());
         if step == "last_look" {
-            bed.patient.set("m1", State::Stopped); // the others serve what it began
+            bed.target.set("m1", State::Stopped); // the others serve what it began
         }
         bed.pass(30).await;
         bed.command(Order::Abandon(run.id, said())).await.unwrap();
@@ -254,8 +254,8 @@ async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_rec
         assert_eq!(crate::domain::run::parking::armed(&run), [""; 0], "nothing is to be put back");
         let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
         assert_eq!(journal.iter().filter(|entry| entry.kind == "loss_recorded").count(), 1);
-        assert!(!bed.patient.residue("m1") && bed.patient.write(1));
-        assert_eq!(harm(&bed.patient), were);
+        assert!(!bed.target.residue("m1") && bed.target.write(1));
+        assert_eq!(harm(&bed.target), were);
     }
 }
 
@@ -263,14 +263,14 @@ async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_rec
 async fn a_restart_that_was_begun_does_not_stop_a_member_on_which_the_quorum_rests_by_now() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     let before = Batch { observed: bed.store.observed().await.unwrap(), ..Batch::default() };
-    bed.patient.set("m3", State::Hung);
+    bed.target.set("m3", State::Hung);
     bed.alert("etcdMembersDown", &[], true).await;
     assert_eq!(bed.until_rest(900).await.state(), "succeeded");
     let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
     let is_it =
         |entry: &Entry| entry.kind == "step_started" && entry.body.contains("\"step\":\"stop\"");
     let begun = journal.iter().position(is_it).unwrap();
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     assert_harmless(bed, before, &journal[..=begun]).await;
 }
 
@@ -278,14 +278,14 @@ async fn a_restart_that_was_begun_does_not_stop_a_member_on_which_the_quorum_res
 async fn a_restart_that_leaves_its_stop_out_says_so_and_waits_for_nothing() {
     let late = Fault::new(Ask::Act, "host.service.kill", Wrong::Late(Duration::from_secs(20)));
     let bed = Bed::seen(three().fault(late), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m3", State::Hung);
+    bed.target.set("m3", State::Hung);
     bed.alert("etcdMembersDown", &[], true).await;
-    bed.until(900, "it is killed", async |bed| bed.patient.effects_of("host.service.kill") > 0)
+    bed.until(900, "it is killed", async |bed| bed.target.effects_of("host.service.kill") > 0)
         .await;
-    bed.patient.set("m2", State::Stopped);
+    bed.target.set("m2", State::Stopped);
     let (_, failure, _) = bed.until_rest(120).await.finished.unwrap();
     assert!(failure.unwrap().message.contains("it is not restarted"));
-    assert!(bed.patient.runs("m3"), "who was killed is started again");
+    assert!(bed.target.runs("m3"), "who was killed is started again");
 }
 
 /// `store backup` parks what is at work, and tells who finds the cluster whole to abandon it.
@@ -300,15 +300,15 @@ async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
         let last =
             journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
         let event = RunEvent::RunParked { why: "a backup".into(), armed: Vec::new() };
-        let were = (harm(&whole.patient), whole.patient.voters());
+        let were = (harm(&whole.target), whole.target.voters());
         let parked = Some(Record::Run(RunRecord { run, event }));
         let bed = start_on(whole, before, &journal[..=last.unwrap()], parked).await;
         bed.pass(30).await;
         bed.command(Order::Abandon(run, said())).await.unwrap();
         bed.until(3600, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
         bed.show().await;
-        assert!(bed.patient.write(1) && ["m1", "m2", "m3"].iter().all(|it| bed.patient.runs(it)));
-        assert_eq!((harm(&bed.patient), bed.patient.voters()), were);
+        assert!(bed.target.write(1) && ["m1", "m2", "m3"].iter().all(|it| bed.target.runs(it)));
+        assert_eq!((harm(&bed.target), bed.target.voters()), were);
         let (cell, run) = (bed.handle.state().cell("c1").unwrap(), bed.runs().await.swap_remove(0));
         let left = format!("{:?}", cell.leftovers(&run, bed.now()));
         assert!(!left.contains("etcd.data_"), "a healthy voter's data is to be moved: {left}");
@@ -342,7 +342,7 @@ async fn a_fenced_host_that_fell_silent_is_not_taken_for_empty_on_anybody_s_word
             bed.runs().await[0].step("restore").is_some()
         })
         .await;
-        bed.patient.set("m3", State::Unreachable);
+        bed.target.set("m3", State::Unreachable);
         bed.pass(20).await;
         if is_attested_anew {
             bed.attest("m3", 3600).await.unwrap();
@@ -365,7 +365,7 @@ async fn a_fenced_host_that_fell_silent_is_not_taken_for_empty_on_anybody_s_word
 async fn an_only_voter_that_was_stopped_beside_an_old_majority_stays_so() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     for member in ["m2", "m3"] {
-        bed.patient.set(member, State::Unreachable);
+        bed.target.set(member, State::Unreachable);
     }
     bed.pass(11).await;
     for member in ["m2", "m3"] {
@@ -376,23 +376,23 @@ async fn an_only_voter_that_was_stopped_beside_an_old_majority_stays_so() {
     assert_eq!(bed.until_rest(900).await.state(), "succeeded");
     bed.pass(60).await;
     for (member, state) in [("m1", State::Stopped), ("m2", State::Old), ("m3", State::Old)] {
-        bed.patient.set(member, state);
+        bed.target.set(member, state);
     }
     bed.alert("etcdMembersDown", &[], true).await;
     bed.pass(1500).await;
     bed.show().await;
-    assert!(!bed.patient.runs("m1") && bed.patient.runs("m2") && bed.patient.runs("m3"));
+    assert!(!bed.target.runs("m1") && bed.target.runs("m2") && bed.target.runs("m3"));
 }
 
 /// Rows: E2.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_lags_is_started_beside_one_that_has_everything_while_the_third_is_off() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-    bed.patient.set("m2", State::Stopped);
-    assert!(bed.patient.write(20));
+    bed.target.set("m2", State::Stopped);
+    assert!(bed.target.write(20));
     bed.pass(30).await;
-    bed.patient.set("m1", State::Stopped);
-    bed.patient.set("m3", State::Unreachable);
+    bed.target.set("m1", State::Stopped);
+    bed.target.set("m3", State::Unreachable);
     bed.alert("etcdInsufficientMembers", &[], true).await;
     let run = bed.until_rest(900).await;
     assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-start-members", "succeeded"));
@@ -412,17 +412,17 @@ async fn a_majority_that_came_back_while_the_disk_hung_is_not_stopped() {
         bed.approve(&run, None).await.unwrap();
         bed.gate.shuts().await;
         bed.pass(1).await;
-        if bed.patient.effects_of("etcd.data_out") > 0 {
+        if bed.target.effects_of("etcd.data_out") > 0 {
             assert!(commits > 3, "the fence was met");
             return;
         }
-        let were = harm(&bed.patient);
-        bed.patient.set("m2", State::Up);
-        bed.patient.set("m3", State::Up);
+        let were = harm(&bed.target);
+        bed.target.set("m2", State::Up);
+        bed.target.set("m3", State::Up);
         bed.pass(15).await;
         bed.store.release();
         assert_eq!(bed.until_rest(600).await.state(), "cancelled", "after {commits}");
-        assert_eq!(harm(&bed.patient), were, "after {commits}");
+        assert_eq!(harm(&bed.target), were, "after {commits}");
     }
 }
 

@@ -17,8 +17,8 @@ use crate::{
     sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
 };
 
-async fn lost(patient: FakeTarget) -> Bed {
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+async fn lost(target: FakeTarget) -> Bed {
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
     bed.lose_majority().await;
     bed
@@ -53,9 +53,9 @@ async fn an_ordered_stop_ends_on_a_disk_that_hangs() {
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
 async fn a_sync_that_fails_during_an_ordered_stop_ends_it() {
-    let patient = three().halt("etcd.restore", 1, Moment::Before);
-    let mut bed = lost(patient.clone()).await;
-    patient.halted().await;
+    let target = three().halt("etcd.restore", 1, Moment::Before);
+    let mut bed = lost(target.clone()).await;
+    target.halted().await;
     bed.cancel.cancel();
     handed_over().await;
     bed.store.fail_sync_next(false);
@@ -118,9 +118,9 @@ async fn begun(bed: &Bed) -> Vec<String> {
 #[tokio::test(start_paused = true)]
 async fn a_stop_begins_nothing_once_a_reading_is_there() {
     let slow = Wrong::Late(Duration::from_secs(20));
-    let patient = three().fault(Fault::new(Ask::Before, "etcd.restore", slow).from(1));
-    let mut bed = lost(patient).await;
-    let copied = async |bed: &Bed| bed.patient.calls().iter().any(|c| c.0 == "etcd.data_copy");
+    let target = three().fault(Fault::new(Ask::Before, "etcd.restore", slow).from(1));
+    let mut bed = lost(target).await;
+    let copied = async |bed: &Bed| bed.target.calls().iter().any(|c| c.0 == "etcd.data_copy");
     bed.until(600, "it is copied", copied).await;
     bed.pass(5).await; // what stands there is read now
     bed.cancel.cancel();
@@ -152,12 +152,12 @@ async fn a_step_that_waits_for_its_turn_is_not_in_doubt_after_a_stop() {
     bed.lose_majority().await;
     let waits = async |bed: &Bed| !begun(bed).await.is_empty();
     bed.until(300, "c1 waits for its turn", waits).await;
-    assert_eq!((other.calls().len(), bed.patient.calls().len()), (1, 0));
+    assert_eq!((other.calls().len(), bed.target.calls().len()), (1, 0));
     bed.cancel.cancel();
     bed.ended().await.unwrap();
     let bed = bed.restart().await;
     assert_eq!(begun(&bed).await, [""; 0]);
-    let acted = async |bed: &Bed| bed.patient.effects_of("host.service.set_args") == 1;
+    let acted = async |bed: &Bed| bed.target.effects_of("host.service.set_args") == 1;
     bed.until(300, "it goes on", acted).await;
 }
 

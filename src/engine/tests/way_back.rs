@@ -36,11 +36,11 @@ async fn a_try_that_fails_after_the_run_turned_back_is_the_last() {
         runs.first().is_some_and(|run| run.steps.keys().any(|p| p.to_string().contains("snapshot")))
     })
     .await;
-    bed.patient.set("m2", State::Up);
-    bed.patient.set("m3", State::Up);
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
     let run = bed.until_rest(1200).await;
     assert_eq!(run.state(), "cancelled", "{:?}", run.parked);
-    assert!(bed.patient.runs("m1"), "the survivor runs again");
+    assert!(bed.target.runs("m1"), "the survivor runs again");
 }
 
 /// Rows: E2.
@@ -49,11 +49,11 @@ async fn a_silent_survivor_runs_while_a_person_thinks() {
     let bed = Bed::start(three(), Mode::Propose, 1000).await;
     bed.pass(30).await;
     bed.stop_majority(3600).await;
-    bed.patient.set("m1", State::Silent);
+    bed.target.set("m1", State::Silent);
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
     assert!(run.steps.keys().any(|path| path.to_string() == "save[m1].quiet_copy"), "{run:?}");
-    assert!(bed.patient.runs("m1") && !bed.patient.runs("m2"), "each is as it was found");
+    assert!(bed.target.runs("m1") && !bed.target.runs("m2"), "each is as it was found");
     bed.approve(&run, None).await.unwrap();
     assert_eq!(bed.until_rest(3600).await.state(), "succeeded");
 }
@@ -62,19 +62,19 @@ async fn a_silent_survivor_runs_while_a_person_thinks() {
 #[tokio::test(start_paused = true)]
 async fn who_is_held_is_given_back_at_once_where_a_majority_would_live() {
     let long = Wrong::Late(Duration::from_secs(50));
-    let patient = three().fault(Fault::new(Ask::Act, "etcd.data_copy", long));
-    let bed = Bed::start(patient, Mode::Propose, 1000).await;
+    let target = three().fault(Fault::new(Ask::Act, "etcd.data_copy", long));
+    let bed = Bed::start(target, Mode::Propose, 1000).await;
     bed.pass(30).await;
     bed.stop_majority(3600).await;
-    bed.patient.set("m1", State::Silent);
+    bed.target.set("m1", State::Silent);
     bed.alert(QUORUM, &[], true).await;
-    bed.until(300, "m1 is stopped", async |bed| !bed.patient.runs("m1")).await;
-    bed.patient.set("m2", State::Up);
+    bed.until(300, "m1 is stopped", async |bed| !bed.target.runs("m1")).await;
+    bed.target.set("m2", State::Up);
     let run = bed.until_rest(120).await;
     assert_eq!(run.state(), "cancelled", "{run:?}");
     let (_, failure, _) = run.finished.unwrap();
     assert!(failure.is_some_and(|failure| failure.message.contains("given back")));
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
 }
 
 /// Nobody wants a copy any more that takes minutes, and its member is missed.
@@ -82,18 +82,18 @@ async fn who_is_held_is_given_back_at_once_where_a_majority_would_live() {
 #[tokio::test(start_paused = true)]
 async fn a_long_copy_is_cut_off_where_the_run_turns_back() {
     let long = Wrong::Late(Duration::from_mins(8));
-    let patient = three().fault(Fault::new(Ask::Act, "etcd.data_copy", long));
-    let bed = Bed::start(patient, Mode::Propose, 1000).await;
+    let target = three().fault(Fault::new(Ask::Act, "etcd.data_copy", long));
+    let bed = Bed::start(target, Mode::Propose, 1000).await;
     bed.pass(30).await;
     bed.stop_majority(3600).await;
-    bed.patient.set("m1", State::Silent);
+    bed.target.set("m1", State::Silent);
     bed.alert(QUORUM, &[], true).await;
-    bed.until(300, "m1 is stopped", async |bed| !bed.patient.runs("m1")).await;
+    bed.until(300, "m1 is stopped", async |bed| !bed.target.runs("m1")).await;
     bed.pass(5).await;
-    bed.patient.set("m2", State::Up);
+    bed.target.set("m2", State::Up);
     let run = bed.until_rest(60).await;
     assert_eq!(run.state(), "cancelled", "{run:?}");
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
 }
 
 /// The way back leads through the same outage as the way there.
@@ -108,42 +108,42 @@ async fn is_given_back_despite(refused: Ask) {
     let away = Wrong::Fails(ErrorKind::Unavailable);
     let away = Fault::new(refused, "host.service.start", away);
     let long = Wrong::Late(Duration::from_mins(8));
-    let patient = three()
+    let target = three()
         .fault(Fault::new(Ask::Act, "etcd.data_copy", long))
         .fault(Fault { calls: 1..=5, ..away });
-    let bed = Bed::start(patient, Mode::Propose, 1000).await;
+    let bed = Bed::start(target, Mode::Propose, 1000).await;
     bed.pass(30).await;
     bed.stop_majority(3600).await;
-    bed.patient.set("m1", State::Silent);
+    bed.target.set("m1", State::Silent);
     bed.alert(QUORUM, &[], true).await;
-    bed.until(300, "m1 is stopped", async |bed| !bed.patient.runs("m1")).await;
-    bed.patient.set("m2", State::Up);
+    bed.until(300, "m1 is stopped", async |bed| !bed.target.runs("m1")).await;
+    bed.target.set("m2", State::Up);
     let run = bed.until_rest(60).await;
     assert_eq!(run.state(), "cancelled", "{run:?}");
-    assert!(bed.patient.runs("m1"));
+    assert!(bed.target.runs("m1"));
 }
 
 /// A directory whose old data could not be put back belongs to nobody: the member is not started on it,
 /// and a person is asked. Rows: A2, E15.
 #[tokio::test(start_paused = true)]
 async fn what_could_not_be_taken_back_is_not_built_upon() {
-    let patient = three()
+    let target = three()
         .fault(Fault::new(Ask::Before, "host.service.start", Wrong::Fails(ErrorKind::Tool)))
         .fault(Fault::new(Ask::Act, "etcd.data_out", Wrong::Fails(ErrorKind::Timeout)).nth(4));
-    let bed = Bed::start(patient, Mode::Auto, 1000).await;
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
     bed.pass(30).await;
-    let before = bed.patient.data("m1");
+    let before = bed.target.data("m1");
     bed.lose_majority().await;
     let run = bed.until_rest(600).await;
     assert_eq!((run.state(), run.past_return.clone()), ("parked", None), "{run:?}");
-    assert!(!bed.patient.runs("m1"), "it does not serve what was restored");
+    assert!(!bed.target.runs("m1"), "it does not serve what was restored");
     let why = run.parked.as_ref().expect("parked").why.clone();
     assert!(why.contains("cleaning up after step") && why.contains("quorate resume"), "{why}");
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     let run = bed.until_rest(600).await;
     assert_eq!(run.state(), "failed", "undone: {run:?}");
-    assert_eq!(bed.patient.data("m1"), before);
-    assert!(bed.patient.runs("m1"), "on its own data");
+    assert_eq!(bed.target.data("m1"), before);
+    assert!(bed.target.runs("m1"), "on its own data");
 }
 
 const START: &str = r#"apiVersion: quorate/v1
@@ -174,14 +174,14 @@ async fn a_repair_that_works_is_not_taken_for_a_cluster_that_got_well_by_itself(
     files.push(("playbooks/start.yaml".into(), START.into()));
     let bed = Bed::with(three(), rules(files, Mode::Auto)).await;
     bed.pass(30).await;
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Stopped);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_rest(600).await;
     assert_eq!(run.state(), "succeeded", "{run:?}");
     bed.pass(900).await;
     assert_eq!(bed.runs().await.len(), 1);
-    assert!(["m1", "m2", "m3"].iter().all(|member| bed.patient.runs(member)));
+    assert!(["m1", "m2", "m3"].iter().all(|member| bed.target.runs(member)));
 }
 
 /// Each question wants an answer of its own.
@@ -219,9 +219,9 @@ async fn a_resumed_step_whose_when_is_unknown_is_not_carried_out() {
     let run = bed.until_rest(600).await;
     let why = run.parked.clone().expect("parked").why;
     assert!(why.contains("`when` cannot be evaluated"), "{why}");
-    let masks = bed.patient.effects_of("host.service.mask");
+    let masks = bed.target.effects_of("host.service.mask");
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     let run = bed.until_rest(1200).await;
     assert_eq!(run.state(), "parked");
-    assert_eq!(bed.patient.effects_of("host.service.mask"), masks);
+    assert_eq!(bed.target.effects_of("host.service.mask"), masks);
 }

@@ -48,8 +48,8 @@ fn misfits(path: &str, value: &Value, ty: &Type) -> Vec<String> {
 async fn every_variable_is_of_the_type_that_rules_are_checked_against() {
     let bed = Bed::start(three(), Mode::Propose, 0).await;
     bed.pass(30).await;
-    bed.patient.set("m2", State::Stopped);
-    bed.patient.set("m3", State::Gone);
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Gone);
     bed.alert(QUORUM, &[], true).await;
     bed.pass(30).await;
     let found = bed.handle.read(|state| {

@@ -105,59 +105,59 @@ impl Case {
     }
 
     /// An engine whose cluster just broke; nothing says so yet.
-    pub(super) async fn begin(self, patient: FakeTarget) -> Life {
-        self.begin_among(patient, Vec::new()).await
+    pub(super) async fn begin(self, target: FakeTarget) -> Life {
+        self.begin_among(target, Vec::new()).await
     }
 
     /// The same, with further clusters.
-    pub(super) async fn begin_among(self, patient: FakeTarget, others: Vec<FakeTarget>) -> Life {
+    pub(super) async fn begin_among(self, target: FakeTarget, others: Vec<FakeTarget>) -> Life {
         let setup = Setup { others, ..Setup::new(self.mode) };
-        let patient = if OF_NODES.contains(&self.playbook) {
-            patient.nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
+        let target = if OF_NODES.contains(&self.playbook) {
+            target.nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
         } else {
-            patient
+            target
         };
-        let bed = Bed::with(patient, setup).await;
+        let bed = Bed::with(target, setup).await;
         bed.pass(30).await;
         if self.playbook == "etcd-restore-backup" {
-            bed.patient.back_up("m2");
+            bed.target.back_up("m2");
         }
         let (wrong, _) = self.wrong();
         for (member, state) in wrong {
-            bed.patient.set(member, *state);
+            bed.target.set(member, *state);
         }
         if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
-            bed.patient.set_node("n3", NodeState::Dead);
+            bed.target.set_node("n3", NodeState::Dead);
         }
         if self.playbook == "node-join" {
-            bed.patient.delete_node("n3");
+            bed.target.delete_node("n3");
         }
         if self.playbook.starts_with("network-") || self.playbook == "node-join-revert" {
-            bed.patient.set_node("n3", NodeState::NotReady);
+            bed.target.set_node("n3", NodeState::NotReady);
         }
         if self.playbook == "node-replace" {
             bed.pass(240).await;
         }
         if self.playbook == "api-server-restart" {
-            bed.patient.set_plane("h-m1", PlaneState::Stopped);
-            bed.patient.set_plane("h-m2", PlaneState::Stopped);
+            bed.target.set_plane("h-m1", PlaneState::Stopped);
+            bed.target.set_plane("h-m2", PlaneState::Stopped);
         }
         if self.playbook == "etcd-free-space" {
-            drop(bed.patient.clone().full(Filled::History));
+            drop(bed.target.clone().full(Filled::History));
         }
         if self.playbook == "etcd-move-member" {
-            bed.patient.set("m3", State::Unreachable);
-            bed.patient.move_away("m3", "m3");
+            bed.target.set("m3", State::Unreachable);
+            bed.target.move_away("m3", "m3");
             bed.pass(60).await;
             bed.attest("http://m3:2380", 360_000).await.unwrap();
         }
         if self.silent {
-            bed.patient.set("m1", State::Silent);
+            bed.target.set("m1", State::Silent);
         }
         if self.is_by_hand() {
             look_at(&bed).await;
         }
-        let before = picture(&bed.patient);
+        let before = picture(&bed.target);
         Life { case: self, before, commits: bed.gate.seen(), bed, parks: 0, mends: Vec::new() }
     }
 

@@ -24,7 +24,7 @@ async fn any_commit(
     let (life, run) = case.live(world(), &mends, Hurt::None).await;
     life.assert_ended_well(&run, &format!("{case:?}, {mends:?}")).await;
     let (from, until) = life.commits_from(kind).await;
-    let (expected, ended) = (effects(&life.bed.patient), outcome(&run));
+    let (expected, ended) = (effects(&life.bed.target), outcome(&run));
     life.bed.stop().await;
     assert!(until > from + 2, "only commits {from} to {until}");
     for nth in instants(from..=until) {
@@ -34,7 +34,7 @@ async fn any_commit(
             let what = format!("{case:?}, {mends:?}: {hurt:?}");
             life.assert_ended_well(&run, &what).await;
             assert_eq!(outcome(&run), ended, "{what}");
-            assert_eq!(effects(&life.bed.patient), expected, "{what}");
+            assert_eq!(effects(&life.bed.target), expected, "{what}");
             life.bed.stop().await;
         }
     }

@@ -12,7 +12,7 @@ use crate::{
 /// How many commits a life makes, and what it does, when nobody disturbs it.
 async fn undisturbed(case: Case) -> (usize, BTreeMap<(String, String), usize>) {
     let (life, _) = case.live(three(), &[], Hurt::None).await;
-    let found = (life.kinds().await.len(), effects(&life.bed.patient));
+    let found = (life.kinds().await.len(), effects(&life.bed.target));
     life.bed.stop().await;
     found
 }
@@ -63,7 +63,7 @@ async fn any_kill(case: Case, last: Last) {
             let doubts = usize::from(run.has_called(|action, _| action == "host.run"));
             assert!(life.parks <= doubts, "{case:?}: {kill:?}");
             assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{kill:?}");
-            assert_eq!(effects(&life.bed.patient), expected, "{case:?}: {kill:?}");
+            assert_eq!(effects(&life.bed.target), expected, "{case:?}: {kill:?}");
             life.bed.stop().await;
         }
     }
@@ -203,8 +203,8 @@ async fn kills_without_end_change_nothing_about_the_end() {
                 break;
             }
         }
-        assert_eq!(effects(&life.bed.patient), expected, "{case:?}");
-        assert!(is_whole(&life.bed.patient) != (case.playbook == "node-join-revert"), "{case:?}");
+        assert_eq!(effects(&life.bed.target), expected, "{case:?}");
+        assert!(is_whole(&life.bed.target) != (case.playbook == "node-join-revert"), "{case:?}");
     }
 }
 
@@ -310,7 +310,7 @@ async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
     let unknown =
         || three().fault(Fault { action: None, ..Fault::new(Ask::Probe, "", fails.clone()) });
     let (life, _) = CASES[0].live(three(), &[], Hurt::None).await;
-    let (kinds, expected) = (life.kinds().await, effects(&life.bed.patient));
+    let (kinds, expected) = (life.kinds().await, effects(&life.bed.target));
     life.bed.stop().await;
     // only what was begun is in doubt; one instant of three may miss nearly all of these
     let begins = (1..).zip(&kinds).filter(|(_, all)| all.iter().any(|kind| kind == "step_started"));
@@ -321,9 +321,9 @@ async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
             let (life, run) = CASES[0].live(unknown(), &[], kill).await;
             life.assert_ended_well(&run, &format!("{kill:?}")).await;
             if outcome(&run) == Some(Outcome::Succeeded) {
-                assert_eq!(effects(&life.bed.patient), expected, "{kill:?}");
+                assert_eq!(effects(&life.bed.target), expected, "{kill:?}");
             }
-            met += usize::from(life.bed.patient.met(&fails));
+            met += usize::from(life.bed.target.met(&fails));
             life.bed.stop().await;
         }
     }

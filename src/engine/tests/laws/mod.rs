@@ -99,8 +99,8 @@ enum Hurt {
 type Machine = (bool, Option<(String, i64)>, bool);
 
 /// What must be the same again after an undo: what runs on which data, and what is left of a run.
-fn picture(patient: &FakeTarget) -> Vec<Machine> {
-    ["m1", "m2", "m3"].map(|m| (patient.runs(m), patient.data(m), patient.residue(m))).into()
+fn picture(target: &FakeTarget) -> Vec<Machine> {
+    ["m1", "m2", "m3"].map(|m| (target.runs(m), target.data(m), target.residue(m))).into()
 }
 
 /// One life so far.
@@ -119,8 +119,8 @@ struct Life {
 
 impl Case {
     /// A whole life.
-    async fn live(self, patient: FakeTarget, mends: &[String], hurt: Hurt) -> (Life, Run) {
-        let mut life = self.begin(patient).await;
+    async fn live(self, target: FakeTarget, mends: &[String], hurt: Hurt) -> (Life, Run) {
+        let mut life = self.begin(target).await;
         life.mends = mends.to_vec();
         match hurt {
             Hurt::None => {}
@@ -192,27 +192,27 @@ impl Life {
             Some(end @ (Outcome::Undone | Outcome::Failed)) if has_applied(run) => {
                 end == Outcome::Failed
             }
-            Some(Outcome::Succeeded) => is_repaired(run, &self.bed.patient),
+            Some(Outcome::Succeeded) => is_repaired(run, &self.bed.target),
             // who is started again on the way back is better off than before
             Some(Outcome::Undone | Outcome::Cancelled)
-                if run.plan.destroys == Destroys::Nothing && is_whole(&self.bed.patient) =>
+                if run.plan.destroys == Destroys::Nothing && is_whole(&self.bed.target) =>
             {
                 true
             }
             // it says that it leaves the member masked
             Some(Outcome::Undone) if self.case.playbook == "node-join" => {
-                let patient = &self.bed.patient;
-                picture(patient)[..2] == self.before[..2]
-                    && (patient.runs("m3"), patient.data("m3")) == (false, None)
-                    && patient.voters().len() == 2
+                let target = &self.bed.target;
+                picture(target)[..2] == self.before[..2]
+                    && (target.runs("m3"), target.data("m3")) == (false, None)
+                    && target.voters().len() == 2
             }
             Some(Outcome::Undone) => {
-                run.past_return.is_none() && picture(&self.bed.patient) == self.before
+                run.past_return.is_none() && picture(&self.bed.target) == self.before
             }
             Some(Outcome::Failed) => run.past_return.is_none() && undo_is_broken(run),
             _ => false,
         };
-        let mut left = self.bed.patient.restraints();
+        let mut left = self.bed.target.restraints();
         match (outcome(run), self.case.playbook) {
             (Some(Outcome::Succeeded), "node-drain") => left.retain(|one| one != "n3 is cordoned"),
             (Some(Outcome::Failed), _) if undo_is_broken(run) => left.clear(),
@@ -220,7 +220,7 @@ impl Life {
         }
         if !ends_well || !left.is_empty() {
             self.bed.show().await;
-            let (now, before) = (picture(&self.bed.patient), &self.before);
+            let (now, before) = (picture(&self.bed.target), &self.before);
             panic!("{what}: {:?}\nnow {now:?}\nbefore {before:?}\nleft {left:?}", run.finished);
         }
     }
@@ -273,7 +273,7 @@ async fn finish(bed: &Bed, parks: &mut usize, mends: &[String]) -> Run {
                 panic!("it parks again and again: {}", parked.why);
             }
             for action in mends {
-                bed.patient.heal(action);
+                bed.target.heal(action);
             }
             // who is not heard says it again
             bed.command(Order::Resume(run.id, said())).await.ok();
@@ -303,9 +303,9 @@ fn outcome(run: &Run) -> Option<Outcome> {
 }
 
 /// Effects by action and subject, without those that may be repeated.
-fn effects(patient: &FakeTarget) -> BTreeMap<(String, String), usize> {
+fn effects(target: &FakeTarget) -> BTreeMap<(String, String), usize> {
     let mut counts = BTreeMap::new();
-    for (action, subject) in patient.effects() {
+    for (action, subject) in target.effects() {
         if !REPEATABLE.contains(&action.as_str()) {
             // ids differ from run to run
             let subject = if subject.len() == 16 { "id".into() } else { subject };
@@ -315,21 +315,21 @@ fn effects(patient: &FakeTarget) -> BTreeMap<(String, String), usize> {
     counts
 }
 
-fn is_whole(patient: &FakeTarget) -> bool {
-    let residue = ["m1", "m2", "m3"].iter().any(|m| patient.residue(m));
-    let runs = ["m1", "m2", "m3"].iter().all(|m| patient.runs(m));
-    runs && !residue && patient.voters().len() == 3 && patient.data("m1").unwrap().1 >= 100
+fn is_whole(target: &FakeTarget) -> bool {
+    let residue = ["m1", "m2", "m3"].iter().any(|m| target.residue(m));
+    let runs = ["m1", "m2", "m3"].iter().all(|m| target.runs(m));
+    runs && !residue && target.voters().len() == 3 && target.data("m1").unwrap().1 >= 100
 }
 
 /// What a success leaves: a whole cluster; where members are only started again, most of them.
-fn is_repaired(run: &Run, patient: &FakeTarget) -> bool {
-    let runs = ["m1", "m2", "m3"].iter().filter(|m| patient.runs(m)).count();
+fn is_repaired(run: &Run, target: &FakeTarget) -> bool {
+    let runs = ["m1", "m2", "m3"].iter().filter(|m| target.runs(m)).count();
     if run.plan.playbook.as_str() == "node-join-revert" {
         let mut notes = run.steps.values().filter_map(|row| row.output()?["note"].as_str());
         let is_told = notes.any(|note| note.contains("stop m3"));
-        return patient.voters().len() == 2 && (is_told || !patient.runs("m3"));
+        return target.voters().len() == 2 && (is_told || !target.runs("m3"));
     }
-    is_whole(patient) || (run.plan.destroys == Destroys::Nothing && runs == 2)
+    is_whole(target) || (run.plan.destroys == Destroys::Nothing && runs == 2)
 }
 
 /// The calls of an undisturbed life, each with its place among those of its action.
@@ -342,7 +342,7 @@ async fn calls(case: Case) -> Vec<(String, u32)> {
         *n += 1;
         (action, *n)
     };
-    let calls = life.bed.patient.calls().into_iter().map(|(action, _)| count(action)).collect();
+    let calls = life.bed.target.calls().into_iter().map(|(action, _)| count(action)).collect();
     life.bed.stop().await;
     calls
 }
@@ -365,7 +365,7 @@ async fn every_playbook_succeeds_on_the_model_and_leaves_nothing_behind() {
         let (life, run) = case.live(three(), &[], Hurt::None).await;
         life.bed.show().await;
         assert_eq!((outcome(&run), life.parks), (Some(Outcome::Succeeded), 0), "{case:?}");
-        assert!(is_whole(&life.bed.patient) != (case.playbook == "node-join-revert"), "{case:?}");
+        assert!(is_whole(&life.bed.target) != (case.playbook == "node-join-revert"), "{case:?}");
         life.bed.stop().await;
     }
 }

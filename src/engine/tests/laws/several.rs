@@ -48,7 +48,7 @@ async fn assert_all_end(
         let end = (&run.finished, &run.parked);
         assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{name}, {what}: {end:?}");
     }
-    for target in others.iter().chain([&life.bed.patient]) {
+    for target in others.iter().chain([&life.bed.target]) {
         assert!(is_whole(target), "{what}");
         assert_eq!(&effects(target), expected, "{what}");
     }
@@ -59,7 +59,7 @@ async fn assert_all_end(
 #[tokio::test(start_paused = true)]
 async fn a_kill_after_any_record_of_any_of_several_clusters_changes_nothing_about_their_ends() {
     let (life, run) = CASES[0].live(three(), &[], Hurt::None).await;
-    let (expected, commits) = (effects(&life.bed.patient), life.kinds().await.len());
+    let (expected, commits) = (effects(&life.bed.target), life.kinds().await.len());
     assert_eq!(outcome(&run), Some(Outcome::Succeeded));
     life.bed.stop().await;
     // three times as many are made in all; of each stretch of eleven one is tried
