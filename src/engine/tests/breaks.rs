@@ -97,3 +97,20 @@ async fn a_run_whose_first_change_never_began_starts_nobody_in_a_pause() {
     assert_eq!(bed.until_rest(300).await.state(), "cancelled");
     assert_eq!(bed.target.effects_of("host.service.start"), 0);
 }
+
+/// The disk hangs while the run only looks at a host, and people bring the member back.
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_standstill_is_noticed_while_a_run_only_looks() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::LeftOut);
+    bed.gate.shut_after_record("\"step\":\"unit\"");
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.gate.shuts().await;
+    bed.pass(1).await;
+    bed.target.set("m2", State::Stopped);
+    bed.pass(15).await;
+    bed.store.release();
+    let run = bed.until_rest(600).await;
+    assert_eq!((run.state(), bed.target.effects_of("host.service.mask")), ("cancelled", 0));
+}

@@ -106,7 +106,7 @@ impl Draft {
         self.now.after(AGE_MAX * (self.cell.driving.late.get(place).unwrap_or(&0) + 1))
     }
 
-    /// While something is about to begin the cell is stepped every few seconds. Where it was not, quorate stood still, or its
+    /// While its run is at work the cell is stepped every few seconds. Where it was not, quorate stood still, or its
     /// disk hung or was full.
     pub(super) fn notice_standstill(&mut self) {
         if self.cell.driving.expectant_at.take().is_some_and(|at| self.now.since(at) > AGE_MAX) {
@@ -116,9 +116,9 @@ impl Draft {
 
     /// See [`Self::notice_standstill`]; at the end of a step.
     pub(super) fn keep_time(&mut self) {
-        let driving = &mut self.cell.driving;
-        if driving.looking.is_some() || driving.under_way.values().any(UnderWay::is_unbegun) {
-            driving.expectant_at = Some(self.now);
+        // what a person approves is compared with what is there then
+        if self.cell.state.open_run().is_some_and(|run| run.is_active() && !run.is_asking()) {
+            self.cell.driving.expectant_at = Some(self.now);
             self.wake_at(self.now.after(AGE_MAX / 2));
         }
     }

@@ -33,7 +33,7 @@ pub struct Driving {
     pub(super) begun_anew: BTreeMap<Path, u8>,
     /// How often a call came too late to begin.
     pub(super) late: BTreeMap<Place, u32>,
-    /// The time of the last step, where that left a look or a reading to come in.
+    /// The time of the last step, where that left the run at work.
     pub(super) expectant_at: Option<Time>,
     /// What was about to begin at a standstill.
     pub(super) outdated: BTreeSet<Place>,
