@@ -84,7 +84,7 @@ spec:
         has(etcd.members[params.member].started)
         && (params.member in etcd.voters || etcd.members[params.member].started)
       irreversible: true
-      etcd.member_remove: {id: "${etcd.members[params.member].id}"}
+      etcd.member_remove: {id: "${etcd.members[params.member].id}", live: refuse}
       retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
 
     - name: still_out       # from here on a voter of this name is one that people have brought back

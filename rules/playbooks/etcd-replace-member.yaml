@@ -112,7 +112,7 @@ spec:
     # ===== Point of no return: from here the old member is none of this cluster. =====
     - name: remove          # by the id that it was seen with; refused where it would cost the quorum
       irreversible: true
-      etcd.member_remove: {id: "${etcd.members[params.member].id}"}
+      etcd.member_remove: {id: "${etcd.members[params.member].id}", live: refuse}
       retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
 
     # Refused where it would cost the quorum by now, or seems to right after the one before. Who came back meanwhile stays.
@@ -123,7 +123,7 @@ spec:
         do:
           - name: remove_one
             when: '!(has(etcd.members[m].alive) && etcd.members[m].alive)'
-            etcd.member_remove: {id: "${etcd.members[m].id}"}
+            etcd.member_remove: {id: "${etcd.members[m].id}", live: refuse}
             retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
 
     - name: away

@@ -114,3 +114,24 @@ async fn a_standstill_is_noticed_while_a_run_only_looks() {
     let run = bed.until_rest(600).await;
     assert_eq!((run.state(), bed.target.effects_of("host.service.mask")), ("cancelled", 0));
 }
+
+/// Its removal is the point of no return, and was tried in vain.
+/// Rows: E6, E21.
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_came_back_between_two_tries_of_its_removal_stays() {
+    let target = three().fail_from("etcd.member_remove", 1, ErrorKind::Unavailable);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Stopped);
+    bed.pass(30).await;
+    bed.attest("m3", 3600).await.unwrap();
+    bed.alert("etcdMembersDown", &[], true).await;
+    let run = bed.until_rest(900).await;
+    assert_eq!(run.state(), "parked");
+    bed.target.heal("etcd.member_remove");
+    bed.target.set("m3", State::Up);
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.pass(5).await;
+    assert_eq!(bed.until_rest(600).await.state(), "cancelled");
+    assert_eq!(bed.target.effects_of("etcd.member_remove"), 0);
+    assert!(!bed.target.residue("m3"));
+}

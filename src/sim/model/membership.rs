@@ -61,14 +61,18 @@ pub(super) fn add_learner(world: &mut World, call: &Call) -> Result<Done, Failur
     Ok(added(world, id, true))
 }
 
+fn runs(world: &World, id: EtcdId, listed: &Entry) -> bool {
+    world.machines.get(&listed.name).is_some_and(|machine| {
+        machine.process.is_some() && machine.data.as_ref().is_some_and(|data| data.id == id)
+    })
+}
+
 pub(super) fn promote(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let cluster = leading(world)?;
     let Some((id, found)) = entry(world, call) else {
         return Err(refused(ErrorKind::NotFound, "member not found"));
     };
-    let runs = world.machines.get(&found.name).is_some_and(|machine| {
-        machine.process.is_some() && machine.data.as_ref().is_some_and(|data| data.id == id)
-    });
+    let runs = runs(world, id, found);
     let (was_learner, mut found) = (found.learner, found.clone());
     if was_learner && !runs {
         return Err(refused(
@@ -83,7 +87,11 @@ pub(super) fn promote(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn remove(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let cluster = leading(world)?;
-    let Some((id, _)) = entry(world, call) else { return Ok(done([], false)) };
+    let Some((id, found)) = entry(world, call) else { return Ok(done([], false)) };
+    let is_heard = world.machines.get(&found.name).is_some_and(|machine| machine.reachable);
+    if call.text("live") == Some("refuse") && !found.learner && is_heard && runs(world, id, found) {
+        return Err(refused(ErrorKind::RefusedByGuard, "it follows the leader").before_any_change());
+    }
     world.memberships.entry(cluster).or_default().remove(&id);
     Ok(done([], true))
 }

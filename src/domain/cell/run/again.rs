@@ -20,6 +20,7 @@ use crate::domain::{
     },
     run::{
         event::RunEvent,
+        path::Path,
         state::{Run, Stage, StepRun},
         todo::At,
     },
@@ -65,6 +66,22 @@ impl Draft {
         };
         self.record(id, event);
         None
+    }
+
+    /// A point of no return that its target refuses, having found that nothing was done, is not passed: the run goes back.
+    pub(super) fn refused_or_failed(&mut self, id: RunId, step: &Path, failure: Failure) {
+        let run = self.cell.state.runs.get(&id).filter(|run| run.unwind.is_none());
+        let is_final =
+            |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.is_final);
+        let is_return = run.is_some_and(|run| {
+            run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_final)
+        });
+        if !(is_return && failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard) {
+            return self.failed_try(id, step, failure, false);
+        }
+        let (step, finding) = (step.clone(), failure.message.clone());
+        self.record(id, RunEvent::StepDisproved { step: step.clone(), finding });
+        self.record(id, RunEvent::StepFailed { step, failure, last: true });
     }
 
     /// That quorate or its disk stood still is a break, too. No member is taken down on an old look, and nothing

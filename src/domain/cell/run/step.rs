@@ -284,7 +284,7 @@ impl Draft {
                 let (entry, why) = (entry.clone(), failure.message);
                 self.record(run, RunEvent::EntryDoubted { entry, why });
             }
-            (Place::Step(step), Err(failure)) => self.failed_try(run, step, failure, false),
+            (Place::Step(step), Err(failure)) => self.refused_or_failed(run, step, failure),
             (Place::Entry(entry), Ok(done)) => self.entry_done(run, entry, &done),
             (Place::Entry(entry), Err(failure)) => self.failed_entry(run, entry, failure, false),
         }

@@ -24,7 +24,7 @@ use crate::{
         },
     },
     targets::{
-        action::{Action, Doing, ID, On, arg, done, member},
+        action::{Action, Doing, ID, On, arg, done, member, optional},
         etcd::{
             client::{NOT_LEARNER, RAFT, Trouble, listed, within},
             names::Names,
@@ -140,10 +140,14 @@ impl Action for Promote {
 #[derive(Debug)]
 pub(super) struct Remove(ActionSpec);
 
+const LIVE: &str =
+    "remove (default), or refuse: a voter that follows the leader stays, at each try.";
+
 impl Remove {
     pub(super) fn new() -> Self {
+        let live = ArgType::Word(&["remove", "refuse"]);
         Self(ActionSpec {
-            args: id_argument(),
+            args: [id_argument(), vec![optional("live", live, LIVE)]].concat(),
             is_final: true,
             ..ActionSpec::new(
                 "etcd.member_remove",
@@ -381,6 +385,10 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
     };
     if !found.learner {
         let live = live_voters(cluster, &voice, &there).await;
+        if live.contains(&id) && call.text("live") == Some("refuse") {
+            let message = format!("{} follows the leader again, and stays", voice.names.of(found));
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+        }
         let voters = there.iter().filter(|listed| !listed.learner).count();
         if !may_remove(voters, live.len(), live.contains(&id)) {
             let message =
