@@ -16,6 +16,7 @@ spec:
     source: {type: member, required: true}        # a voter: whose revision the learner has to reach
     peers: {type: string, default: ""}            # its peer URLs as etcd listed them; else the inventory's
     max_lag: {type: int, default: 100, min: 0}    # revisions it may lack when it is promoted
+    on_trial: {type: bool, default: false}        # whether a caller that turns back takes out even a voter that works
   timeout: 1h
   steps:
     - name: emptied             # a caller holds the member whose directory it emptied
@@ -30,10 +31,12 @@ spec:
       # moment ago names its leader for 2 s more
       retry: {attempts: 80, delay: 250ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
       # Where the caller has no point of no return. A voter is removed while it still votes, or two would be one without
-      # a quorum; its data goes only when that is done. One of another id is people's, and stays.
+      # a quorum; its data goes only when that is done. One of another id is people's, and stays; so does one that works.
       undo:
         - etcd.member_remove: {id: "${self.output.id}"}
-          when: 'has(self.output) && params.member in etcd.voters && etcd.members[params.member].id == self.output.id'
+          when: >-
+            has(self.output) && params.member in etcd.voters && etcd.members[params.member].id == self.output.id
+            && (params.on_trial || (has(etcd.members[params.member].follows) && !etcd.members[params.member].follows))
           retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
         - host.service.mask: {member: "${params.member}"}
           when: '!(params.member in etcd.voters)'

@@ -127,6 +127,7 @@ spec:
             call:
               playbook: etcd-join-member
               with:
+                on_trial: true
                 member: "${m}"
                 source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
                 max_lag: "${params.max_lag}"

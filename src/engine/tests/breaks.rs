@@ -135,3 +135,18 @@ async fn a_voter_that_came_back_between_two_tries_of_its_removal_stays() {
     assert_eq!(bed.target.effects_of("etcd.member_remove"), 0);
     assert!(!bed.target.residue("m3"));
 }
+
+/// It comes back after the run's time is up.
+/// Rows: E21, E22.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_has_joined_stays_where_quorate_was_away_for_long() {
+    let target = three().halt("etcd.member_promote", 1, Moment::After);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::LeftOut);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "it votes", async |bed| bed.target.voters().len() == 3).await;
+    let bed = bed.crash_for(7200).await;
+    bed.until_rest(600).await;
+    assert_eq!(bed.target.effects_of("etcd.member_remove"), 0);
+    assert!(bed.target.runs("m3") && !bed.target.residue("m3"));
+}
