@@ -60,6 +60,10 @@ spec:
           !steps.unit.output.running || !has(steps.unit.output.owner)
           || !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
         message: "What runs on the host of ${params.member} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
+    - name: own_etcd
+      expect:
+        that: '!has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere'
+        message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
     - name: startable
       expect:
         that: '!has(steps.unit.output.unstartable)'

@@ -20,6 +20,12 @@ spec:
   steps:
     - name: state
       host.service.look: {member: "${params.member}"}
+    - name: own_machine
+      expect:
+        that: >-
+          !has(steps.state.output.owner) || !has(etcd.members[params.member].id)
+          || steps.state.output.owner == etcd.members[params.member].id
+        message: "What runs on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was stopped. Look where its `address` leads."
     - name: disk
       expect:
         that: '!has(steps.state.output.hangs_on) || steps.state.output.hangs_on != "disk"'

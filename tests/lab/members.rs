@@ -93,7 +93,7 @@ pub(crate) fn change(etcd: &Etcd, args: &[&str]) {
 
 /// Somebody takes `m3` out, as people do; its process ends by itself.
 #[track_caller]
-fn remove(etcd: &Etcd) {
+pub(crate) fn remove(etcd: &Etcd) {
     change(etcd, &["remove", &format!("{:x}", identities(etcd)["m3"].0)]);
     eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
 }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
-    members::{alert, begin},
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
+    members::{alert, begin, remove},
     story::{
         CLUSTER, attest, automatic, await_closed, await_run, await_seen, await_verdict, cli,
         identities, incidents, pids, runs,
@@ -138,7 +138,7 @@ fn a_voter_is_not_stopped_for_a_member_whose_host_is_mistaken_for_its_own() {
     let command = |verb: &str| json!([Etcd::service_script(), etcd.dir(), verb, "m2"]);
     quorate.edit(|config| {
         let cluster = &mut config["clusters"][0];
-        cluster["hosts"]["h9"] = json!({"transport": {"command": [env!("CARGO_BIN_EXE_quorate"), "agent"]}});
+        cluster["hosts"]["h9"] = json!({"transport": {"command": [PROGRAM, "agent"]}});
         cluster["etcd"]["members"][2] = json!({
             "name": "m4", "client": "http://127.0.0.1:1", "peer": "http://127.0.0.1:2",
             "host": "h9", "data_dir": etcd.member("m2").data,
@@ -154,4 +154,51 @@ fn a_voter_is_not_stopped_for_a_member_whose_host_is_mistaken_for_its_own() {
     let run = await_run(&quorate, &["failed"]);
     assert!(run["failure"].to_string().contains("is another voter"), "{run:#}");
     assert_eq!(pids(&etcd), running);
+}
+
+/// The entry of `m3` leads to the process and the data of another member, of this cluster or of another one.
+fn mistake(quorate: &mut Quorate, there: &Etcd, name: &str) {
+    let command = |verb: &str| json!([Etcd::service_script(), there.dir(), verb, name]);
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["hosts"]["h9"] = json!({"transport": {"command": [PROGRAM, "agent"]}});
+        let entry = &mut cluster["etcd"]["members"][2];
+        (entry["host"], entry["data_dir"]) = (json!("h9"), json!(there.member(name).data));
+        entry["service"] = json!({"command": {"start": command("start"), "stop": command("stop"), "status": command("status")}});
+    });
+    quorate.hang_up("the configuration was reloaded");
+}
+
+/// Why this playbook does nothing for `m3`.
+fn refusal(quorate: &Quorate, playbook: &str) -> String {
+    let order = ["run", playbook, "--cluster", CLUSTER, "--set", "member=m3", "--reason", "a test"];
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
+    await_run(quorate, &["failed", "cancelled"])["failure"].to_string()
+}
+
+/// Rows: E10, E23.
+#[test]
+fn a_restart_stops_no_other_member_even_one_that_hangs() {
+    let (etcd, mut quorate) = begin();
+    mistake(&mut quorate, &etcd, "m2");
+    etcd.pause("m2");
+    let running = pids(&etcd);
+    let why = refusal(&quorate, "etcd-restart-member");
+    assert!(why.contains("is another member"), "{why}");
+    assert_eq!(pids(&etcd), running);
+}
+
+/// Its machine has other work by now, at other URLs.
+/// Rows: E4, E23.
+#[test]
+fn a_rejoin_stops_no_etcd_of_another_cluster() {
+    let theirs = Layout::of(1).start();
+    theirs.put_many("m1", "theirs", 5);
+    let (etcd, mut quorate) = begin();
+    remove(&etcd);
+    mistake(&mut quorate, &theirs, "m1");
+    let running = pids(&theirs);
+    let why = refusal(&quorate, "etcd-rejoin-member");
+    assert!(why.contains("not at this member's peer URL"), "{why}");
+    assert_eq!((pids(&theirs), theirs.count_keys("m1", "theirs")), (running, Some(5)));
 }

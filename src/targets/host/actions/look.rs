@@ -26,8 +26,8 @@ use crate::{
             places::Places,
             process::{self, Hang},
             service::{
-                Found, STATUS, Settings, ends_again, found, repointed, seen_up, settings, systemd,
-                unstartable,
+                Found, STATUS, Settings, YOUNG, ends_again, found, repointed, seen_up, settings,
+                systemd, unstartable,
             },
             store, wal,
         },
@@ -58,6 +58,7 @@ impl ServiceLook {
                 ("why", Type::Str),
                 ("crashing", Type::Bool),
                 ("concealed", Type::Bool),
+                ("elsewhere", Type::Bool),
                 ("forces", Type::Str),
                 ("masked", Type::Bool),
                 ("left_by", Type::Str),
@@ -74,7 +75,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does.",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
             )
         })
     }
@@ -162,7 +163,11 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
     let crashing = ends_again || (restarts && matches!(found, Found::Changes));
     let answers = answers(on.cluster.etcd.tls.as_ref(), &member.peer).await;
+    let is_settled = matches!(&found, Found::Runs(one) if process::age(one.pid) >= Some(YOUNG));
+    let has_log = data.iter().any(|(name, _)| *name == "owner");
+    let elsewhere = is_settled && has_log && !answers && !crashing;
     let fields = seen_up(&found)
+        .chain([("elsewhere", Value::Bool(elsewhere))])
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])
         .chain(hangs.map(|on| ("hangs_on", Value::str(on.label()))))
         .chain(hangs.map(|on| ("why", Value::str(on.to_string()))))
