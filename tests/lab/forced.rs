@@ -284,3 +284,30 @@ fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
         assert_eq!(shell.run(1, manifests), written);
     });
 }
+
+/// The survivor crashed right after a write: its database has that, and its log does not say that it was committed.
+/// Rows: E3, E13.
+#[test]
+fn no_member_votes_without_a_write_that_the_forced_survivor_has() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/clusters/0/etcd/allow", json!([ACCEPTED]));
+    let quorate = quorate
+        .grace("{for: 6s, samples: 2, max_gap: 6s}")
+        .set("/watch/timeout", json!("4s"))
+        .start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 9));
+    await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());
+    etcd.hashkv("m1", 0).expect("it has its database written first");
+    etcd.names().for_each(|name| etcd.kill9(name));
+    etcd.wipe("m2");
+    etcd.wipe("m3");
+    etcd.start("m1");
+    await_verdict(&quorate, "lost");
+    order(&quorate);
+    approve(&quorate);
+    await_run(&quorate, &["parked", "succeeded"]);
+    for voter in etcd.member_list("m1").unwrap().iter().filter(|one| !one.learner) {
+        let has = etcd.get_serializable(&voter.name, "last");
+        assert_eq!(has.as_deref(), Some("acknowledged"), "{}", voter.name);
+    }
+}

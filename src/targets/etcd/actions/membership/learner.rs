@@ -46,9 +46,7 @@ async fn must_lack_nothing(
     name: &str,
     what: &str,
 ) -> Result<(), Failure> {
-    // a cluster that this run built has no log from before its data
-    let member = on.cluster.member(name).filter(|_| on.call.text("built").is_none());
-    let Some(member) = member else { return Ok(()) };
+    let Some(member) = on.cluster.member(name) else { return Ok(()) };
     let lacks =
         tokio::time::timeout(SHOWS, Box::pin(lacks(on.cluster, &mut voice.api, &member.client)))
             .await;
