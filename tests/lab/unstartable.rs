@@ -151,3 +151,29 @@ fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
     }
     eventually(GENEROUS, "it is rebuilt", || etcd.count_keys("m2", "k") == Some(5));
 }
+
+/// The logs lie on disks of their own, and people move the rest.
+/// Rows: E21, E22.
+#[test]
+fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
+    let etcd = Layout::of(3).start();
+    let log = |name: &str| etcd.member(name).data.with_file_name("log");
+    let mut setup = automatic(&etcd);
+    for (at, name) in [(1, "m2"), (2, "m3")] {
+        etcd.stop(name);
+        std::fs::rename(etcd.member(name).data.join("member/wal"), log(name)).unwrap();
+        etcd.start_with(name, &[&format!("--wal-dir={}", log(name).display())]);
+        setup = setup.set(&format!("/clusters/0/etcd/members/{at}/wal_dir"), json!(log(name)));
+    }
+    etcd.wait_leader();
+    let quorate = setup.start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let data = &etcd.member(name).data;
+        std::fs::rename(data.join("member"), data.with_file_name("larger")).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("its log is there"), "{run}");
+}
