@@ -140,10 +140,12 @@ spec:
       on_error: continue
       etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
       retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}   # a new voter may be silent for 7 s
-      undo:                 # one that differs goes again; the join's own undo does the rest
+      finally:              # one that differs goes again, and ends by itself
         - etcd.member_remove: {id: "${steps.join.output[params.member].again.add.id}"}
           when: 'has(self.output) && !self.output.equal && params.member in steps.join.output'
           retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
-  verify: >-
-    params.member in etcd.voters && etcd.members[params.member].alive
-    && (!has(steps.compare.output) || steps.compare.output.equal)
+    - name: same
+      expect:
+        that: '!has(steps.compare.output) || steps.compare.output.equal'
+        message: "The members differed after ${params.member} had joined, so it is taken out again. Compare the others by hand (`etcdctl endpoint hashkv`)."
+  verify: 'params.member in etcd.voters && etcd.members[params.member].alive'

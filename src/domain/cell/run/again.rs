@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{AGE_MAX, Draft, Moved, UnderWay, cancel::gives_back};
+use super::{AGE_MAX, Draft, Moved, cancel::gives_back};
 use crate::domain::{
     base::{
         id::{MemberName, RunId},
