@@ -150,3 +150,17 @@ async fn a_member_that_has_joined_stays_where_quorate_was_away_for_long() {
     assert_eq!(bed.target.effects_of("etcd.member_remove"), 0);
     assert!(bed.target.runs("m3") && !bed.target.residue("m3"));
 }
+
+/// The disk hangs for longer than `verify` may take.
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn no_condition_times_out_while_quorate_stands_still() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::LeftOut);
+    bed.gate.shut_after_record("sentinel_read");
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.gate.shuts().await;
+    bed.pass(90).await;
+    bed.store.release();
+    assert_eq!(bed.until_rest(600).await.state(), "succeeded");
+}

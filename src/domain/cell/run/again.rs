@@ -145,6 +145,10 @@ impl Draft {
         self.forget_readings();
         let driving = &mut self.cell.driving;
         driving.is_taken_up = true;
+        // nothing was read meanwhile: that time counts neither against a condition nor for it
+        for waiting in driving.waits.values_mut() {
+            (waiting.began, waiting.holds) = (self.now, None);
+        }
         let unbegun = driving.under_way.iter().filter(|(_, one)| one.is_unbegun());
         driving.outdated.extend(unbegun.map(|(place, _)| place.clone()));
     }
