@@ -45,6 +45,10 @@ spec:
         do:
           - name: next
             host.service.look: {member: "${m}"}
+          - name: blank
+            when: 'steps.next.output.running && has(steps.next.output.data) && steps.next.output.data != "present"'
+            record:
+              note: "${m} has no data and is started again and again: it could vote for a member that lags, and none such is started. Stop ${m} if one has to wait."
     - name: same_places
       expect:
         that: >-
@@ -107,8 +111,11 @@ spec:
               member: "${m}"
               voters: "${etcd.voters}"
               logs: "${steps.logs.output}"
-              # one that was just started is not known to be the member until it has opened its data
+              # one that was just started is not known to be the member until it has opened its data; one without
+              # data that its manager starts again and again votes as soon as anybody answers it
               running: "${etcd.voters.filter(v, etcd.members[v].may_run
+                  || (v in steps.units.output && steps.units.output[v].next.running
+                    && has(steps.units.output[v].next.data) && steps.units.output[v].next.data != 'present')
                   || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
               hanging: "${steps.units.output.filter(v, steps.units.output[v].next.hangs)}"

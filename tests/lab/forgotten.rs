@@ -5,7 +5,10 @@ use std::{fs, path::Path, process::Command, thread};
 use serde_json::json;
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually, eventually_some},
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Tools, Unit, eventually,
+        eventually_some,
+    },
     leaderless::no_leader,
     losses::leader_but,
     story::{
@@ -314,4 +317,41 @@ fn a_member_whose_log_is_not_read_is_waited_for_until_it_is_given_up() {
     cli(&quorate, &again);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+}
+
+/// `m1` has lost its data and ends at each start, until somebody answers it. `m2` alone has the last writes, and does
+/// not start.
+/// Rows: E7, E19.
+#[test]
+fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts() {
+    let test =
+        "forgotten::a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, shell) =
+            (Layout::of(3).by_systemd(Unit::Debian, &machines).start(), machines.shell());
+        let quorate =
+            Setup::of(&etcd, CLUSTER).on_machines(&etcd, &machines).grace(PATIENT_GRACE).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        etcd.stop("m3");
+        await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m3"), "late", 20));
+        etcd.stop("m2");
+        etcd.stop("m1");
+        etcd.wipe("m1");
+        let own = "/etc/systemd/system/etcd.service.d/own.conf";
+        shell.write_file(2, own, "[Service]\nExecStartPre=/bin/false\nRestart=no\n");
+        shell.write_file(
+            1,
+            own,
+            "[Service]\nExecStartPre=/bin/false\nRestart=always\nRestartSec=20\n",
+        );
+        shell.run(2, "systemctl daemon-reload");
+        shell.run(1, "systemctl daemon-reload; systemctl start --no-block etcd");
+        alert(&quorate);
+        eventually(GENEROUS, "it is refused", || {
+            quorate.log().contains("m3 is not started: with it")
+        });
+        let run = await_run(&quorate, &["failed"]);
+        assert_eq!(etcd.pid("m3"), None, "{run:#}");
+    });
 }
