@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, Webhook, eventually},
-    story::{CLUSTER, alert, automatic, await_run, await_seen, runs, soon_again},
+    story::{CLUSTER, REPAIR, alert, automatic, await_run, await_seen, runs, soon_again},
 };
 
 fn seen_over_ssh(machines: &Machines<'_>, unit: Unit) -> (Etcd, Quorate) {
@@ -176,4 +176,47 @@ fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
     alert(&quorate);
     let run = await_run(&quorate, &["failed"]);
     assert!(run["failure"].to_string().contains("its log is there"), "{run}");
+}
+
+/// Its data directory is the root of a volume, its unit names a discovery, and at first it is masked while it runs.
+/// Rows: E2, E6, E15.
+#[test]
+fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end() {
+    let test = "unstartable::a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, shell) =
+            (Layout::of(3).by_systemd(Unit::Debian, &machines).start(), machines.shell());
+        let setup =
+            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("3s"));
+        let soon = |text: &str| text.replace("initial: 1m", "initial: 15s");
+        let setup = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("responses", soon);
+        let quorate = setup.start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        for (n, name) in [(2, "m2"), (3, "m3")] {
+            etcd.stop(name);
+            etcd.wipe(name);
+            shell.run(n, "echo ETCD_DISCOVERY_SRV=example.invalid >>/etc/default/etcd");
+        }
+        let data = etcd.member("m1").data.display();
+        shell.run(1, &format!("chown root:etcd {data} && chmod 770 {data}"));
+        etcd.stop("m1");
+        etcd.start("m1");
+        shell.run(1, "systemctl mask etcd");
+        let running = etcd.pid("m1");
+        alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("somebody has masked its unit"), "{run:#}");
+        assert_eq!(etcd.pid("m1"), running);
+        shell.run(1, "systemctl unmask etcd");
+        eventually(REPAIR, "it is rebuilt", || {
+            let run = runs(&quorate).pop().unwrap();
+            if run["state"] == "awaiting_approval" {
+                quorate.cli(&["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+            }
+            assert_ne!(run["state"], "parked", "{run:#}");
+            run["state"] == "succeeded"
+        });
+        assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+    });
 }

@@ -70,7 +70,7 @@ fn a_member_that_stays_at_the_second_try_is_started() {
         let machines = Machines::boot_all(hosts);
         let bench = Bench::start(&machines, Unit::Tarball);
         bench.act("host.service.stop");
-        bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once && sleep 0.25 || exec sleep 600'\nRestart=always\n");
+        bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once && sleep 0.25 || exec sleep 600'\nRestart=always\nRestartSec=10\n");
         let started = bench.act("host.service.start");
         assert_eq!(started.get("pid").unwrap().to_text().unwrap(), bench.shown("MainPID"));
     });

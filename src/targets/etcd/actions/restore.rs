@@ -188,6 +188,9 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
     };
     let (made, made_wal, home) = (dir.clone(), wal, places.data_dir.clone());
     blocking(move |stop| {
+        // the directory itself may be the root of a volume, and root's
+        let old = home.join("member");
+        let home = if exists(&old)? { old } else { home };
         for path in std::iter::once(&made).chain(&made_wal) {
             files::own_all(path, &home)?;
             files::sync_all(path, stop)?;

@@ -344,7 +344,7 @@ async fn it_or_the_next(member: &Member, first: &Process) -> Result<Process, Fai
     let mut found = stays(member, first).await?;
     if found.is_none()
         && matches!(member.service, Service::Systemd(_))
-        && let Ok(Ok(Found::Runs(next))) = tokio::time::timeout(APPEAR, settled(member)).await
+        && let Ok(Found::Runs(next)) = settled(member).await
     {
         found = stays(member, &next).await?;
     }

@@ -32,6 +32,31 @@ type Args = BTreeMap<String, String>;
 /// Programs that do not hand their own arguments on to what they start.
 const SHELLS: [&str; 4] = ["sh", "bash", "dash", "env"];
 
+/// Other ways to find the first members. They stay in a unit for ever, and beside `initial-cluster` etcd ends at once.
+const DISCOVERY: [&str; 4] =
+    ["discovery", "discovery-srv", "discovery-token", "discovery-endpoints"];
+
+/// The settings that must not stand beside these.
+fn excluded(args: &Args) -> impl Iterator<Item = &'static str> + use<> {
+    let is_joining = args.contains_key("initial-cluster");
+    DISCOVERY.into_iter().filter(move |_| is_joining)
+}
+
+/// These as flags. One that they exclude is emptied only where the command has it: not every etcd knows each.
+fn flags(command: &str, args: &Args) -> Vec<String> {
+    let is_given = |name: &&str| {
+        command.split([' ', '\t', '=', '"', '\'']).any(|word| word.strip_prefix("--") == Some(name))
+    };
+    let emptied = excluded(args).filter(is_given).map(|name| format!("--{name}="));
+    emptied.chain(args.iter().map(|(name, value)| format!("--{name}={value}"))).collect()
+}
+
+/// The line that takes the variables of these settings away; none for none, since an empty one would reset the list.
+fn unset<'n>(names: impl Iterator<Item = &'n str>) -> String {
+    let names: Vec<String> = names.map(variable_of).collect();
+    if names.is_empty() { String::new() } else { format!("UnsetEnvironment={}\n", names.join(" ")) }
+}
+
 /// Puts them in force, or the unit's own where there are none; whether that changed anything.
 pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
     if args.is_empty() {
@@ -42,15 +67,16 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
         ArgsBy::DropIn => {
             let command = command(&shown).await?;
             not_by_a_file(&shown, &command).await?;
-            let flags = args.iter().map(|(name, value)| format!("--{name}={value}"));
-            let names: Vec<String> = args.keys().map(|name| variable_of(name)).collect();
-            format!("{}UnsetEnvironment={}\n", started(&command, flags), names.join(" "))
+            let names =
+                args.keys().map(String::as_str).chain(excluded(args).map(|name| -> &str { name }));
+            started(&command, flags(&command, args)) + &unset(names)
         }
         ArgsBy::EnvFile(file) => {
             let copy = beside(file);
             let lines = args.iter().map(|(name, value)| assigned(name, value)).collect();
             write(file.clone(), copy.clone(), move |_| Ok(lines)).await?;
-            format!("EnvironmentFile={}\n", copy.display().to_string().replace('%', "%%"))
+            let copy = copy.display().to_string().replace('%', "%%");
+            format!("EnvironmentFile={copy}\n{}", unset(excluded(args)))
         }
         ArgsBy::ConfigFile(file) => {
             let (copy, own) = (beside(file), args.clone());
@@ -167,6 +193,9 @@ fn configured(text: &str, args: &Args) -> Result<String, Failure> {
     };
     let mut settings: serde_yaml::Mapping =
         serde_yaml::from_str(text).map_err(|error| wrong(error.to_string()))?;
+    for name in excluded(args) {
+        settings.remove(name);
+    }
     for (name, value) in args {
         settings.insert(name.as_str().into(), value.as_str().into());
     }
@@ -184,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_configuration_keeps_all_that_is_not_changed() {
-        let own = "name: m1\ninitial-cluster-state: new\nlisten-peer-urls: http://h:1\n";
+        let own = "name: m1\ndiscovery-srv: example.org\ninitial-cluster-state: new\nlisten-peer-urls: http://h:1\n";
         let changed = configured(own, &args()).unwrap();
         let read: BTreeMap<String, String> = serde_yaml::from_str(&changed).unwrap();
         assert_eq!(read["initial-cluster-state"], "existing");
@@ -212,6 +241,14 @@ mod tests {
         let shown = Shown::read("Id=etcd.service\nLoadState=masked\nFragmentPath=/dev/null\n");
         let told = command(&shown).await.unwrap_err();
         assert!(told.message.contains("`systemctl unmask` it"), "{told}");
+    }
+
+    #[test]
+    fn a_member_that_joins_is_told_of_no_discovery() {
+        let given = flags("/usr/bin/etcd --discovery-srv example.org", &args());
+        assert_eq!((given[0].as_str(), given.len()), ("--discovery-srv=", 3));
+        assert!(unset(excluded(&args())).contains(" ETCD_DISCOVERY_SRV "));
+        assert_eq!(unset(excluded(&Args::new())), "");
     }
 
     #[test]
