@@ -140,10 +140,13 @@ spec:
       on_error: continue
       etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
       retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}   # a new voter may be silent for 7 s
-      finally:              # one that differs goes again, and ends by itself
+    - name: differs         # it does not stay; once it is out, the join's own way back does the rest
+      when: 'has(steps.compare.output) && !steps.compare.output.equal && params.member in steps.join.output'
+      host.service.mask: {member: "${params.member}"}
+      undo:
         - etcd.member_remove: {id: "${steps.join.output[params.member].again.add.id}"}
-          when: 'has(self.output) && !self.output.equal && params.member in steps.join.output'
           retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+        - host.service.unmask: {member: "${params.member}"}
     - name: same
       expect:
         that: '!has(steps.compare.output) || steps.compare.output.equal'

@@ -164,3 +164,14 @@ async fn no_condition_times_out_while_quorate_stands_still() {
     bed.store.release();
     assert_eq!(bed.until_rest(600).await.state(), "succeeded");
 }
+
+/// Rows: E13.
+#[tokio::test(start_paused = true)]
+async fn a_member_does_not_stay_where_the_members_differ_after_it_has_joined() {
+    let bed = Bed::seen(three().diverged("m2"), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::LeftOut);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let run = bed.until_rest(900).await;
+    assert_eq!((run.state(), bed.target.voters().len()), ("failed", 2));
+    assert!(!bed.target.runs("m3") && !bed.target.residue("m3"));
+}
