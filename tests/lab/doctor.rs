@@ -100,9 +100,10 @@ fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
         await_bad(&quorate, &["h1", "its sshd says nothing"]);
         await_bad(&quorate, &["h2", "the machine or its network is down"]);
         hosts.plug(2);
+        let astray =
+            json!(["/usr/bin/ssh", "-F", machines.shell().config(), "root@h2", "quorate", "agent"]);
         quorate.edit(|config| {
-            let hosts = &mut config["clusters"][0]["hosts"];
-            hosts["h1"] = hosts["h2"].clone();
+            config["clusters"][0]["hosts"]["h1"] = json!({"transport": {"command": astray}});
         });
         await_bad(&quorate, &["h2", "is the machine of h1"]);
     });
