@@ -462,7 +462,13 @@ fn a_learner_that_lacks_a_write_of_a_cluster_that_people_forced_does_not_vote() 
         eventually(GENEROUS, "it serves", || etcd.put("m1", "alone", "now").is_ok());
     }
     alert(&quorate);
-    eventually(REPAIR, "it is refused", || quorate.log().contains("lacks writes that m1 has"));
+    let is_refused = || quorate.log().contains("lacks writes that m1 has");
+    // each of these writes could hide the one that is missing
+    let began = std::time::Instant::now();
+    while !is_refused() && began.elapsed() < REPAIR {
+        drop(etcd.put("m1", "busy", "client"));
+    }
+    assert!(is_refused(), "{}", quorate.log());
     eventually(GENEROUS, "it is out again", || {
         etcd.member_list("m1").is_some_and(|all| all.len() == 1)
     });

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use futures::future::try_join;
+
 use crate::{
     domain::{
         etcd::evidence::ListedMember,
@@ -23,6 +25,8 @@ use crate::{
 const SHOWS: Duration = Duration::from_secs(2);
 /// Between two questions meanwhile.
 const AGAIN: Duration = Duration::from_millis(20);
+/// How often it is compared with the leader while they go on: once has to fall between two writes.
+const ROUNDS: usize = 25;
 
 /// Fails where it must not vote.
 pub(super) async fn must_be_fit(
@@ -74,11 +78,31 @@ async fn lacks(cluster: &Cluster, leader: &mut Api, url: &str) -> Result<bool, T
     let revision = leader.linearize().await?;
     let index = leader.status().await?.raft_index;
     loop {
-        if let Some(lacks) = learner.lacks(revision, index).await? {
-            return Ok(lacks);
+        match learner.lacks(revision, index).await? {
+            Some(true) => return Ok(true),
+            Some(false) => break,
+            None => tokio::time::sleep(AGAIN).await,
         }
-        tokio::time::sleep(AGAIN).await;
     }
+    // while clients write, its next revision hides the one that it lacks
+    for _ in 0..ROUNDS {
+        if wrote_less(&mut learner, leader).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether more entries of the log wrote nothing on the learner than on the leader. An entry adds one revision at most,
+/// so their number, index less revision, never falls. In this order the learner's is read too low and the leader's too
+/// high and later: a write in between can hide a difference, and never makes one.
+async fn wrote_less(learner: &mut Api, leader: &mut Api) -> Result<bool, Trouble> {
+    let applied = learner.status_as_user().await?.applied_index;
+    let (own, theirs) = try_join(learner.status_as_user(), leader.status()).await?;
+    let committed = leader.status().await?.raft_index;
+    let unwritten = |index: u64, revision: i64| i128::from(index) - i128::from(revision);
+    Ok(committed >= applied
+        && unwritten(applied, own.revision) > unwritten(committed, theirs.revision))
 }
 
 /// Whether a learner answers at either port: one that was sent a snapshot is silent to clients for seconds.
