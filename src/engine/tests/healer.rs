@@ -71,7 +71,7 @@ async fn repair_with_custom_timeout() {
     lost(&bed).await;
     until_restarted(&bed).await;
     let (ended, why) = outcome(&bed, 0).await;
-    assert!(why.contains("worked for longer than 1m"), "{why}");
+    assert!(why.contains("lasted for longer than 1m"), "{why}");
     // its wait had three minutes, and is read every five seconds
     let took = bed.now().since(bed.runs().await[0].started_at).as_secs();
     assert!((60..=66).contains(&took), "{took} s");

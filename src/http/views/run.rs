@@ -401,7 +401,7 @@ fn word(run: &Run, row: Option<&StepRun>) -> &'static str {
     }
 }
 
-/// A step whose undo was done is undone.
+/// A step whose undo was done is undone; not one whose change stays because all of that was skipped.
 fn settle(view: &mut StepView) {
     let mut undo = view.entries.iter().filter(|entry| entry.list == "undo").peekable();
     if undo.peek().is_none() {
@@ -410,7 +410,9 @@ fn settle(view: &mut StepView) {
     let words: Vec<_> = undo.map(|entry| entry.state.as_str()).collect();
     if words.contains(&"failed") {
         view.state = "undo_failed".into();
-    } else if words.iter().all(|word| matches!(*word, "done" | "skipped")) {
+    } else if words.iter().all(|word| matches!(*word, "done" | "skipped"))
+        && (words.contains(&"done") || view.changed != Some(true))
+    {
         view.state = "undone".into();
     }
 }

@@ -171,7 +171,7 @@ impl Draft {
     fn out_of_time(&self, run: &Run) -> Option<Failure> {
         let limit = run.plan.timeout;
         (run.worked(self.now) > limit).then(|| {
-            let text = format!("the run worked for longer than {}", format_duration(limit));
+            let text = format!("the run has lasted for longer than {}", format_duration(limit));
             Failure::new(ErrorKind::Timeout, text)
         })
     }
