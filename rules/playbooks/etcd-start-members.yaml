@@ -48,7 +48,7 @@ spec:
           - name: blank
             when: 'steps.next.output.running && has(steps.next.output.data) && steps.next.output.data != "present"'
             record:
-              note: "${m} has no data and is started again and again: it could vote for a member that lags, and none such is started. Stop ${m} if one has to wait."
+              note: "${m} has no data and is started again and again: it could vote for a member that lags, so none is started that may. Stop ${m} if one has to wait."
     - name: same_places
       expect:
         that: >-
@@ -127,11 +127,14 @@ spec:
                   || (has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
                   || (v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
                     && steps.logs.output[v].log.term >= etcd.committed.term))}"
-              # one whose machine is off is not waited for, unless a majority lives and something keeps it apart
+              # one whose machine is off is not waited for, unless a majority lives and something keeps it apart, or one
+              # could vote that has forgotten what it acknowledged together with that one
               heeded: "${etcd.voters.filter(v, !has(etcd.members[v].permanence)
                   && !(has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
                   && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
-                    || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')))}"
+                    || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')
+                    || steps.units.output.exists(b, steps.units.output[b].next.running
+                      && has(steps.units.output[b].next.data) && steps.units.output[b].next.data != 'present')))}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           - name: still_wanted       # it may have waited for its turn
             expect:

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     harness::{
-        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Tools, Unit, eventually,
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Shell, Tools, Unit, eventually,
         eventually_some,
     },
     leaderless::no_leader,
@@ -17,6 +17,8 @@ use crate::{
     },
     users::PATIENT_GRACE,
 };
+
+const OWN: &str = "/etc/systemd/system/etcd.service.d/own.conf";
 
 /// Nobody is started, and the run says this of `m1`.
 #[track_caller]
@@ -336,17 +338,9 @@ fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_start
         etcd.stop("m3");
         await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m3"), "late", 20));
         etcd.stop("m2");
-        etcd.stop("m1");
-        etcd.wipe("m1");
-        let own = "/etc/systemd/system/etcd.service.d/own.conf";
-        shell.write_file(2, own, "[Service]\nExecStartPre=/bin/false\nRestart=no\n");
-        shell.write_file(
-            1,
-            own,
-            "[Service]\nExecStartPre=/bin/false\nRestart=always\nRestartSec=20\n",
-        );
+        shell.write_file(2, OWN, "[Service]\nExecStartPre=/bin/false\nRestart=no\n");
         shell.run(2, "systemctl daemon-reload");
-        shell.run(1, "systemctl daemon-reload; systemctl start --no-block etcd");
+        lose_and_keep_starting(&etcd, shell);
         alert(&quorate);
         eventually(GENEROUS, "it is refused", || {
             quorate.log().contains("m3 is not started: with it")
@@ -354,4 +348,40 @@ fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_start
         let run = await_run(&quorate, &["failed"]);
         assert_eq!(etcd.pid("m3"), None, "{run:#}");
     });
+}
+
+/// The same where nobody has seen the last writes, and the machine of `m2` is off.
+/// Rows: E7, E19.
+#[test]
+fn a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote() {
+    let test =
+        "forgotten::a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let setup = Setup::of(&etcd, CLUSTER).on_machines(&etcd, &machines);
+        let mut quorate = setup.set("/watch/timeout", json!("3s")).grace(PATIENT_GRACE).start();
+        let revision = etcd.put_many("m1", "k", 5);
+        await_member_at(&etcd, "m3", revision);
+        await_seen(&quorate, revision);
+        quorate.sigterm();
+        etcd.stop("m3");
+        etcd.put_many(&leader_but(&etcd, "m3"), "late", 5);
+        machines.power_cut(2);
+        lose_and_keep_starting(&etcd, machines.shell());
+        quorate.start();
+        let order = ["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "a test"];
+        eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("what m2 may alone have"), "{run:#}");
+        assert_eq!(etcd.pid("m3"), None);
+    });
+}
+
+/// `m1` has no data, and systemd tries to start it for ever.
+fn lose_and_keep_starting(etcd: &Etcd, shell: &Shell) {
+    etcd.stop("m1");
+    etcd.wipe("m1");
+    shell.write_file(1, OWN, "[Service]\nExecStartPre=/bin/false\nRestart=always\nRestartSec=20\n");
+    shell.run(1, "systemctl daemon-reload; systemctl start --no-block etcd");
 }
