@@ -46,6 +46,16 @@ impl Draft {
         }
     }
 
+    /// What the cell knows and a removal needs: who follows the leader by the last look.
+    pub(super) fn add_following(&self, call: &mut Call) {
+        let own = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        let members =
+            own.or(self.cell.look()).into_iter().flat_map(|look| look.judgement.members.values());
+        let ids = members.filter_map(|member| member.id.filter(|_| member.follows == Some(true)));
+        let ids = ids.map(|id| Value::str(id.to_string()));
+        call.args.insert("following".into(), Value::list(ids.collect()));
+    }
+
     /// What was chosen in this run.
     pub(in crate::domain::cell) fn chosen(run: &Run) -> Option<Choice> {
         run.steps.iter().find_map(|(path, row)| {

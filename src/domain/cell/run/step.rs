@@ -144,6 +144,8 @@ impl Draft {
             self.add_observed(&mut call);
         } else if action.traits.measures {
             self.add_rebuilds(&mut call);
+        } else if action.traits.is_final && action.traits.changes == Changes::Membership {
+            self.add_following(&mut call);
         }
         let place = Place::Step(at.path.clone());
         // a later try sees its own traces: the first reading counts

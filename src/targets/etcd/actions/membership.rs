@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
-use self::learner::lives;
+use self::learner::{lives, own_status};
 use super::{peers, peers_arg};
 use crate::{
     domain::{
@@ -384,11 +384,11 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
         return Ok(done(false));
     };
     if !found.learner {
-        let live = live_voters(cluster, &voice, &there).await;
-        if live.contains(&id) && call.text("live") == Some("refuse") {
-            let message = format!("{} follows the leader again, and stays", voice.names.of(found));
+        if call.text("live") == Some("refuse") && is_back(on, &voice, found).await {
+            let message = format!("{} takes part again, and stays", voice.names.of(found));
             return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
         }
+        let live = live_voters(cluster, &voice, &there).await;
         let voters = there.iter().filter(|listed| !listed.learner).count();
         if !may_remove(voters, live.len(), live.contains(&id)) {
             let message =
@@ -401,6 +401,14 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
         Err(Trouble { kind: ErrorKind::NotFound, .. }) => Ok(done(false)),
         Err(trouble) => Err(trouble.failure(&what)),
     }
+}
+
+/// Whether it answers as itself, be it in the middle of an election. Whoever calls may add an argument `following`: the
+/// ids of those that follow the leader by any vantage, for its client port may be closed to us.
+async fn is_back(on: On<'_>, voice: &Voice, listed: &ListedMember) -> bool {
+    let following = on.call.args.get("following").and_then(Value::as_list).unwrap_or_default();
+    following.iter().any(|id| id.as_str().and_then(EtcdId::parse) == Some(listed.id))
+        || own_status(on.cluster, voice, listed).await.is_some()
 }
 
 /// A removal commits under the current voters and must leave a majority of the rest.
