@@ -72,8 +72,13 @@ async fn comes_back_after(ask: Ask, wrong: Wrong) {
 /// Rows: B18.
 #[tokio::test(start_paused = true)]
 async fn a_run_that_has_only_looked_starts_nobody_in_a_pause() {
+    is_paused_during(Ask::Act, "host.service.look").await;
+    is_paused_during(Ask::Before, "host.service.start").await;
+}
+
+async fn is_paused_during(ask: Ask, action: &str) {
     let late = Wrong::Late(Duration::from_secs(3));
-    let target = three().fault(Fault::new(Ask::Act, "host.service.look", late.clone()));
+    let target = three().fault(Fault::new(ask, action, late.clone()).from(1));
     let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.end_majority().await;
     bed.until(600, "it looks", async |bed| bed.target.met(&late)).await;

@@ -6,6 +6,7 @@ use crate::domain::{
     base::id::RunId,
     cell::{
         Cell,
+        effect::Place,
         guards::pause_text,
         precedence::{Precedence, goes_first},
         quarantine::inhibited,
@@ -14,12 +15,13 @@ use crate::domain::{
     inventory::Mode,
     rules::{
         action::{Changes, ErrorKind, Failure},
-        playbook::model::{ActionCall, Destroys},
+        playbook::model::{ActionCall, Destroys, StepKind},
         response::About,
     },
     run::{
         event::Outcome,
         state::{Run, Stage, StepRun},
+        todo::At,
     },
 };
 
@@ -180,6 +182,16 @@ impl Draft {
         let Some(why) = self.why_unwanted(run).or_else(asks).or_else(halted) else { return Ok(()) };
         self.cancel(run.id, &why);
         Err(true)
+    }
+
+    /// The same once more, after what stands there was read: that may have taken long. Whether it turned back.
+    pub(super) fn is_halted_meanwhile(&mut self, run: &Run, at: &At<'_>) -> bool {
+        let StepKind::Action(call) = &at.step.kind else { return false };
+        let is_halted = self.may_approach(run, call).is_err();
+        if is_halted {
+            self.cell.driving.under_way.remove(&Place::Step(at.path.clone()));
+        }
+        is_halted
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not

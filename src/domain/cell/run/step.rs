@@ -41,6 +41,9 @@ impl Draft {
         }
         match self.cell.driving.at(&place) {
             Some(UnderWay::Ready { call, before, since }) => {
+                if self.is_halted_meanwhile(run, at) {
+                    return true;
+                }
                 return self.start(run, at, (&call, &before), since);
             }
             Some(UnderWay::Reading(_) | UnderWay::Acting | UnderWay::Probing(_)) => return false,
