@@ -10,6 +10,7 @@ pub(super) mod systemd;
 
 use std::{
     collections::BTreeMap,
+    path::Path,
     time::{Duration, Instant},
 };
 
@@ -370,17 +371,22 @@ pub(super) async fn set_args(
     }
 }
 
-/// Makes its data directory where that is missing or a new volume, and its manager tells whose it has to be: on a
+/// Makes its data directory, and the one above a log of its own, where that is missing or a new volume, and its manager tells whose it has to be: on a
 /// new disk all is root's.
 pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(()) };
-    let dir = member.data_dir.clone();
-    if files::blocking(move |_| Ok(files::exists(&dir)? && !super::mounts::is_new_volume(&dir)))
-        .await?
-    {
-        return Ok(());
+    // etcd makes a log beside its place, and then renames it
+    let above_log = member.wal_dir.as_deref().and_then(Path::parent);
+    let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
+    for dir in [member.data_dir.as_path()].into_iter().chain(above_log) {
+        let at = dir.to_owned();
+        if files::blocking(move |_| Ok(!files::exists(&at)? || super::mounts::is_new_volume(&at)))
+            .await?
+        {
+            systemd::make_for(unit, dir).await?;
+        }
     }
-    systemd::make_for(unit, &member.data_dir).await
+    Ok(())
 }
 
 /// What is done to a service.
