@@ -1,14 +1,51 @@
 //! What actions are told beside their arguments, and the choice of a survivor.
 
+use std::collections::BTreeMap;
+
 use super::Draft;
 use crate::domain::{
     base::id::MemberName,
     journal::record::FollowUpKind,
-    rules::{action::Call, expr::Value, output::Choice, playbook::model::StepKind},
-    run::state::Run,
+    rules::{
+        action::{Call, Changes},
+        expr::Value,
+        output::Choice,
+        playbook::model::{ActionCall, StepKind},
+    },
+    run::state::{Run, StepRun},
 };
 
 impl Draft {
+    /// A call of the run.
+    pub(super) fn make_call(
+        &self,
+        run: &Run,
+        action: &ActionCall,
+        args: BTreeMap<String, Value>,
+        row: Option<&StepRun>,
+    ) -> Call {
+        let started = row.filter(|row| row.started).map(|row| row.started_at);
+        let started_at = started.unwrap_or(self.now);
+        let mut call = Call::new(action.action.clone(), args, run.id, started_at);
+        call.finished = self.cell.finished_lately(run);
+        if action.traits.releases || action.traits.changes == Changes::Nothing {
+            self.add_flag(&mut call);
+        }
+        self.spare_signals(&mut call);
+        // its note of that may stand on a host that is down by now
+        let asks = matches!(
+            action.traits.changes,
+            Changes::Nothing | Changes::Membership | Changes::Store
+        );
+        if let Some(built) = run.built.filter(|_| asks) {
+            call.args.insert("built".into(), Value::str(built.to_string()));
+        }
+        // whoever came under the same name is not touched, however late that is noticed
+        let uid = call.text("node").and_then(|node| run.plan.nodes.get(node)).cloned();
+        call.args.extend(uid.map(|uid| ("uid".to_owned(), Value::Str(uid))));
+        call
+    }
+
     /// What the cell knows and the choice of a survivor needs: who voted last, and in which cluster.
     pub(super) fn add_observed(&self, call: &mut Call) {
         let mut fields = Vec::new();

@@ -414,36 +414,6 @@ impl Draft {
         Some(readings.map(|readings| (member, Box::new(readings))))
     }
 
-    /// A call of the run.
-    pub(super) fn make_call(
-        &self,
-        run: &Run,
-        action: &ActionCall,
-        args: BTreeMap<String, Value>,
-        row: Option<&StepRun>,
-    ) -> Call {
-        let started = row.filter(|row| row.started).map(|row| row.started_at);
-        let started_at = started.unwrap_or(self.now);
-        let mut call = Call::new(action.action.clone(), args, run.id, started_at);
-        call.finished = self.cell.finished_lately(run);
-        if action.traits.releases || action.traits.changes == Changes::Nothing {
-            self.add_flag(&mut call);
-        }
-        self.spare_signals(&mut call);
-        // its note of that may stand on a host that is down by now
-        let asks = matches!(
-            action.traits.changes,
-            Changes::Nothing | Changes::Membership | Changes::Store
-        );
-        if let Some(built) = run.built.filter(|_| asks) {
-            call.args.insert("built".into(), Value::str(built.to_string()));
-        }
-        // whoever came under the same name is not touched, however late that is noticed
-        let uid = call.text("node").and_then(|node| run.plan.nodes.get(node)).cloned();
-        call.args.extend(uid.map(|uid| ("uid".to_owned(), Value::Str(uid))));
-        call
-    }
-
     /// The declarations and the journalled call of what is under way at a place.
     pub(super) fn stored_call(&self, run: RunId, place: &Place) -> Option<(ActionTraits, Call)> {
         let run = self.cell.state.runs.get(&run)?;
