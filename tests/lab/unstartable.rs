@@ -220,3 +220,21 @@ fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebu
         assert_eq!(etcd.count_keys("m3", "k"), Some(5));
     });
 }
+
+/// People have moved the data of the majority to volumes that are not mounted yet.
+/// Rows: E7, E21.
+#[test]
+fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let member = etcd.member(name).data.join("member");
+        std::fs::rename(&member, etcd.dir().join(format!("moved-{name}"))).unwrap();
+        std::os::unix::fs::symlink(etcd.dir().join("unmounted/member"), member).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("a link that leads nowhere"), "{run}");
+}

@@ -10,7 +10,7 @@ pub(super) mod systemd;
 
 use std::{
     collections::BTreeMap,
-    path::Path,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -177,10 +177,24 @@ pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
     }
 }
 
-/// What is to be said where a start would have it run on other data than the inventory names.
+/// What is to be said where a start would have it run on other data than the inventory names, or on none that is here.
 pub(super) async fn repointed(member: &Member) -> Result<Option<String>, Failure> {
+    let mut places = vec![member.data_dir.join("member/wal")];
+    places.extend(member.wal_dir.clone());
+    let link = files::blocking(move |_| Ok(places.iter().find_map(|place| broken_link(place))));
+    if let Some(link) = link.await? {
+        return Ok(Some(format!(
+            "{} is a link that leads nowhere: mount what it leads to",
+            link.display()
+        )));
+    }
     let Service::Systemd(unit) = &member.service else { return Ok(None) };
     systemd::repointed(unit, member).await
+}
+
+fn broken_link(path: &Path) -> Option<PathBuf> {
+    let is_broken = |part: &&Path| part.is_symlink() && part.try_exists().is_ok_and(|is| !is);
+    path.ancestors().find(is_broken).map(Path::to_owned)
 }
 
 /// Tells it to end, never by SIGKILL; whether that went well. Of all failures only a timeout leaves open

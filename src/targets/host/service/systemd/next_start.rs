@@ -73,12 +73,23 @@ impl NextStart {
             force::setting_among(&self.argv, &self.environment, flag, |file| self.read(file));
         // a variable that is not known here leaves the flag without a value
         let named = named.filter(|named| !matches!(named.as_str(), "" | "true"))?;
-        let named = self.path(Path::new(&named));
+        let named = self.bound(self.path(Path::new(&named)));
         let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
         let is_same = named == dir || place(&named).is_some_and(|it| Some(it) == place(dir));
         // the path of a container, or of a unit with mounts of its own, is none of this host's
         let is_ours = self.sees_as_we_do() || named.join("member").exists();
         (!is_same && is_ours).then_some(named)
+    }
+
+    /// Where a path of the unit's lies on the host, by its `BindPaths`: each is shown as `SOURCE:TARGET:OPTION`.
+    fn bound(&self, path: PathBuf) -> PathBuf {
+        let behind = |bind: &str| {
+            let mut parts = bind.trim_start_matches('-').split(':');
+            let (source, target) = (parts.next()?, parts.next()?);
+            Some(Path::new(source).join(path.strip_prefix(target).ok()?))
+        };
+        let binds = self.shown.get("BindPaths").split_whitespace();
+        binds.filter_map(behind).next_back().unwrap_or(path)
     }
 
     fn sees_as_we_do(&self) -> bool {
@@ -290,5 +301,19 @@ mod tests {
         check("--config-file=${C}/etcd.yml", "", "C=@", true);
         check("--config-file etcd.yml", "", "", true);
         check("--config-file other.yml", "", "", false);
+    }
+
+    #[test]
+    fn data_that_is_bound_over_the_directory_is_other_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let [data, kept] = ["data", "kept"].map(|name| dir.path().join(name));
+        fs::create_dir_all(kept.join("member")).unwrap();
+        let (to, from) = (data.display(), kept.display());
+        let shown = Shown::read(&format!(
+            "Id=etcd.service\nEnvironment=ETCD_DATA_DIR={to}\nBindPaths={from}:{to}:rbind\n"
+        ));
+        let next = NextStart::of(shown, "");
+        assert!(next.repointed(&data, None).is_some_and(|why| why.contains("kept")));
+        assert_eq!(next.repointed(&kept, None), None);
     }
 }
