@@ -117,8 +117,17 @@ spec:
       when: 'has(steps.unit.output.data) && steps.unit.output.data == "present"'
       record:
         note: "The old data of ${params.member} is kept in ${steps.old_data.output.path}. Where the cluster was rebuilt without this member, it was compared with nothing and may hold what counts as lost."
-    - name: led_again       # who joins has to catch up with somebody
-      wait: {until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)', timeout: 10m, poll: 1s}
+    - name: led_again       # who joins has to catch up with somebody; while it can, the run makes way for the repair of an outage
+      wait:
+        until: >-
+          etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)
+          || (!has(steps.remove.output) && etcd.verdict in ["lost", "single"] && !etcd.has_quorum)
+        timeout: 10m
+        poll: 1s
+    - name: still_up
+      expect:
+        that: '!has(etcd.has_quorum) || etcd.has_quorum || !(etcd.verdict in ["lost", "single"])'
+        message: "The cluster has lost its quorum meanwhile, and that goes first: ${params.member} was not added."
     - name: join
       on_error: continue    # what is left of a failed join is cleaned up; `joined` says that it failed
       foreach:

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::bed::{Bed, Setup, said, three};
+use super::bed::{Bed, QUORUM, Setup, said, three};
 use crate::{
     domain::{
         base::id::RunId,
@@ -179,4 +179,18 @@ async fn a_member_does_not_stay_where_the_members_differ_after_it_has_joined() {
     let run = bed.until_rest(900).await;
     assert_eq!((run.state(), bed.target.voters().len()), ("failed", 2));
     assert!(!bed.target.runs("m3") && !bed.target.residue("m3"));
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_rejoin_that_has_added_nobody_makes_way_for_a_lost_quorum() {
+    let late = Wrong::Late(Duration::from_secs(3));
+    let target = three().fault(Fault::new(Ask::Act, "host.service.mask", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::LeftOut);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "it is masked", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m2", State::Stopped);
+    bed.alert(QUORUM, &[], true).await;
+    bed.until(300, "m2 is started", async |bed| bed.target.runs("m2")).await;
 }
