@@ -305,7 +305,12 @@ fn no_member_votes_without_a_write_that_the_forced_survivor_has() {
     await_verdict(&quorate, "lost");
     order(&quorate);
     approve(&quorate);
-    await_run(&quorate, &["parked", "succeeded"]);
+    let run = await_run(&quorate, &["failed", "succeeded"]);
+    if run["state"] == "failed" {
+        assert!(run["failure"].to_string().contains("would lack them"), "{run:#}");
+        return assert_eq!(run["outcome"], "undone");
+    }
+    // an etcd with the fix, or a log that was synced in time
     for voter in etcd.member_list("m1").unwrap().iter().filter(|one| !one.learner) {
         let has = etcd.get_serializable(&voter.name, "last");
         assert_eq!(has.as_deref(), Some("acknowledged"), "{}", voter.name);

@@ -115,6 +115,11 @@ pub(crate) async fn may_force(cluster: &Cluster) -> Result<(), Failure> {
     }
 }
 
+/// Whether the etcd on this host is one with the known faults of --force-new-cluster.
+pub(crate) async fn forces_badly(cluster: &Cluster) -> Result<bool, Failure> {
+    Ok(force_gate(etcd(cluster).await?.1).is_err())
+}
+
 /// Whether a restore raises the revision; refused where it could not and nobody accepted that.
 pub(crate) async fn bumps(cluster: &Cluster) -> Result<bool, Failure> {
     raises(cluster, &etcdutl_version(cluster).await?)

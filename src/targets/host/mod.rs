@@ -27,7 +27,7 @@ pub mod remote;
 pub(crate) mod run;
 mod runtime;
 pub(crate) mod service;
-mod store;
+pub(crate) mod store;
 mod tail;
 mod told;
 mod volumes;

@@ -32,8 +32,7 @@ pub(crate) fn revisions(places: &Places) -> Option<(i64, i64)> {
     let store = Store::read(file)?;
     let (page, last) = store.find(store.bucket(b"key")?, None)?;
     let newest = i64::try_from(u64::from_be_bytes(*key(&page, last)?.first_chunk()?)).ok()?;
-    let (page, at) = store.find(store.bucket(b"meta")?, Some(b"consistent_index"))?;
-    let applied = u64::from_be_bytes(*value(&page, at)?.first_chunk()?);
+    let applied = store.applied()?;
     let log = tail::last(&places.wal(), &AtomicBool::new(false)).ok()??;
     let beyond = i64::try_from(log.index.saturating_sub(applied)).ok()?;
     Some((newest, newest.saturating_add(beyond)))
@@ -49,6 +48,13 @@ pub(crate) fn may_hold_writes(places: &Places) -> Result<bool, Failure> {
             || Store::read(file).is_some_and(|store| store.is_blank() == Some(true))
     };
     Ok(files::exists(&path)? && !File::open(&path).is_ok_and(is_blank))
+}
+
+/// Whether a stopped member's database is seen to hold entries that its log does not call committed: etcd syncs that
+/// number only with the next entry, so a crash may lose it.
+pub(crate) fn is_ahead_of_log(places: &Places, stop: &AtomicBool) -> Result<bool, Failure> {
+    let store = File::open(places.data_dir.join(DATABASE)).ok().and_then(Store::read);
+    Ok(store.and_then(|store| store.applied()) > Some(tail::committed(&places.wal(), stop)?))
 }
 
 struct Store {
@@ -70,6 +76,12 @@ impl Store {
         }
         let newest = heads.into_iter().max_by_key(|head| head.commit)?;
         Some(Self { file, page: newest.page, root: newest.root })
+    }
+
+    /// The index of the last entry of the log that it holds.
+    fn applied(&self) -> Option<u64> {
+        let (page, at) = self.find(self.bucket(b"meta")?, Some(b"consistent_index"))?;
+        Some(u64::from_be_bytes(*value(&page, at)?.first_chunk()?))
     }
 
     /// Whether no bucket has anything in it, or there is none.

@@ -45,6 +45,17 @@ struct Found {
 /// A member that lagged far is sent a snapshot in the place of entries, and its log ends there. As in etcd, one counts
 /// only once it is noted as committed.
 pub(crate) fn last(dir: &Path, stop: &AtomicBool) -> Result<Option<Last>, Failure> {
+    let found = end(dir, stop)?;
+    let sent = found.snapshots.into_iter().filter(|one| (1..=found.commit).contains(&one.index));
+    Ok(sent.chain(found.entry).max_by_key(|one| (one.term, one.index)))
+}
+
+/// Up to where the log in a directory says that it is committed.
+pub(super) fn committed(dir: &Path, stop: &AtomicBool) -> Result<u64, Failure> {
+    Ok(end(dir, stop)?.commit)
+}
+
+fn end(dir: &Path, stop: &AtomicBool) -> Result<Found, Failure> {
     let is_log = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "wal");
     let mut logs: Vec<PathBuf> = entries(dir)?.into_iter().filter(is_log).collect();
     logs.sort(); // by number, in hex digits of one length
@@ -55,8 +66,7 @@ pub(crate) fn last(dir: &Path, stop: &AtomicBool) -> Result<Option<Last>, Failur
             break; // a new file begins without entries
         }
     }
-    let sent = found.snapshots.into_iter().filter(|one| (1..=found.commit).contains(&one.index));
-    Ok(sent.chain(found.entry).max_by_key(|one| (one.term, one.index)))
+    Ok(found)
 }
 
 /// A file is made with room for later, which reads as zeros: there the log ends.

@@ -37,7 +37,7 @@ use crate::{
             files::{self, blocking},
             force as flag,
             places::{Part, Places},
-            service,
+            service, store,
         },
     },
 };
@@ -138,6 +138,15 @@ pub(super) async fn make(
     held: i64,
 ) -> Result<(EtcdId, EtcdId, i64), Failure> {
     let (cluster, name) = (on.cluster, on.member()?.name.as_str());
+    let at = places.clone();
+    if blocking(move |stop| store::is_ahead_of_log(&at, stop)).await?
+        && tool::forces_badly(cluster).await?
+    {
+        let message = format!(
+            "{name} had crashed, and this etcd would cut its last writes from its log: every member that joins would lack them. Rebuild from a snapshot by etcd-rebuild-hosts, which keeps them"
+        );
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+    }
     let parts = places.parts("new");
     blocking(move |stop| copy_all(&parts, stop)).await?;
     let (first, _) = once(cluster, &told(places, name, true)).await?;
