@@ -62,7 +62,9 @@ spec:
         message: "What runs on the host of ${params.member} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
     - name: own_etcd
       expect:
-        that: '!has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere'
+        that: >-
+          !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
+          || (has(etcd.members[params.member].id) && steps.unit.output.owner == etcd.members[params.member].id)
         message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
     - name: startable
       expect:
@@ -150,7 +152,7 @@ spec:
       etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
       retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}   # a new voter may be silent for 7 s
     - name: differs         # it does not stay; once it is out, the join's own way back does the rest
-      when: 'has(steps.compare.output) && !steps.compare.output.equal && params.member in steps.join.output'
+      when: 'has(steps.compare.output) && !steps.compare.output.equal && params.member in steps.join.output && !has(steps.remove.output)'
       host.service.mask: {member: "${params.member}"}
       undo:
         - etcd.member_remove: {id: "${steps.join.output[params.member].again.add.id}"}
@@ -159,5 +161,5 @@ spec:
     - name: same
       expect:
         that: '!has(steps.compare.output) || steps.compare.output.equal'
-        message: "The members differed after ${params.member} had joined, so it is taken out again. Compare the others by hand (`etcdctl endpoint hashkv`)."
+        message: "The members differed after ${params.member} had joined: see whether it is still one of them, and compare them by hand (`etcdctl endpoint hashkv`)."
   verify: 'params.member in etcd.voters && etcd.members[params.member].alive'

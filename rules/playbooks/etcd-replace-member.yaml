@@ -57,7 +57,9 @@ spec:
               message: "What runs on the host of ${m} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
           - name: own_etcd
             expect:
-              that: '!has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere'
+              that: >-
+                !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
+                || (has(etcd.members[m].id) && steps.unit.output.owner == etcd.members[m].id)
               message: "On the host of ${m} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
           - name: startable
             expect:

@@ -133,7 +133,7 @@ spec:
                   && !(has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
                   && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
                     || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')
-                    || steps.units.output.exists(b, steps.units.output[b].next.running
+                    || steps.units.output.exists(b, b != v && steps.units.output[b].next.running
                       && has(steps.units.output[b].next.data) && steps.units.output[b].next.data != 'present')))}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           - name: still_wanted       # it may have waited for its turn

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
-use self::learner::{lives, own_status};
+use self::learner::lives;
 use super::{peers, peers_arg};
 use crate::{
     domain::{
@@ -403,12 +403,12 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
     }
 }
 
-/// Whether it answers as itself, be it in the middle of an election. Whoever calls may add an argument `following`: the
-/// ids of those that follow the leader by any vantage, for its client port may be closed to us.
+/// Whether it follows a leader; one without its data may answer under its id, too. Whoever calls may add an argument
+/// `following`: the ids of those that did by any vantage, for its client port may be closed to us, or an election be on.
 async fn is_back(on: On<'_>, voice: &Voice, listed: &ListedMember) -> bool {
     let following = on.call.args.get("following").and_then(Value::as_list).unwrap_or_default();
     following.iter().any(|id| id.as_str().and_then(EtcdId::parse) == Some(listed.id))
-        || own_status(on.cluster, voice, listed).await.is_some()
+        || lives(on.cluster, voice, listed).await
 }
 
 /// A removal commits under the current voters and must leave a majority of the rest.

@@ -389,10 +389,10 @@ pub(super) async fn set_args(
 /// new disk all is root's.
 pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let Service::Systemd(unit) = &member.service else { return Ok(()) };
-    // etcd makes a log beside its place, and then renames it
+    // etcd makes a log beside its place, and then renames it; first, for the data may come to lie on that volume, too
     let above_log = member.wal_dir.as_deref().and_then(Path::parent);
     let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
-    for dir in [member.data_dir.as_path()].into_iter().chain(above_log) {
+    for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
         let at = dir.to_owned();
         if files::blocking(move |_| Ok(!files::exists(&at)? || super::mounts::is_new_volume(&at)))
             .await?

@@ -6,7 +6,7 @@ use futures::future::try_join;
 
 use crate::{
     domain::{
-        etcd::evidence::{ListedMember, Status},
+        etcd::evidence::ListedMember,
         inventory::Cluster,
         rules::action::{ErrorKind, Failure},
     },
@@ -123,18 +123,10 @@ async fn runs(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
 
 /// Whether it answers as this member of this cluster, and sees a leader.
 pub(super) async fn lives(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
-    own_status(cluster, voice, listed).await.is_some_and(|status| status.leader.is_some())
-}
-
-/// What it says, where it answers as this member of this cluster.
-pub(super) async fn own_status(
-    cluster: &Cluster,
-    voice: &Voice,
-    listed: &ListedMember,
-) -> Option<Status> {
     let known = cluster.member(voice.names.of(listed).as_str()).map(|member| &member.client);
-    let url = known.or_else(|| listed.client_urls.first())?;
-    let status = status(cluster, url, cluster.probe_timeout).await.ok()?;
-    (status.cluster_id == voice.status.cluster_id && status.member_id == listed.id)
-        .then_some(status)
+    let Some(url) = known.or_else(|| listed.client_urls.first()) else { return false };
+    status(cluster, url, cluster.probe_timeout).await.is_ok_and(|status| {
+        let same = status.cluster_id == voice.status.cluster_id && status.member_id == listed.id;
+        same && status.leader.is_some()
+    })
 }
