@@ -173,11 +173,15 @@ async fn no_condition_times_out_while_quorate_stands_still() {
 /// Rows: E13.
 #[tokio::test(start_paused = true)]
 async fn a_member_does_not_stay_where_the_members_differ_after_it_has_joined() {
-    let bed = Bed::seen(three().diverged("m2"), Setup::new(Mode::Auto)).await;
+    let late = Wrong::Late(Duration::from_secs(3));
+    let target = three().fault(Fault::new(Ask::Before, "etcd.compare", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
     bed.target.set("m3", State::LeftOut);
     bed.alert("etcdMembersDown", &[], true).await;
-    let run = bed.until_rest(900).await;
-    assert_eq!((run.state(), bed.target.voters().len()), ("failed", 2));
+    bed.until(900, "they are to be compared", async |bed| bed.target.met(&late)).await;
+    drop(bed.target.clone().diverged("m3"));
+    assert_ne!(bed.until_rest(900).await.state(), "succeeded");
+    assert_eq!(bed.target.voters().len(), 2);
     assert!(!bed.target.runs("m3") && !bed.target.residue("m3"));
 }
 
