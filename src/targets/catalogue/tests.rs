@@ -43,7 +43,7 @@ const GOLDEN: &[&str] = &[
     "etcd.may_start(member, voters, logs, running, serving, hanging?, down, whole, heeded) nothing; Rerun",
     "etcd.member_add_learner(member, peers?) membership; Probe",
     "etcd.member_promote(id) membership; Probe",
-    "etcd.member_remove(id) membership; Probe final",
+    "etcd.member_remove(id, live?) membership; Probe final",
     "etcd.move_leader(member) store; Rerun",
     "etcd.restore(member, snapshot, to, bump, peers?, by?) own files; Rerun builds",
     "etcd.scratch_start(member) own files; Probe",
