@@ -48,7 +48,7 @@ spec:
           - name: blank
             when: 'steps.next.output.running && has(steps.next.output.data) && steps.next.output.data != "present"'
             record:
-              note: "${m} has no data and is started again and again: it could vote for a member that lags, so none is started that may. Stop ${m} if one has to wait."
+              note: "${m} has no data and is started again and again: it could elect a member that lacks writes, so only members that have them all are started. To have the others started, too: stop the service of ${m}, then run this again."
     - name: same_places
       expect:
         that: >-
