@@ -157,6 +157,7 @@ fn of_three_machines_over_ssh() {
         assert_eq!(run["playbook"], "etcd-rebuild-hosts");
         assert_rebuilt(&etcd, &quorate, KEYS as usize);
         figure("rebuild_ms", repaired(&quorate, &run));
+        eprintln!("{}", quorate.log()); // which step took the time
 
         quorate.sigterm();
         destroy(&etcd);

@@ -143,7 +143,8 @@ pub(crate) fn await_run(quorate: &Quorate, states: &[&str]) -> Value {
         (over || states.contains(&state.as_str())).then_some(run)
     });
     let state = run["state"].as_str().unwrap();
-    let (playbook, why) = (&run["playbook"], &run["failure"]["message"]);
+    let (playbook, why) =
+        (&run["playbook"], run.pointer("/parked/why").unwrap_or(&run["failure"]["message"]));
     assert!(states.contains(&state), "{playbook} is {state}: {why}\n{run:#}\n{}", quorate.log());
     run
 }

@@ -89,7 +89,7 @@ impl Shell {
             "tar -C / -x --no-same-owner --no-overwrite-dir --keep-directory-symlink && {command}"
         );
         self.feed("root", n, &command, &packed.stdout)
-            .unwrap_or_else(|said| panic!("h{n}: {command}: {said}"));
+            .unwrap_or_else(|said| panic!("h{n}: {said}\nfrom: {command}"));
     }
 
     fn feed(&self, user: &str, n: u8, command: &str, input: &[u8]) -> Result<String, String> {
