@@ -4,6 +4,7 @@
 use std::{fs, path::Path, process::Command};
 
 use crate::{
+    abandoned::etcdctl,
     harness::{Etcd, GENEROUS, Layout, Tools, eventually},
     story::{
         CLUSTER, alert, assert_left_alone, attest, automatic, await_run, await_seen, await_verdict,
@@ -117,4 +118,77 @@ fn a_member_that_began_anew_alone_is_not_believed_however_much_it_is_written_to(
     await_told(1);
     await_told(etcd.put_many("m1", "other", 40));
     assert_eq!(cluster(&quorate)["last_seen"]["revision"], revision);
+}
+
+/// All members end while quorate is away. `begin` starts some of them without data, and those are written to until they
+/// are past the revision that was seen.
+#[track_caller]
+fn check_unseen(etcd: &Etcd, begin: impl FnOnce()) {
+    let revision = etcd.put_many("m1", "k", 20);
+    let mut quorate = automatic(etcd).start();
+    await_seen(&quorate, revision);
+    quorate.sigterm();
+    etcd.names().for_each(|name| etcd.kill9(name));
+    begin();
+    etcd.wait_leader();
+    etcd.put_many("m1", "other", 60);
+    quorate.start();
+    alert(&quorate);
+    assert_left_alone(etcd, &quorate);
+    let seen = cluster(&quorate);
+    assert_eq!(seen["last_seen"]["revision"], revision, "{seen:#}");
+    assert!(seen["reason"].to_string().contains("`quorate attest"), "{seen:#}");
+    attest(&quorate, &["m1", "m2", "m3"]);
+    eventually(GENEROUS, "it is believed", || cluster(&quorate)["last_seen"]["revision"] == 61);
+}
+
+fn begin_alone(etcd: &Etcd) {
+    etcd.wipe("m1");
+    etcd.start_with("m1", &[&format!("--initial-cluster=m1={}", etcd.member("m1").peer)]);
+}
+
+/// Rows: E4, E7.
+#[test]
+fn a_member_that_began_anew_alone_is_not_believed_although_nobody_saw_it_behind() {
+    let etcd = Layout::of(3).start();
+    check_unseen(&etcd, || begin_alone(&etcd));
+}
+
+/// The cluster was grown from `m1`, as kubeadm does it: alone, that has the old ids again.
+/// Rows: E4, E7.
+#[test]
+fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
+    let etcd = Layout::of(3).start();
+    etcd.names().for_each(|name| etcd.kill9(name));
+    begin_alone(&etcd);
+    let mut all = format!("--initial-cluster=m1={}", etcd.member("m1").peer);
+    for name in ["m2", "m3"] {
+        etcd.wait_leader();
+        let peer = &etcd.member(name).peer;
+        let add = ["member", "add", name, "--peer-urls", peer];
+        eventually(GENEROUS, "it is added", || {
+            etcdctl(&etcd, &add).err().is_none_or(|said| said.contains("already exists"))
+        });
+        all = format!("{all},{name}={peer}");
+        etcd.wipe(name);
+        etcd.start_with(name, &[&all, "--initial-cluster-state=existing"]);
+    }
+    etcd.wait_leader();
+    check_unseen(&etcd, || begin_alone(&etcd));
+}
+
+/// Ids and member list are the old ones. Its log lacks the entries that leases took.
+/// Rows: E4, E7, E19.
+#[test]
+fn a_majority_that_began_anew_is_not_believed_although_nobody_saw_it_behind() {
+    let etcd = Layout::of(3).start();
+    for _ in 0..15 {
+        eventually(GENEROUS, "a lease", || etcdctl(&etcd, &["lease", "grant", "900"]).is_ok());
+    }
+    check_unseen(&etcd, || {
+        for name in ["m1", "m2"] {
+            etcd.wipe(name);
+            etcd.start(name);
+        }
+    });
 }

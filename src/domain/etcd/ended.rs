@@ -16,9 +16,11 @@ use std::collections::BTreeMap;
 
 use super::{
     end::Ended,
-    evidence::{Attestation, DataState, Evidence, MemberEvidence, Observed, Permanence, Quiesced},
+    evidence::{
+        Attestation, DataState, Evidence, MemberEvidence, Observed, Permanence, Quiesced, VoterSet,
+    },
     reading::Reading,
-    verdict::{Judgement, MemberState},
+    verdict::{Judgement, Lineage, MemberState, is_same_history},
 };
 use crate::domain::base::{
     id::{EtcdId, MemberName},
@@ -51,7 +53,13 @@ impl Observed {
     #[must_use]
     pub fn unled(mut self, look: Unled<'_>) -> Self {
         // a read that began before the last one ended may be behind it, and ours all the same
-        if let Some(other) = look.evidence.voters.as_ref().filter(|set| set.began > self.at) {
+        let other = look.evidence.voters.as_ref().filter(|set| set.began > self.at);
+        // a host that missed one look condemns nobody
+        let is_open = |set: &VoterSet| {
+            is_same_history(set, Some(&self))
+                && Lineage::of(look.evidence, &self) == Lineage::Unread
+        };
+        if let Some(other) = other.filter(|set| !is_open(set)) {
             self.other = Some(other.history().into());
         }
         let told = self.voters.voters().filter_map(|(name, listed)| {

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    evidence::{DataState, Evidence, Permanence, Remembered},
+    evidence::{DataState, Evidence, MemberEvidence, Permanence, Remembered},
     standing::Vantages,
 };
 use crate::domain::base::{
@@ -20,6 +20,7 @@ use crate::domain::base::{
 
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod lineage;
 mod member;
 mod memory;
 mod place;
@@ -29,6 +30,7 @@ mod quorum;
 mod tests;
 mod words;
 
+pub(super) use lineage::Lineage;
 pub(super) use quorum::is_same_history;
 pub use quorum::judge;
 pub(super) use words::never_started;
@@ -281,6 +283,12 @@ impl Judgement {
         }
     }
 
+    fn follows_another(&self, member: &MemberEvidence) -> bool {
+        let ours = self.leader.as_ref().and_then(|name| self.members.get(name)?.id);
+        let named = member.client.value().and_then(|status| status.leader);
+        ours.zip(named).is_some_and(|(ours, named)| ours != named)
+    }
+
     /// What is worth remembering: of voters that live and serve. The mark of a member that lost its
     /// memory never gets in, so it stays recognisable.
     pub fn remembered(&self, evidence: &Evidence) -> Remembered {
@@ -292,6 +300,8 @@ impl Judgement {
         let mut all = Remembered::default();
         for (name, member) in evidence.members.iter().filter(|(name, _)| fit(name)) {
             let mark = member.data.value().and_then(|data| data.mark.clone());
+            // on other data and under another leader it may be a cluster of its own
+            let mark = mark.filter(|_| !self.follows_another(member));
             all.marks.extend(mark.map(|mark| (name.clone(), mark)));
             let version = member.client.value().map(|status| status.version.clone());
             all.versions.extend(version.map(|version| (name.clone(), version)));

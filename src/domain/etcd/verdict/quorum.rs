@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Judgement, MemberState, Quorum,
+    Judgement, Lineage, MemberState, Quorum,
     member::{self, Context, MemberObservation},
 };
 use crate::domain::{
@@ -42,8 +42,10 @@ pub fn judge(
     now: Time,
 ) -> Judgement {
     let is_given_up = observed.is_some_and(|row| row.is_given_up(attested, now));
+    let lineage = observed.map_or(Lineage::Unbroken, |row| Lineage::of(evidence, row));
     let believed = |set: &&VoterSet| {
-        built == Some(set.cluster_id) || is_same_history(set, observed) || is_given_up
+        let goes_on = is_same_history(set, observed) && lineage == Lineage::Unbroken;
+        built == Some(set.cluster_id) || goes_on || is_given_up
     };
     let current = evidence.voters.as_ref().filter(believed);
     // what was seen of a history that people gave up says nothing of the members of another one
@@ -89,7 +91,7 @@ pub fn judge(
     let counted = table.voters.as_ref().map_or(0, Vec::len);
     let quorum = alarmed(quorum, &mut reason, alarms.iter().flatten(), counted);
     if let (Some(other), None, Some(row)) = (&evidence.voters, current, observed) {
-        reason.push_str(&not_believed(other, row));
+        reason.push_str(&not_believed(other, row, lineage));
     }
     if !evidence.rivals.is_empty() && built.is_none() {
         reason.push_str("; ");
@@ -131,10 +133,19 @@ fn strand(seen: &mut BTreeMap<MemberName, MemberObservation>, evidence: &Evidenc
 }
 
 /// What a person has to know of a cluster that has a leader and is not the one that was last seen.
-fn not_believed(other: &VoterSet, row: &Observed) -> String {
+fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
+    let what = match lineage {
+        Lineage::Unread if is_same_history(other, Some(row)) => {
+            "until its hosts show that it has the old data it counts as another history".into()
+        }
+        Lineage::Broken(sign) => {
+            format!("another history (none of it serves on the old data, and {sign})")
+        }
+        Lineage::Unbroken | Lineage::Unread => "another history".into(),
+    };
     let voters: Vec<MemberName> = row.voters.voters().map(|(name, _)| name.clone()).collect();
     format!(
-        "; a cluster answers that takes writes at revision {}, and {} was seen: another history, not \
+        "; a cluster answers that takes writes at revision {}, and {} was seen: {what}, not \
          believed, and not to be stopped before somebody knows whose it is. What was acknowledged up to there \
          may be missing in it, and no loss is recorded. If it was restored on purpose, or is to be kept, \
          say so: `quorate attest` each of the members last seen ({})",

@@ -1,0 +1,136 @@
+//! Whether a cluster that is past the revision last seen got there by the same writes.
+//!
+//! Members that begin anew on empty directories are behind only for a while, and no look has to fall into that time.
+//! Ids do not tell: kubeadm's first member gets its old ones again. So a cluster of which no voter serves on the data
+//! that it had is held against what raft keeps within one history. One that was restored from a snapshot is not
+//! judged here.
+
+use crate::domain::{
+    base::id::MemberName,
+    etcd::evidence::{DataState, Evidence, Observed, Status, VoterSet},
+};
+
+/// What the cluster of a look is to the one that was seen before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lineage {
+    /// Nothing shows that it began anew.
+    Unbroken,
+    /// It did, unless a voter whose data could not be read still has the old one.
+    Unread,
+    /// It began on empty directories; what shows that, for people.
+    Broken(&'static str),
+}
+
+impl Lineage {
+    /// Of the cluster that this look has read.
+    pub(crate) fn of(evidence: &Evidence, row: &Observed) -> Self {
+        let Some(set) = &evidence.voters else { return Self::Unbroken };
+        let serving = || {
+            set.voters().filter_map(|(name, listed)| {
+                let status = evidence.members.get(name)?.client.value()?;
+                (status.member_id == listed.id).then_some((name, status))
+            })
+        };
+        let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
+        let Some(sign) = furthest.and_then(|status| sign(evidence, &row.voters, set, status))
+        else {
+            return Self::Unbroken;
+        };
+        let kept = || serving().map(|(name, status)| has_old_data(evidence, row, name, status));
+        if kept().any(|has| has == Some(true)) {
+            Self::Unbroken
+        } else if kept().any(|has| has.is_none()) {
+            Self::Unread
+        } else {
+            Self::Broken(sign)
+        }
+    }
+}
+
+/// Where its host gives its data no mark, its id is all that there is to go by.
+fn has_old_data(
+    evidence: &Evidence,
+    row: &Observed,
+    name: &MemberName,
+    status: &Status,
+) -> Option<bool> {
+    let known = row.voters.members.iter().find(|(_, then)| then.id == status.member_id);
+    let Some((old_name, _)) = known.filter(|_| status.cluster_id == row.voters.cluster_id) else {
+        return Some(false);
+    };
+    let Some(then) = row.marks.get(old_name) else { return Some(true) };
+    let data = evidence.members.get(name)?.data.value()?;
+    (data.state == DataState::Present).then(|| data.mark.as_ref().is_none_or(|mark| mark == then))
+}
+
+/// What speaks against its data having only been moved, or handed on from member to member.
+fn sign(
+    evidence: &Evidence,
+    then: &VoterSet,
+    now: &VoterSet,
+    status: &Status,
+) -> Option<&'static str> {
+    // Entries that wrote nothing. A store begins at revision 1 and an entry adds one at most, so their number never
+    // falls; below zero the log began on a snapshot.
+    let unwritten = |index: u64, revision: i64| i128::from(index) - i128::from(revision);
+    let own = unwritten(status.raft_index, status.revision);
+    let is_left_out =
+        |name: &MemberName| evidence.members.contains_key(name) && !now.members.contains_key(name);
+    let left_out = then.voters().filter(|(name, _)| is_left_out(name)).count();
+    if own < 0 {
+        None
+    } else if now.cluster_id != then.cluster_id {
+        Some("it has another cluster id")
+    } else if left_out * 2 >= then.voters().count() {
+        Some("it has left the others out")
+    } else if status.raft_term < then.term || own < unwritten(then.index, then.revision) {
+        Some("its raft log is not the old one")
+    } else {
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::{base::id::EtcdId, etcd::verdict::fixtures::*};
+
+    const ALL: [&str; 3] = ["m1", "m2", "m3"];
+
+    /// `m1` leads these voters; the cluster was seen at revision 100, and its index is 500 then and now.
+    fn led(m1: Readings, names: &[&str]) -> Case {
+        let status = m1.0.client.value().unwrap();
+        let set = VoterSet { cluster_id: status.cluster_id, ..voters(names, status.revision) };
+        let others = evidence().member("m2", stopped().mark("wal-m2")).member("m3", stopped());
+        others.member("m1", m1.leader("m1")).reads(set)
+    }
+
+    /// Rows: E4, E7.
+    #[test]
+    fn a_cluster_that_began_on_empty_directories_is_told_from_one_that_went_on() {
+        let (alone, other) = (&ALL[..1], EtcdId(0xc2));
+        let mut later = led(up(100).mark("new"), &ALL);
+        later.observed.as_mut().unwrap().voters.term = 8;
+        for (what, case, said) in [
+            ("shrunk", led(up(100).mark("wal-m1"), alone), None),
+            ("moved", led(up(100).mark("new"), &ALL), None),
+            ("restored", led(up(9000).mark("new").of_cluster(other), alone), None),
+            ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
+            ("other", led(up(100).no_host().of_cluster(other), alone), Some("another cluster id")),
+            ("fewer entries", led(up(101).mark("new"), &ALL), Some("raft log")),
+            ("earlier term", later, Some("raft log")),
+            ("unread", led(up(100).no_host(), alone), Some("until its hosts show")),
+        ] {
+            let found = case.judge();
+            assert_eq!(found.voters_current, said.is_none(), "{what}: {}", found.reason);
+            assert!(found.reason.contains(said.unwrap_or_default()), "{what}: {}", found.reason);
+        }
+    }
+
+    /// It would vouch for its own cluster at the next look.
+    #[test]
+    fn the_data_of_a_member_that_leads_itself_beside_the_others_is_not_remembered() {
+        let case = led(up(100).mark("new"), &ALL).members(&ALL[1..], &up(100).leader("m2"));
+        assert_eq!(case.judge().remembered(&case.evidence).marks.get("m1"), None);
+    }
+}
