@@ -69,13 +69,11 @@ impl State {
                     }
                 }
             }
+            let unless_none =
+                |label, count| (count > 0).then(|| (name.clone(), label, count as u64));
             for about in Concern::ALL {
                 let warnings = cell.sight.warnings.iter().filter(|one| one.about == about);
-                scrape.cluster_warnings.push((
-                    name.clone(),
-                    about.label(),
-                    warnings.count() as u64,
-                ));
+                scrape.cluster_warnings.extend(unless_none(about.label(), warnings.count()));
             }
             scrape_losses(cell, &mut scrape);
             scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
@@ -84,7 +82,7 @@ impl State {
             }));
             for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
                 let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
-                scrape.watch_findings.push((name.clone(), label(kind), found as u64));
+                scrape.watch_findings.extend(unless_none(label(kind), found));
             }
             scrape_ledgers(cell, now, &mut scrape);
         }

@@ -9,24 +9,32 @@ use axum::{
 };
 
 use super::{ApiState, error::Refusal};
-use crate::telemetry::metrics::{CLASSIC, OPEN_METRICS, Scrape};
+use crate::telemetry::metrics::{CLASSIC, OPEN_METRICS};
 
 /// An engine that takes longer is not ready; probes have a limit of a second by custom.
 const READY_WITHIN: Duration = Duration::from_millis(900);
 
-/// Current counts are read from the engine at this moment. One that does not answer leaves the last
-/// ones on the page: the counters on it are what explains why.
-pub(super) async fn metrics(State(api): State<Arc<ApiState>>, headers: HeaderMap) -> Response {
-    let bytes = (api.store_bytes)();
-    if let Ok(scrape) = api.look(move |state| state.scrape(bytes)).await {
-        let scrape = Scrape { heartbeats: api.heartbeats().into_iter().collect(), ..scrape };
-        *api.scraped.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = scrape;
-    }
+/// Current counts are read from what the cells published last. With thousands of clusters that takes tenths of a second,
+/// and so none of the threads that take webhooks.
+pub(super) async fn metrics(
+    State(api): State<Arc<ApiState>>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
     let accepted = headers.get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok());
-    if accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text")) {
-        return ([(header::CONTENT_TYPE, OPEN_METRICS)], api.metrics.render()).into_response();
-    }
-    ([(header::CONTENT_TYPE, CLASSIC)], api.metrics.render_classic()).into_response()
+    let is_open =
+        accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text"));
+    let turn = api.scraping.clone().lock_owned().await;
+    let made = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        if is_open {
+            (OPEN_METRICS, api.metrics.render())
+        } else {
+            (CLASSIC, api.metrics.render_classic())
+        }
+    });
+    let (kind, page) =
+        made.await.map_err(|_| Refusal::Unavailable("it panicked: a bug in quorate".into()))?;
+    Ok(([(header::CONTENT_TYPE, kind)], page).into_response())
 }
 
 /// The process serves.

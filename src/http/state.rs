@@ -72,8 +72,8 @@ pub struct ApiState {
     pub(super) reload: Asking,
     /// Why the last reload was refused.
     refusal: Mutex<Option<String>>,
-    pub(super) store_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
-    pub(super) scraped: Arc<Mutex<Scrape>>,
+    /// Held while the page of metrics is made: one of thousands of clusters takes much memory.
+    pub(super) scraping: Arc<tokio::sync::Mutex<()>>,
     pub(super) places: Places,
     pub(super) bodies: Bodies,
     pub(super) refusals: Refusals,
@@ -107,11 +107,7 @@ impl ApiState {
         reload: Asking,
         store_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     ) -> Arc<Self> {
-        let scraped = Arc::new(Mutex::new(Scrape::default()));
-        let source = Arc::clone(&scraped);
-        let read = move || source.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        metrics.set_scrape(Box::new(read));
-        Arc::new(Self {
+        let api = Arc::new(Self {
             handle,
             metrics,
             clock,
@@ -119,14 +115,20 @@ impl ApiState {
             settings: RwLock::new(Arc::new(settings)),
             reload,
             refusal: Mutex::default(),
-            store_bytes,
-            scraped,
+            scraping: Arc::default(),
             places: Places::default(),
             refusals: Refusals::default(),
             signatures: Signatures::default(),
             arrivals: Arrivals::default(),
             tasks: TaskTracker::new(),
-        })
+        });
+        let source = Arc::downgrade(&api);
+        api.metrics.set_scrape(Box::new(move || {
+            let Some(api) = source.upgrade() else { return Scrape::default() };
+            let heartbeats = api.heartbeats().into_iter().collect();
+            Scrape { heartbeats, ..api.handle.state().scrape(store_bytes()) }
+        }));
+        api
     }
 
     /// The settings in force.

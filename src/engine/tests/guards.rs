@@ -209,16 +209,18 @@ async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
     let target = three().fail_from("etcd.compare", 2, ErrorKind::Tool);
     let bed = Bed::seen(target, Setup::frugal(Mode::Auto)).await;
     let findings = async |bed: &Bed| bed.handle.read(|s| s.scrape(0).watch_findings).await.unwrap();
-    let expected = |proofs| {
-        [("c1".into(), "proof", proofs), ("c1".into(), "zombies", 0), ("c1".into(), "marks", 0)]
-    };
-    assert_eq!(findings(&bed).await, expected(0));
+    assert_eq!(findings(&bed).await, []);
+    assert_eq!(
+        bed.handle.state().scrape(0).cluster_warnings,
+        [],
+        "zeros are for few clusters only"
+    );
     bed.lose_majority().await;
     assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
     bed.pass(1300).await;
-    assert_eq!(findings(&bed).await, expected(1));
+    assert_eq!(findings(&bed).await, [("c1".into(), "proof", 1)]);
     bed.target.heal("etcd.compare");
-    bed.until(3600, "it is over", async |bed| findings(bed).await == expected(0)).await;
+    bed.until(3600, "it is over", async |bed| findings(bed).await.is_empty()).await;
 }
 
 /// What is found is told until it is gone, also past the days for which it is looked out for.

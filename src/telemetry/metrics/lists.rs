@@ -39,6 +39,6 @@ pub const NODE_VERDICTS: &[&str] = &["ready", "not_ready", "unreachable", "exclu
 /// Bounds of a loss.
 pub const BOUNDS: &[&str] = &["lower", "upper"];
 /// Look-outs that outlive a run.
-pub const FOLLOW_UP_KINDS: &[&str] = &["proof", "zombies"];
+pub const FOLLOW_UP_KINDS: &[&str] = &["proof", "zombies", "marks"];
 /// How an undo ends.
 pub const UNDO_OUTCOMES: &[&str] = &["undone", "undo_failed"];
