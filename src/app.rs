@@ -89,6 +89,13 @@ impl Parts {
     }
 }
 
+/// Where the engine works.
+#[derive(Clone, Copy)]
+struct Threads<'t> {
+    cells: &'t runtime::Handle,
+    effects: &'t runtime::Handle,
+}
+
 /// A started server.
 #[derive(Debug)]
 pub struct App {
@@ -107,11 +114,12 @@ pub struct App {
 impl App {
     /// Replays the journal, listens, and logs `ready`.
     pub async fn start(parts: Parts) -> anyhow::Result<Self> {
-        Self::start_with(parts, &runtime::Handle::current()).await
+        let here = runtime::Handle::current();
+        Self::start_with(parts, Threads { cells: &here, effects: &here }).await
     }
 
     /// The same, with cells and their effects on these threads. Webhooks, intake and API stay on the caller's.
-    async fn start_with(parts: Parts, cells: &runtime::Handle) -> anyhow::Result<Self> {
+    async fn start_with(parts: Parts, threads: Threads<'_>) -> anyhow::Result<Self> {
         let Parts { config, rules, catalogue, store, origin, sources, targets, clusters, clock } =
             parts;
         let metrics = Arc::new(Metrics::new(VERSION, REVISION));
@@ -122,14 +130,15 @@ impl App {
         let settings = engine_settings(&config, rules.clone(), catalogue.clone());
         let (bytes, kept, named) = (store.clone(), store.clone(), clusters.clone());
         let started = Engine::start(settings, named, store, metrics.clone(), clock.clone()).await;
-        let (engine, handle) = started.context("the journal could not be replayed")?;
+        let (mut engine, handle) = started.context("the journal could not be replayed")?;
         let listener = TcpListener::bind(config.listen).await;
         let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
         let address = listener.local_addr()?;
         let api_settings = api_settings(&config, address.port())?;
         log_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
-        let working = cells.spawn(engine.run(work.clone()));
+        engine.perform_on(threads.effects.clone());
+        let working = threads.cells.spawn(engine.run(work.clone()));
         let bytes = Box::new(move || bytes.bytes());
         let (reload, asked) = mpsc::channel(WAITING_MAX);
         let (counted, ticking, asking) = (metrics.clone(), clock.clone(), reload.clone());
@@ -139,7 +148,7 @@ impl App {
         let (port, (channels, named)) = (address.port(), watch::channel(config.notify.clone()));
         let folder = config.store.clone();
         let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named, folder);
-        cells.spawn(intake.clone().run_until_cancelled_owned(notifying));
+        threads.effects.spawn(intake.clone().run_until_cancelled_owned(notifying));
         let reloader = Reloader {
             origin,
             catalogue,
@@ -233,15 +242,22 @@ pub fn survive_hangups() -> std::io::Result<()> {
 
 /// Serves until SIGTERM or SIGINT; SIGHUP reloads.
 ///
-/// Cells have threads of their own: thousands of looks keep theirs busy with handshakes, and in one queue with
-/// those a webhook would wait for its turn several times.
+/// Effects have threads of their own: thousands of looks keep theirs busy with handshakes, and in one queue with
+/// those a webhook or a decision would wait for its turn several times.
 pub fn serve(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<()> {
     let threads =
         |name| runtime::Builder::new_multi_thread().thread_name(name).enable_all().build();
-    let (intake, cells) = (threads("intake")?, threads("cells")?);
-    let result = intake.block_on(until_stopped(origin, config, rules, cells.handle()));
+    let (intake, effects) = (threads("intake")?, threads("effects")?);
+    let cells = runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .thread_name("cells")
+        .enable_all()
+        .build()?;
+    let threads = Threads { cells: cells.handle(), effects: effects.handle() };
+    let result = intake.block_on(until_stopped(origin, config, rules, threads));
     // nobody waits for a thread that waits for a disk
     cells.shutdown_background();
+    effects.shutdown_background();
     intake.shutdown_background();
     result
 }
@@ -250,13 +266,13 @@ async fn until_stopped(
     origin: Origin,
     config: Config,
     rules: Rules,
-    cells: &runtime::Handle,
+    threads: Threads<'_>,
 ) -> anyhow::Result<()> {
     // before anything is opened: what arrives during the start is not lost, and ends nothing
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let mut app = App::start_with(Parts::open(origin, config, rules)?, cells).await?;
+    let mut app = App::start_with(Parts::open(origin, config, rules)?, threads).await?;
     loop {
         tokio::select! {
             _ = terminate.recv() => break,

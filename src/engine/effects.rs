@@ -7,7 +7,10 @@ mod nodes;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::join3};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::{
+    runtime,
+    sync::{Semaphore, mpsc},
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
@@ -51,6 +54,8 @@ pub(super) struct Performer {
     events: mpsc::Sender<Event>,
     clock: Clock,
     metrics: Arc<Metrics>,
+    /// Where all of it runs.
+    pub(super) threads: runtime::Handle,
     tasks: TaskTracker,
     calls: TaskTracker,
     cancel: CancellationToken,
@@ -85,6 +90,7 @@ impl Performer {
             events,
             clock,
             metrics,
+            threads: runtime::Handle::current(),
             tasks: TaskTracker::new(),
             calls: TaskTracker::new(),
             looks: cancel.child_token(),
@@ -96,6 +102,10 @@ impl Performer {
             asides: Arc::new(Semaphore::new(1)),
             sizes: (looking, acting),
         }
+    }
+
+    fn begin(&self, among: &TaskTracker, work: impl Future<Output: Send> + Send + 'static) {
+        among.spawn_on(work, &self.threads);
     }
 
     /// Other limits from now on. Where one is lower, what is under way ends before more begins.
@@ -115,7 +125,7 @@ impl Performer {
         }
         let (permits, cancel) = (permits.clone(), self.cancel.clone());
         let many = u32::try_from(from - to).unwrap_or(u32::MAX);
-        self.tasks.spawn(async move {
+        self.begin(&self.tasks, async move {
             let taken = cancel.run_until_cancelled(permits.acquire_many_owned(many)).await;
             if let Some(Ok(taken)) = taken {
                 taken.forget();
@@ -203,7 +213,7 @@ impl Performer {
         let (events, name) = (self.events.clone(), name.clone());
         // Unboxed it is kept three times in its task, and thousands of tasks wait for a place.
         let work = Box::pin(work);
-        self.tasks.spawn(async move {
+        self.begin(&self.tasks, async move {
             let work = AssertUnwindSafe(work).catch_unwind();
             let work = cancel.run_until_cancelled(tokio::time::timeout(limit, work));
             let input = match work.await {
@@ -349,7 +359,7 @@ impl Performer {
     pub(super) fn aside(&self, work: impl Future<Output = Event> + Send + 'static) {
         let (events, turns, cancel) =
             (self.events.clone(), self.asides.clone(), self.cancel.clone());
-        self.tasks.spawn(async move {
+        self.begin(&self.tasks, async move {
             let work = async {
                 let _turn = turns.acquire_owned().await.ok();
                 work.await

@@ -148,6 +148,11 @@ impl Engine {
         Ok((engine, handle))
     }
 
+    /// Has effects performed on these threads from now on.
+    pub fn perform_on(&mut self, threads: tokio::runtime::Handle) {
+        self.performer.threads = threads;
+    }
+
     /// Takes a cell in; it is stepped as soon as the loop runs.
     pub(super) fn add(&mut self, cell: Recovered) {
         let mut slot = cell.into_slot(self.performer.leash());

@@ -50,7 +50,7 @@ impl Performer {
             // what only asks is asked again after a restart
             Ask::Before | Ask::Probe(_) => leash.looks.clone(),
         };
-        self.calls.spawn(async move {
+        self.begin(&self.calls, async move {
             let work = async {
                 if begin_by.is_some() {
                     // the way there may take longer than what allows it is new

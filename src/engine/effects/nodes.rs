@@ -95,7 +95,7 @@ impl Performer {
         let (target, name, cancel) =
             (target.clone(), cluster.name.clone(), leash.looks.child_token());
         let end = cancel.clone().drop_guard();
-        self.tasks.spawn(async move {
+        self.begin(&self.tasks, async move {
             let work = async {
                 while AssertUnwindSafe(target.follow()).catch_unwind().await.is_err() {
                     tracing::error!(cluster = %name, "following the nodes panicked: a bug in quorate");
