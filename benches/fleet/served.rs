@@ -1,5 +1,5 @@
 //! The real server with real probes: of its clusters a third answer, a third refuse, a third stay
-//! silent. And the same probes alone, to tell their cost from the server's own.
+//! silent. And the same probes alone, to tell what each kind costs.
 
 use std::{
     fmt::Write as _,
@@ -38,7 +38,10 @@ const INCIDENTS: usize = 300;
 const WEBHOOKS: usize = 1_000;
 
 /// Until all clusters were looked at.
-const SEEN_WITHIN: Duration = Duration::from_mins(10);
+const SEEN_WITHIN: Duration = Duration::from_mins(30);
+
+/// Between two scrapes, as Prometheus is often set.
+const SCRAPE_EVERY: Duration = Duration::from_secs(15);
 
 /// Clusters of one file.
 const CLUSTERS_EACH: usize = 100;
@@ -160,6 +163,29 @@ impl Server {
         processor_of(&self.child.id().to_string())
     }
 
+    /// The part of it that went to deciding, storing and serving: probes have threads of their own.
+    fn spent_beside_effects(&self) -> Result<f64> {
+        let (pid, mut sum, mut has_cells) = (self.child.id(), 0.0, false);
+        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
+            let at = format!("{pid}/task/{}", thread?.file_name().display());
+            // it may have ended since
+            let Ok(name) = fs::read_to_string(format!("/proc/{at}/comm")) else { continue };
+            has_cells |= name.trim() == "cells";
+            if !["effects", "child"].contains(&name.trim()) {
+                sum += processor_of(&at).map_or(0.0, |(own, _)| own);
+            }
+        }
+        ensure!(has_cells, "the server's threads have other names");
+        Ok(sum)
+    }
+
+    /// How many clusters have a verdict.
+    async fn judged(&self) -> Result<usize> {
+        let holds =
+            |line: &&str| line.starts_with("quorate_cluster_verdict{") && line.ends_with(" 1.0");
+        Ok(self.get("/metrics").await?.lines().filter(holds).count())
+    }
+
     async fn page(&self, clusters: usize) -> Result<Vec<Value>> {
         let page = self.get(&format!("/api/v1/clusters?limit={clusters}")).await?;
         let page: Value = serde_json::from_str(&page)?;
@@ -191,22 +217,25 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     let began = Instant::now();
     let server = Server::start(program, &dir).await?;
     tell("ready_ms", began.elapsed().as_secs_f64() * 1e3);
-    #[expect(clippy::cast_precision_loss, reason = "far below 2^52")]
-    let all = clusters as f64;
-    while server.looks().await?.iter().take(3).sum::<f64>() < all {
+    while server.judged().await? < clusters {
         ensure!(began.elapsed() < SEEN_WITHIN, "not all clusters were looked at");
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(SCRAPE_EVERY).await;
     }
     tell("seen_s", began.elapsed().as_secs_f64());
-    let (spent, looks, clock) = (server.spent()?, server.looks().await?, Instant::now());
+    let (looks, pid) = (server.looks().await?, server.child.id().to_string());
+    let counted = Instant::now();
+    tokio::time::sleep(SCRAPE_EVERY).await; // the thread of that scrape ends, and would take its time out of the sum
+    let (spent, own, clock) = (server.spent()?, server.spent_beside_effects()?, Instant::now());
     tokio::time::sleep(IDLE).await;
     let (now, took) = (server.spent()?, clock.elapsed().as_secs_f64());
-    let seen = server.looks().await?;
-    let cores = (now.0 - spent.0) / took;
-    tell("resident_mb", resident_of(&server.child.id().to_string())?);
-    tell("cores", cores);
+    tell("own_cores", (server.spent_beside_effects()? - own) / took);
+    tell("resident_mb", resident_of(&pid)?);
+    let (seen, between) = (server.looks().await?, counted.elapsed().as_secs_f64());
+    tell("scraped_mb", resident_of(&pid)?);
+    tell("cores", (now.0 - spent.0) / took);
     tell("commands_cores", (now.1 - spent.1) / took);
-    let rates: Vec<f64> = seen.iter().zip(looks).map(|(now, then)| (now - then) / took).collect();
+    let rates: Vec<f64> =
+        seen.iter().zip(looks).map(|(now, then)| (now - then) / between).collect();
     for (what, rate) in ["answering", "refusing", "silent", "whole"].iter().zip(&rates) {
         tell(&format!("{what}_looks_per_s"), *rate);
     }
@@ -222,15 +251,9 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     tell("longest_gap_s", follow(&server, clusters.min(INCIDENTS)).await?.as_secs_f64());
     drop(server);
     let alone = alone(&dir).await?;
-    let [watch, whole, refusing, silent] = alone;
-    let of_probes = (rates[0] - rates[3]).max(0.0) * watch
-        + rates[3] * whole
-        + rates[1] * refusing
-        + rates[2] * silent;
     for (what, took) in ["watch", "whole", "refusing", "silent"].iter().zip(alone) {
         tell(&format!("{what}_probes_us"), took * 1e6);
     }
-    tell("probes_cores", of_probes);
     Ok(())
 }
 
