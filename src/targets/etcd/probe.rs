@@ -289,7 +289,7 @@ impl Host<'_> {
     }
 }
 
-/// How much longer than a member's other ports its client port is waited for at least.
+/// How much longer than a member's other ports its client port is waited for, unless its host shows that it takes nobody.
 const BEHIND: Duration = Duration::from_millis(500);
 
 type Others = (
@@ -316,20 +316,24 @@ async fn beside(
     if peer.value().is_none() && metrics.value().is_none() {
         return (client.await, others);
     }
+    let takes_none = async |after: Duration| {
+        tokio::time::sleep(after).await;
+        let mut process = process.answer.clone();
+        Box::pin(host.look_closer(&mut process)).await;
+        matches!(process, Answer::Known(Some(process)) if process.takes_none)
+    };
     let is_hopeless = async {
-        tokio::time::sleep(BEHIND).await;
         if depth == Depth::FailFast {
-            return true;
+            // a learner that was sent a snapshot takes no client for 7 s, and a join looks at it many times
+            return tokio::select! {
+                () = tokio::time::sleep(BEHIND) => true,
+                true = takes_none(BEHIND / 5) => true,
+            };
         }
         // restarted without a quorum, etcd takes no client: each look of a rebuild would wait to its limit
-        let mut process = process.answer.clone();
-        if metrics
-            .value()
-            .is_some_and(|view| view.has_leader == Some(false) && view.elections == Some(0))
-        {
-            Box::pin(host.look_closer(&mut process)).await;
-        }
-        matches!(process, Answer::Known(Some(process)) if process.takes_none)
+        let is_unled =
+            |view: &MetricsView| view.has_leader == Some(false) && view.elections == Some(0);
+        metrics.value().is_some_and(is_unled) && takes_none(BEHIND).await
     };
     let given_up = "silent although the member's other ports answered";
     let client = tokio::select! {
