@@ -1,7 +1,7 @@
 //! A start is a replay: the journal is folded by the same code that folds live records.
 
 mod error;
-mod fold;
+pub(super) mod fold;
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -279,6 +279,15 @@ impl ClusterState {
         }
     }
 
+    /// The same for all that rests.
+    pub fn abridge(&mut self) {
+        let incidents = self.incidents.values().filter(|one| !one.is_summary() && self.rests(one));
+        let incidents: Vec<_> = incidents.map(|one| one.id).collect();
+        let runs = self.runs.values().filter(|run| !run.is_summary() && self.run_rests(run));
+        let runs: Vec<_> = runs.map(|run| run.id).collect();
+        self.keep_in_brief(&incidents, &runs);
+    }
+
     /// Where the records of these stand.
     pub fn places_of(&self, incidents: &[IncidentId], runs: &[RunId]) -> Vec<u64> {
         let incidents = incidents.iter().filter_map(|id| self.incidents.get(id));

@@ -24,10 +24,13 @@ const AT_ONCE: usize = 16;
 /// Bytes of a snapshot that is read in less than a millisecond: not worth another thread.
 const SMALL: usize = 100_000;
 
+/// Entries after which what is over is kept in brief, as a snapshot would have it: whole, 10,000 runs take 8 GB.
+const ABRIDGE_EVERY: u64 = 1_000;
+
 /// One stream as far as it is read.
 #[derive(Debug, Default)]
-pub(super) struct Folded {
-    pub(super) state: ClusterState,
+pub(in crate::engine) struct Folded {
+    pub(in crate::engine) state: ClusterState,
     pub(super) last_at: Time,
     /// Entries that no snapshot stands for.
     pub(super) tail: u64,
@@ -36,8 +39,16 @@ pub(super) struct Folded {
 }
 
 impl Folded {
-    /// Folds an entry in.
+    /// Folds an entry in, behind all that came before it.
     fn take(&mut self, entry: &Entry, store: &Arc<dyn Store>) -> Result<(), StartError> {
+        self.apply(entry, store)?;
+        if self.tail.is_multiple_of(ABRIDGE_EVERY) {
+            self.state.abridge();
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, entry: &Entry, store: &Arc<dyn Store>) -> Result<(), StartError> {
         let (stream, n) = (entry.stream.clone(), entry.n);
         let record = Record::decode(&entry.kind, entry.ver, &entry.body);
         let record = record.map_err(|source| StartError::Journal {
@@ -80,7 +91,8 @@ impl Folded {
         match snapshot {
             Ok(snapshot) => {
                 let open = store.read_at(&head.stream, snapshot.open.clone()).await?;
-                folded.take_all(&open, store)?;
+                // whether these rest cannot be told without the snapshot
+                open.iter().try_for_each(|entry| folded.apply(entry, store))?;
                 let last_at = snapshot.at;
                 let state = snapshot.restore(folded.state, upto);
                 Ok(Self { state, last_at, ..Self::default() })
@@ -112,7 +124,7 @@ pub(super) async fn one(head: &StreamHead, store: &Arc<dyn Store>) -> Result<Fol
 }
 
 /// The streams of all clusters, in one pass.
-pub(super) async fn all(
+pub(in crate::engine) async fn all(
     store: &Arc<dyn Store>,
 ) -> Result<BTreeMap<ClusterName, Folded>, StartError> {
     let heads = store.streams().await?;

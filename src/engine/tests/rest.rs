@@ -4,16 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use serde_json::Value as Json;
 
-use super::bed::{Bed, Setup, let_pass, said, shipped, three};
+use super::bed::{Bed, QUORUM, Setup, let_pass, said, shipped, three};
 use crate::{
     domain::{
         inventory::Mode,
         journal::record::Record,
         rules::action::ErrorKind,
-        run::{event::Outcome, state::Stage},
+        run::{
+            event::Outcome,
+            state::{Run, Stage},
+        },
     },
-    engine::commands::Order,
-    sim::FakeTarget,
+    engine::{commands::Order, recover::fold},
+    sim::{FakeTarget, State},
     store::{Append, Batch, Entry, Fence, MemoryStore, NewEntry, Store, StreamName, memory},
 };
 
@@ -301,4 +304,22 @@ async fn a_step_that_failed_keeps_its_reason_on_the_way_back() {
     assert_eq!(run.finished.as_ref().map(|end| end.0), Some(Outcome::Undone));
     let Stage::Failed { failure, .. } = &run.step("restore").unwrap().stage else { panic!() };
     assert!(failure.message.contains("etcd.restore fails for the test"), "{}", failure.message);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_without_a_snapshot_keeps_in_brief_what_is_long_over() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until_rest(600).await;
+    bed.alert(QUORUM, &[], false).await;
+    bed.until(3600, "it is closed", async |bed| bed.closed().await.is_some()).await;
+    bed.target.set("m3", State::Gone);
+    bed.pass(30).await;
+    for _ in 0..1000 {
+        bed.attest("m3", 60).await.unwrap();
+    }
+    let entries_alone: Arc<dyn Store> = with_an_unreadable_playbook(&bed.store).await;
+    let folded = fold::all(&entries_alone).await.unwrap();
+    let runs = folded["c1"].state.runs.values();
+    assert_eq!(runs.map(Run::is_summary).collect::<Vec<_>>(), [true]);
 }
