@@ -181,7 +181,9 @@ pub(super) async fn forces(member: &Member) -> Result<Option<String>, Failure> {
 pub(super) async fn repointed(member: &Member) -> Result<Option<String>, Failure> {
     let mut places = vec![member.data_dir.join("member/wal")];
     places.extend(member.wal_dir.clone());
-    let link = files::blocking(move |_| Ok(places.iter().find_map(|place| broken_link(place))));
+    let link = files::looked(&member.data_dir, STATUS, move |_| {
+        Ok(places.iter().find_map(|place| broken_link(place)))
+    });
     if let Some(link) = link.await? {
         return Ok(Some(format!(
             "{} is a link that leads nowhere: mount what it leads to",
