@@ -32,7 +32,7 @@ spec:
               that: '!has(etcd.members[m].replaced)'
               message: >-
                 Nobody was started, because of ${m}: ${etcd.members[m].replaced}. If people are restoring the cluster, they start it
-                when all hosts are done. Else stop ${m} and move its data away; then start the others by hand, or
+                when all hosts are done; so they do if it is a true copy. Else stop ${m} and move its data away; then start the others by hand, or
                 `quorate run etcd-start-members --cluster ${cluster.name} --reason …`.
     - name: units                    # who hangs; and a restore by hand may lie beside the old data, which is then as it was
       on_error: continue

@@ -8,7 +8,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Layout, Tools, eventually},
     story::{
         CLUSTER, alert, assert_left_alone, attest, automatic, await_run, await_seen, await_verdict,
-        cli, cluster, pids, runs,
+        cli, cluster, pids, runs, soon_again,
     },
 };
 
@@ -154,10 +154,8 @@ fn a_member_that_began_anew_alone_is_not_believed_although_nobody_saw_it_behind(
     check_unseen(&etcd, || begin_alone(&etcd));
 }
 
-/// The cluster was grown from `m1`, as kubeadm does it: alone, that has the old ids again.
-/// Rows: E4, E7.
-#[test]
-fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
+/// Grown from `m1`, as kubeadm does it: alone and without data, that has the old ids again.
+fn grown() -> Etcd {
     let etcd = Layout::of(3).start();
     etcd.names().for_each(|name| etcd.kill9(name));
     begin_alone(&etcd);
@@ -174,7 +172,46 @@ fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
         etcd.start_with(name, &[&all, "--initial-cluster-state=existing"]);
     }
     etcd.wait_leader();
+    etcd
+}
+
+/// Rows: E4, E7.
+#[test]
+fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
+    let etcd = grown();
     check_unseen(&etcd, || begin_alone(&etcd));
+}
+
+/// It has compacted all that it could be compared by.
+/// Rows: E1, E4, E7.
+#[test]
+fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
+    let etcd = grown();
+    let revision = etcd.put_many("m1", "k", 20);
+    let mut quorate = automatic(&etcd).edit_rules("responses", soon_again).start();
+    await_seen(&quorate, revision);
+    quorate.sigterm();
+    etcd.kill9("m1");
+    etcd.destroy("m2");
+    etcd.wait_leaderless("m3");
+    // its calls for a vote would unseat the other one
+    etcd.pause("m3");
+    begin_alone(&etcd);
+    eventually(GENEROUS, "it serves", || etcd.put("m1", "other", "v").is_ok());
+    etcd.compact("m1", etcd.put_many("m1", "other", 60) - 5);
+    etcd.stop("m1");
+    etcd.resume("m3");
+    quorate.start();
+    alert(&quorate);
+    let await_refusal = |words: &str| {
+        eventually(GENEROUS, words, || {
+            runs(&quorate).iter().any(|run| run["failure"].to_string().contains(words))
+        });
+    };
+    await_refusal("because of m1: its data is not what it ran on");
+    attest(&quorate, &["m1"]);
+    await_refusal("cannot be compared with that of m3");
+    assert_eq!((etcd.pid("m1"), etcd.count_keys("m3", "k")), (None, Some(20)));
 }
 
 /// Ids and member list are the old ones. Its log lacks the entries that leases took.

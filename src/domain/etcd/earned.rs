@@ -249,7 +249,7 @@ fn forgetful(
             "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \
              they acknowledge is lost when a member with the old data leads. Stop the clients and save what is on \
              them; then stop them, and rebuild or restore. If their data was put there on purpose, \
-             `quorate attest --despite-data` each",
+             `quorate attest --despite-data` each, and the other voters",
             moved.join(", ")
         )
     })

@@ -92,6 +92,12 @@ impl Observed {
         row
     }
 
+    /// Whether its id was seen among the voters of another history.
+    pub fn has_strayed(&self, member: &MemberName) -> bool {
+        let both = self.other.as_ref().zip(self.voters.members.get(member));
+        both.is_some_and(|(other, listed)| other.voters.contains(&listed.id))
+    }
+
     /// Where the data of those lay who are not in this list any more, or are other members there.
     fn left_by(&self, voters: &VoterSet) -> SmallMap<MemberName, Vec<Volume>> {
         let id = |set: &VoterSet, name| set.members.get(name).map(|listed| listed.id);

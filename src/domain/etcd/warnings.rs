@@ -108,7 +108,7 @@ fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
 
 /// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
 /// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
-/// `told` stands until all voters are seen alike, or that member is replaced.
+/// `told` stands until all voters are seen alike, or that member is replaced. And voters that are beyond this look's read.
 pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>) -> Vec<Warning> {
     let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
     let Some((set, read)) = set.zip(read) else {
@@ -125,8 +125,11 @@ pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>)
     }
     let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
     let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
+        // its status came before the read
+        let is_beyond = own.is_some_and(|(_, revision)| revision > set.revision);
+        let what = if is_beyond { "has a revision that the cluster has not reached" } else { "has applied the same log as the other voters and lacks their revision" };
         let text = format!(
-            "{name} has applied the same log as the other voters and lacks their revision (member {}): their data differ, \
+            "{name} {what} (member {}): their data differ, \
              and each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
              of each (etcdctl snapshot save), then replace the member whose data you give up",
             listed.id
@@ -134,7 +137,7 @@ pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>)
         let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
             applied >= *enough && revision < read
         });
-        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || told.contains(it))
+        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || is_beyond || told.contains(it))
     });
     warn.collect()
 }

@@ -62,7 +62,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.members[NAME].unmounted", "Why its data directory is not where its data lay, if it is not."),
     ("etcd.members[NAME].taken", "Who else serves in its place, if anybody."),
     ("etcd.members[NAME].may_run", "Whether its process is shown or anything answers in its place, if only the peer port."),
-    ("etcd.members[NAME].replaced", "Why a voter's data is not what it last served with, if it is not: it runs on an emptied directory, or is down on one that was restored or made anew."),
+    ("etcd.members[NAME].replaced", "Why a voter's data is not what it last served with, if it is not: its directory was emptied, restored or made anew."),
     ("etcd.members[NAME].closed", "Whether nothing listens at its client port and no process is shown; that proves no death."),
     ("etcd.members[NAME].permanence", "Why it will not come back, where that is proven."),
     ("etcd.members[NAME].held", "Whether this run has stopped, masked or moved it."),

@@ -18,6 +18,7 @@ use crate::domain::{
         reading::Cause,
     },
     inventory::{Cluster, Member},
+    rules::action::ErrorKind,
 };
 
 /// The time of a look.
@@ -138,6 +139,15 @@ async fn linearized(
     let began = now();
     let revision = api.linearize().await?;
     let listed = api.members().await?;
+    // One that began anew under its old id follows the leader of the others, and keeps a list of its own. Asked twice:
+    // a leader may have been removed since.
+    let is_astray =
+        |status: &Status| status.leader.is_some_and(|id| listed.iter().all(|one| one.id != id));
+    if is_astray(status) && is_astray(&api.status().await?) {
+        let detail =
+            "its leader is not in its member list: was it started without its data?".into();
+        return Err(Trouble { cause: Cause::Conflicting, kind: ErrorKind::Conflict, detail });
+    }
     let mut names = Names::new(cluster, ids);
     names.resolve(&listed).await;
     Ok(VoterSet {
@@ -154,7 +164,6 @@ async fn linearized(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::rules::action::ErrorKind;
 
     /// Rows: E16.
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Draft;
 use crate::domain::{
     base::id::MemberName,
+    etcd::observation::Observation,
     journal::record::FollowUpKind,
     rules::{
         action::{Call, Changes},
@@ -57,6 +58,18 @@ impl Draft {
             let all = observed.voters.members.iter();
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
+            let members = self.latest_look().into_iter().flat_map(|look| &look.judgement.members);
+            let replaced: Vec<_> = members
+                .filter(|(_, member)| member.replaced.is_some())
+                .map(|(name, _)| name)
+                .collect();
+            let strayed =
+                replaced.iter().copied().filter(|name| observed.has_strayed(name)).collect();
+            for (field, names) in [("strayed", strayed), ("replaced", replaced)] {
+                let names: Vec<_> =
+                    names.into_iter().map(|name| Value::str(name.as_str())).collect();
+                fields.extend((!names.is_empty()).then(|| (field, Value::list(names))));
+            }
         }
         call.args.insert("observed".into(), Value::map(fields));
     }
@@ -85,12 +98,16 @@ impl Draft {
 
     /// What the cell knows and a removal needs: who follows the leader by the last look.
     pub(super) fn add_following(&self, call: &mut Call) {
-        let own = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
         let members =
-            own.or(self.cell.look()).into_iter().flat_map(|look| look.judgement.members.values());
+            self.latest_look().into_iter().flat_map(|look| look.judgement.members.values());
         let ids = members.filter_map(|member| member.id.filter(|_| member.follows == Some(true)));
         let ids = ids.map(|id| Value::str(id.to_string()));
         call.args.insert("following".into(), Value::list(ids.collect()));
+    }
+
+    fn latest_look(&self) -> Option<&Observation> {
+        let own = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        own.or(self.cell.look())
     }
 
     /// What was chosen in this run.

@@ -10,6 +10,8 @@ use crate::domain::{
     etcd::evidence::{DataState, Evidence, Observed, Status, VoterSet},
 };
 
+const OTHER_LOG: &str = "its raft log is not the old one";
+
 /// What the cluster of a look is to the one that was seen before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lineage {
@@ -31,6 +33,15 @@ impl Lineage {
                 (status.member_id == listed.id).then_some((name, status))
             })
         };
+        // one with the old data that follows such a majority vouches for nothing
+        let anew = serving().filter(|(name, status)| {
+            status.revision > row.voters.revision
+                && has_other_log(status, &row.voters)
+                && has_old_data(evidence, row, name, status) == Some(false)
+        });
+        if anew.count() > set.voters().count() / 2 {
+            return Self::Broken(OTHER_LOG);
+        }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
         let Some(sign) = furthest.and_then(|status| sign(evidence, &row.voters, set, status))
         else {
@@ -70,24 +81,34 @@ fn sign(
     now: &VoterSet,
     status: &Status,
 ) -> Option<&'static str> {
-    // Entries that wrote nothing. A store begins at revision 1 and an entry adds one at most, so their number never
-    // falls; below zero the log began on a snapshot.
-    let unwritten = |index: u64, revision: i64| i128::from(index) - i128::from(revision);
-    let own = unwritten(status.raft_index, status.revision);
-    let is_left_out =
-        |name: &MemberName| evidence.members.contains_key(name) && !now.members.contains_key(name);
-    let left_out = then.voters().filter(|(name, _)| is_left_out(name)).count();
-    if own < 0 {
+    let has = |set: &VoterSet, id| set.members.values().any(|listed| listed.id == id);
+    // where members were replaced one after the other, none has its old id on other data
+    let has_old_id = now.voters().any(|(_, listed)| has(then, listed.id));
+    let left_out = then.voters().filter(|(name, listed)| {
+        let is_in = if has_old_id { has(now, listed.id) } else { now.members.contains_key(*name) };
+        evidence.members.contains_key(*name) && !is_in
+    });
+    if unwritten(status.raft_index, status.revision) < 0 {
         None
     } else if now.cluster_id != then.cluster_id {
         Some("it has another cluster id")
-    } else if left_out * 2 >= then.voters().count() {
+    } else if left_out.count() * 2 >= then.voters().count() {
         Some("it has left the others out")
-    } else if status.raft_term < then.term || own < unwritten(then.index, then.revision) {
-        Some("its raft log is not the old one")
     } else {
-        None
+        has_other_log(status, then).then_some(OTHER_LOG)
     }
+}
+
+/// Whether its log began on nothing, and has less of what never falls.
+fn has_other_log(status: &Status, then: &VoterSet) -> bool {
+    let own = unwritten(status.raft_index, status.revision);
+    own >= 0 && (status.raft_term < then.term || own < unwritten(then.index, then.revision))
+}
+
+/// Entries that wrote nothing. A store begins at revision 1 and an entry adds one at most, so their number never falls;
+/// below zero the log began on a snapshot.
+fn unwritten(index: u64, revision: i64) -> i128 {
+    i128::from(index) - i128::from(revision)
 }
 
 #[cfg(test)]
@@ -111,7 +132,16 @@ mod tests {
         let (alone, other) = (&ALL[..1], EtcdId(0xc2));
         let mut later = led(up(100).mark("new"), &ALL);
         later.observed.as_mut().unwrap().voters.term = 8;
+        let follower = |revision, mark| up(revision).leader("m1").mark(mark);
+        let followed = led(up(160).mark("new"), &ALL)
+            .member("m2", follower(160, "new"))
+            .member("m3", follower(100, "wal-m3"));
+        let mut regrown = led(up(100).mark("new"), &ALL[..2]);
+        let listed = &mut regrown.evidence.voters.as_mut().unwrap().members;
+        std::sync::Arc::make_mut(listed).get_mut("m2").unwrap().id = EtcdId(22);
         for (what, case, said) in [
+            ("followed by an old one", followed, Some("raft log")),
+            ("grown again", regrown, Some("left the others out")),
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
             ("moved", led(up(100).mark("new"), &ALL), None),
             ("restored", led(up(9000).mark("new").of_cluster(other), alone), None),
@@ -129,8 +159,13 @@ mod tests {
 
     /// It would vouch for its own cluster at the next look.
     #[test]
-    fn the_data_of_a_member_that_leads_itself_beside_the_others_is_not_remembered() {
-        let case = led(up(100).mark("new"), &ALL).members(&ALL[1..], &up(100).leader("m2"));
-        assert_eq!(case.judge().remembered(&case.evidence).marks.get("m1"), None);
+    fn the_data_of_a_member_that_is_apart_from_the_others_is_not_remembered() {
+        for m1 in [up(100).leader("m1"), up(160).leader("m2")] {
+            let case = evidence()
+                .member("m1", m1.mark("new"))
+                .members(&ALL[1..], &up(100).leader("m2"))
+                .reads(voters(&ALL, 100));
+            assert_eq!(case.judge().remembered(&case.evidence).marks.get("m1"), None);
+        }
     }
 }

@@ -219,7 +219,7 @@ pub(super) fn see(
             data,
             unmounted: current.data.unmounted().map(str::to_owned),
             taken: place::taken(readings, listed, context.set, context.observed),
-            replaced: amnesia.or_else(|| memory?.replaced()),
+            replaced: amnesia.or_else(|| memory?.replaced(revision(readings))),
             may_run: answers(readings) || matches!(readings.process.value(), Some(Some(_))),
             stranded: false,
             closed: place::is_closed(readings),

@@ -13,6 +13,8 @@ pub(super) struct Memory<'a> {
     seen: i64,
     /// Whether it stands on another directory than then.
     has_moved: bool,
+    /// Whether it was seen as a voter of another history.
+    has_strayed: bool,
 }
 
 impl<'a> Memory<'a> {
@@ -29,7 +31,12 @@ impl<'a> Memory<'a> {
         let is_other =
             observed.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
         let has_moved = !is_anew && id(&observed.voters) == set.and_then(id) && is_other;
-        Self { readings, seen: observed.voters.revision, has_moved }
+        Self {
+            readings,
+            seen: observed.voters.revision,
+            has_moved,
+            has_strayed: observed.has_strayed(name),
+        }
     }
 
     /// Whether a voter lives without the memory it voted with (a recreated volume under an old id).
@@ -56,14 +63,14 @@ impl<'a> Memory<'a> {
             .then(|| self.told("its data directory was recreated", revision))
     }
 
-    /// Why the data of a voter that does not run may not be what it ran on: it was restored, or made anew. That proves no
-    /// death, and keeps it from being started unseen. A copy that holds all that the cluster was seen with is as good.
-    pub(super) fn replaced(&self) -> Option<String> {
+    /// Why the data of a voter may not be what it ran on: it was restored, or made anew. That proves no death, and keeps
+    /// members from being started unseen. A copy that holds just what the cluster was seen with is as good; one that
+    /// is further may have got there by other writes.
+    pub(super) fn replaced(&self, told: Option<i64>) -> Option<String> {
         let least = self.readings.data.value()?.holds.map(|(least, _)| least);
-        let is_down = matches!(self.readings.process.value(), Some(None));
-        let is_short = least.is_none_or(|least| least < self.seen);
-        (is_down && is_short && self.has_moved)
-            .then(|| self.told("its data is not what it ran on", least))
+        let revision = told.or(least);
+        let is_copy = revision == Some(self.seen) && !self.has_strayed;
+        (self.has_moved && !is_copy).then(|| self.told("its data is not what it ran on", revision))
     }
 
     fn told(&self, what: &str, revision: Option<i64>) -> String {

@@ -283,10 +283,12 @@ impl Judgement {
         }
     }
 
-    fn follows_another(&self, member: &MemberEvidence) -> bool {
+    /// Whether it names another leader, or told a revision beyond the read that came after that.
+    fn is_apart(&self, member: &MemberEvidence, evidence: &Evidence) -> bool {
+        let Some(status) = member.client.value() else { return false };
         let ours = self.leader.as_ref().and_then(|name| self.members.get(name)?.id);
-        let named = member.client.value().and_then(|status| status.leader);
-        ours.zip(named).is_some_and(|(ours, named)| ours != named)
+        ours.zip(status.leader).is_some_and(|(ours, named)| ours != named)
+            || evidence.voters.as_ref().is_some_and(|set| status.revision > set.revision)
     }
 
     /// What is worth remembering: of voters that live and serve. The mark of a member that lost its
@@ -300,8 +302,8 @@ impl Judgement {
         let mut all = Remembered::default();
         for (name, member) in evidence.members.iter().filter(|(name, _)| fit(name)) {
             let mark = member.data.value().and_then(|data| data.mark.clone());
-            // on other data and under another leader it may be a cluster of its own
-            let mark = mark.filter(|_| !self.follows_another(member));
+            // it may have begun anew, and would vouch for its own history from then on
+            let mark = mark.filter(|_| !self.is_apart(member, evidence));
             all.marks.extend(mark.map(|mark| (name.clone(), mark)));
             let version = member.client.value().map(|status| status.version.clone());
             all.versions.extend(version.map(|version| (name.clone(), version)));

@@ -91,7 +91,10 @@ pub fn judge(
     let counted = table.voters.as_ref().map_or(0, Vec::len);
     let quorum = alarmed(quorum, &mut reason, alarms.iter().flatten(), counted);
     if let (Some(other), None, Some(row)) = (&evidence.voters, current, observed) {
-        reason.push_str(&not_believed(other, row, lineage));
+        let told = not_believed(other, row, lineage);
+        // its members name a leader, which the table takes for disks that stall
+        let is_all = quorum == Quorum::Unknown && blind.is_none();
+        reason = if is_all { told } else { format!("{reason}; {told}") };
     }
     if !evidence.rivals.is_empty() && built.is_none() {
         reason.push_str("; ");
@@ -139,13 +142,13 @@ fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
             "until its hosts show that it has the old data it counts as another history".into()
         }
         Lineage::Broken(sign) => {
-            format!("another history (none of it serves on the old data, and {sign})")
+            format!("another history (it does not run on the old data, and {sign})")
         }
         Lineage::Unbroken | Lineage::Unread => "another history".into(),
     };
     let voters: Vec<MemberName> = row.voters.voters().map(|(name, _)| name.clone()).collect();
     format!(
-        "; a cluster answers that takes writes at revision {}, and {} was seen: {what}, not \
+        "a cluster answers that takes writes at revision {}, and {} was seen: {what}, not \
          believed, and not to be stopped before somebody knows whose it is. What was acknowledged up to there \
          may be missing in it, and no loss is recorded. If it was restored on purpose, or is to be kept, \
          say so: `quorate attest` each of the members last seen ({})",

@@ -152,3 +152,20 @@ fn the_others_are_the_voters_in_the_order_of_the_inventory() {
         output.get("others").unwrap().as_list().unwrap().iter().filter_map(Value::as_str).collect();
     assert_eq!(others, ["m1", "m3"]);
 }
+
+/// Rows: E1, E4, E7.
+#[test]
+fn data_that_was_put_there_pushes_out_none_that_it_cannot_be_compared_with() {
+    let choose = |compact_revision, strayed: &[&str]| {
+        let mut all =
+            [Candidate { compact_revision, ..mk_candidate("m1", 61) }, mk_candidate("m3", 21)];
+        let strayed = strayed.iter().copied().map(MemberName::from).collect();
+        let seen = Past { replaced: vec!["m1".into()], strayed, ..Past::default() };
+        exclude(&mut all, &seen)?;
+        ground(&mut all);
+        output(&of(&all), &order(), &seen).map(|chosen| chosen.get("member").cloned())
+    };
+    assert_eq!(choose(-1, &[]), Ok(Some(Value::str("m1"))), "their hashes tell");
+    assert!(choose(56, &[]).unwrap_err().message.contains("cannot be compared with that of m3"));
+    assert_eq!(choose(56, &["m1"]), Ok(Some(Value::str("m3"))));
+}
