@@ -1,12 +1,23 @@
 //! Disks of real machines that take no write.
 
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{GENEROUS, Hosts, Layout, Machines, Unit, eventually},
-    members::{alert, await_joined, patient},
-    story::{CLUSTER, attest, await_run, await_seen, await_verdict, cli, runs},
+    abandoned::etcdctl,
+    harness::{Disk, GENEROUS, Hosts, Layout, Machines, Unit, eventually},
+    members::{alert, await_joined, patient, remove},
+    story::{
+        CLUSTER, assert_rebuilt, attest, await_reached, await_run, await_seen, await_verdict, cli,
+        held_at, runs, step,
+    },
 };
+
+const ADD: &str = "join[m3].again.add";
 
 /// First the disk of its backups, which a stop does not need. Then that of its data: taken out of the cluster it
 /// could not join again. At last it has a new one, which is root's.
@@ -29,7 +40,7 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
                 {"name": "stop", "host.service.stop": {"member": "m3"},
                 "undo": [{"host.service.start": {"member": "m3"}}]}]},
         });
-        std::fs::write(setup.dir().join("rules/playbooks/stop.yaml"), stop.to_string()).unwrap();
+        fs::write(setup.dir().join("rules/playbooks/stop.yaml"), stop.to_string()).unwrap();
         let quorate = setup.start();
         await_seen(&quorate, revision);
         let (shell, data) = (machines.shell(), etcd.member("m3").data.display());
@@ -59,5 +70,41 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         });
         shell.run(3, &format!("mount -o remount,size=400m {data}"));
         await_joined(&etcd, &quorate);
+    });
+}
+
+/// `m1` has the first peer URL, and would give the learner a list without it.
+/// Rows: E6, E11.
+#[test]
+fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it() {
+    let test =
+        "disks::a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(4).start();
+        let disk = Disk::under(&etcd, "m1");
+        etcd.wait_leader();
+        let (setup, hold) = held_at(patient(&etcd), &etcd, "mask", "m3");
+        let quorate = setup.start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 50));
+        remove(&etcd);
+        alert(&quorate);
+        await_reached(&hold);
+        let second = format!("{:x}", etcd.status("m2").unwrap().id);
+        eventually(GENEROUS, "m1 does not lead", || {
+            etcd.wait_leader() != "m1" || etcdctl(&etcd, &["move-leader", &second]).is_ok()
+        });
+        let frozen = disk.freeze();
+        fs::remove_file(&hold).unwrap();
+        eventually(GENEROUS, "it is added", || {
+            etcd.member_list("m2").is_some_and(|all| all.len() == 4)
+        });
+        let added = Instant::now();
+        eventually(GENEROUS, "the run has waited", || {
+            assert_ne!(step(&runs(&quorate).pop().unwrap(), ADD), "done");
+            added.elapsed() > Duration::from_secs(2)
+        });
+        drop(frozen);
+        assert_eq!(step(&await_run(&quorate, &["succeeded"]), ADD), "done");
+        assert_rebuilt(&etcd, &quorate, 50);
     });
 }

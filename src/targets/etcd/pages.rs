@@ -60,6 +60,12 @@ pub(crate) async fn peer_answers(cluster: &Cluster, member: &Member) -> Result<(
     }
 }
 
+/// The list that a member gives to one that joins.
+pub(crate) async fn peer_list(cluster: &Cluster, member: &Member) -> Option<Vec<ListedMember>> {
+    let answer = Clients::of(cluster).await.get(&format!("{}/members", member.peer)).await;
+    listed(&answer.ok()?).ok()
+}
+
 #[derive(Deserialize)]
 struct Version {
     etcdserver: String,

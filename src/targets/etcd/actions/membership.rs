@@ -313,6 +313,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
                 format!("{} is a voter already (id {}): remove it first", own.name, found.id);
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
+        learner::await_known(on.cluster, &voice, &there, found.id).await;
         // One that never started blocks every later add: whoever added it, it is ours to take out.
         return Ok(added(&voice.names, found.id, &there, found.name.is_empty()));
     }
@@ -325,6 +326,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
         Failure::new(ErrorKind::Other, format!("{what}: the answer names no member"))
     })?;
     let members: Vec<ListedMember> = answer.member_list().iter().map(listed).collect();
+    learner::await_known(on.cluster, &voice, &members, id).await;
     Ok(added(&voice.names, id, &members, true))
 }
 

@@ -1,20 +1,21 @@
-//! What etcd does not ask of a learner before it lets it vote.
+//! What etcd does not see to before a learner starts, and before it votes.
 
 use std::time::Duration;
 
-use futures::future::try_join;
+use futures::future::{join_all, try_join};
 
 use crate::{
     domain::{
+        base::id::EtcdId,
         etcd::evidence::ListedMember,
-        inventory::Cluster,
+        inventory::{Cluster, Member},
         rules::action::{ErrorKind, Failure},
     },
     targets::{
         action::On,
         etcd::{
             client::{Api, Trouble},
-            pages::peer_answers,
+            pages::{peer_answers, peer_list},
             probe::status,
             voice::Voice,
         },
@@ -27,6 +28,40 @@ const SHOWS: Duration = Duration::from_secs(2);
 const AGAIN: Duration = Duration::from_millis(20);
 /// How often it is compared with the leader while they go on: once has to fall between two writes.
 const ROUNDS: usize = 25;
+/// How long voters have to learn of it. One that lags for longer may not be the one that it asks.
+const SPREADS: Duration = Duration::from_secs(20);
+
+/// Waits until every voter that answers lists it. An add needs only a majority, and a joining etcd asks the first of
+/// its peers for the list: where that one lags, it ends with "member count is unequal".
+pub(super) async fn await_known(
+    cluster: &Cluster,
+    voice: &Voice,
+    members: &[ListedMember],
+    id: EtcdId,
+) {
+    let others = members.iter().filter(|one| !one.learner && one.id != voice.status.member_id);
+    let others = others.filter_map(|one| cluster.member(voice.names.of(one).as_str()));
+    let waits = others.map(async |voter| {
+        while own_list(cluster, voter).await.is_some_and(|list| list.iter().all(|one| one.id != id))
+        {
+            tokio::time::sleep(AGAIN).await;
+        }
+    });
+    tokio::time::timeout(SPREADS, join_all(waits)).await.ok();
+}
+
+/// From either port: the one for peers may refuse us, and a new voter is silent to clients for seconds.
+async fn own_list(cluster: &Cluster, member: &Member) -> Option<Vec<ListedMember>> {
+    let client = async {
+        let api = Api::connect(&cluster.etcd, &member.client, false, cluster.probe_timeout).await;
+        api.ok()?.members().await.ok()
+    };
+    tokio::select! {
+        Some(list) = Box::pin(peer_list(cluster, member)) => Some(list),
+        Some(list) = Box::pin(client) => Some(list),
+        else => None,
+    }
+}
 
 /// Fails where it must not vote.
 pub(super) async fn must_be_fit(
