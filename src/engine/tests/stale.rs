@@ -148,6 +148,20 @@ async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_br
     }
 }
 
+/// They have restored it without raising its revision.
+#[tokio::test(start_paused = true)]
+async fn a_stop_that_was_begun_is_not_done_again_to_a_cluster_that_is_not_believed() {
+    let (bed, mut before, journal) = repaired(three(), &["m2", "m3"]).await;
+    let mut row: serde_json::Value = serde_json::from_str(&before.observed[0].body).unwrap();
+    row["voters"]["revision"] = 5_000_000_000_i64.into();
+    before.observed[0].body = row.to_string();
+    let is_it =
+        |entry: &Entry| entry.kind == "step_started" && entry.body.contains("fence[m2].fence_stop");
+    let begun = journal.iter().position(is_it).unwrap();
+    bed.target.set_slow(Duration::from_secs(3));
+    assert_harmless(bed, before, &journal[..=begun]).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_run_that_had_changed_nothing_is_asked_all_that_it_expected_again() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;

@@ -46,6 +46,9 @@ pub(super) fn gives_back(run: &Run) -> bool {
 const MAJORITY: &str =
     "processes run again for a majority of the voters: all members are given back";
 
+const OTHER: &str =
+    "a cluster takes writes here, which people may have built: none of it is stopped";
+
 impl Cell {
     /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
     pub(in crate::domain::cell) fn has_called_hook(&self, run: &Run) -> bool {
@@ -54,13 +57,15 @@ impl Cell {
 }
 
 impl Draft {
-    /// Cancels a run that [`gives_back`] where this look shows a majority; whether it did.
+    /// Cancels a run that [`gives_back`] where this look shows a majority, believed or not; whether it did.
     pub(super) fn give_back(&mut self, run: RunId, look: &Observation) -> bool {
-        let is_up = look.judgement.is_majority_alive();
-        if is_up {
-            self.cancel(run, MAJORITY);
-        }
-        is_up
+        let is_other = look.evidence.voters.is_some() && look.judgement.is_unknown();
+        let why = if look.judgement.is_majority_alive() {
+            Some(MAJORITY)
+        } else {
+            is_other.then_some(OTHER)
+        };
+        why.inspect(|why| self.cancel(run, why)).is_some()
     }
 
     /// Before the point of no return a run is cancelled once its subject is back in two looks in a
