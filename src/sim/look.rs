@@ -94,11 +94,16 @@ pub(super) fn listed(world: &World, cluster: EtcdId) -> SmallMap<MemberName, Lis
         .collect()
 }
 
+/// An entry for each write since its log began, and some that wrote nothing.
+fn index(world: &World, cluster: EtcdId, revision: i64) -> u64 {
+    u64::try_from(revision - world.restored_at.get(&cluster).unwrap_or(&0)).unwrap_or(0) + 7
+}
+
 fn voter_set(world: &World, began: Time) -> Option<VoterSet> {
     let cluster_id = world.leading()?;
     let (from, _) = world.leader(cluster_id)?;
     let revision = world.machines.get(&from)?.data.as_ref()?.revision;
-    let index = u64::try_from(revision).unwrap_or(0) + 7;
+    let index = index(world, cluster_id, revision);
     let members = Arc::new(listed(world, cluster_id));
     Some(VoterSet { cluster_id, members, began, revision, index, term: 2, from })
 }
@@ -149,7 +154,7 @@ fn reading<T>(
 fn status(world: &World, data: &Data) -> Status {
     let leader = world.leader(data.cluster_id).map(|(_, id)| id);
     let entry = world.memberships.get(&data.cluster_id).and_then(|members| members.get(&data.id));
-    let index = u64::try_from(data.revision).unwrap_or(0) + 7;
+    let index = index(world, data.cluster_id, data.revision);
     Status {
         member_id: data.id,
         cluster_id: data.cluster_id,

@@ -105,6 +105,8 @@ pub(super) struct World {
     pub(super) memberships: BTreeMap<EtcdId, BTreeMap<EtcdId, Entry>>,
     /// Of the clusters whose store was ever full.
     pub(super) rooms: BTreeMap<EtcdId, Room>,
+    /// Of the clusters that were restored: the revision at which their log began.
+    pub(super) restored_at: BTreeMap<EtcdId, i64>,
     /// Who leads only where nobody else can.
     pub(super) gave_up_the_lead: Option<MemberName>,
     pub(super) blind: bool,
@@ -160,6 +162,7 @@ impl World {
             machines: BTreeMap::new(),
             memberships: BTreeMap::new(),
             rooms: BTreeMap::new(),
+            restored_at: BTreeMap::new(),
             gave_up_the_lead: None,
             blind: false,
             kubernetes: Kubernetes::default(),

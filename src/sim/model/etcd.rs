@@ -168,6 +168,7 @@ pub(super) fn restore(world: &mut World, call: &Call) -> Result<Done, Failure> {
     machine.places.insert(to, data.clone());
     let entry = Entry { name: name(call), learner: false };
     world.memberships.insert(cluster_id, BTreeMap::from([(id, entry)]));
+    world.restored_at.insert(cluster_id, revision);
     // What fills a store, and its alarm, travel in the snapshot.
     let room = world.rooms.get(&source.cluster_id).copied().unwrap_or_default();
     world.rooms.insert(cluster_id, room);
