@@ -73,6 +73,10 @@ impl Action for AddLearner {
         Box::pin(async move {
             let own = on.member()?;
             let list = List::of(on).await?;
+            let is_added = |one: &&ListedMember| one.learner && list.names.of(one) == own.name;
+            if let Some(added) = list.members.iter().find(is_added) {
+                learner::await_known(on.cluster, &list.names, &list.members, added.id).await;
+            }
             Ok(list.of_change(before, || added_before(own, before, &list)))
         })
     }
@@ -313,7 +317,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
                 format!("{} is a voter already (id {}): remove it first", own.name, found.id);
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
-        learner::await_known(on.cluster, &voice, &there, found.id).await;
+        learner::await_known(on.cluster, &voice.names, &there, found.id).await;
         // One that never started blocks every later add: whoever added it, it is ours to take out.
         return Ok(added(&voice.names, found.id, &there, found.name.is_empty()));
     }
@@ -326,7 +330,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
         Failure::new(ErrorKind::Other, format!("{what}: the answer names no member"))
     })?;
     let members: Vec<ListedMember> = answer.member_list().iter().map(listed).collect();
-    learner::await_known(on.cluster, &voice, &members, id).await;
+    learner::await_known(on.cluster, &voice.names, &members, id).await;
     Ok(added(&voice.names, id, &members, true))
 }
 

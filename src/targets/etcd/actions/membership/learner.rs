@@ -15,6 +15,7 @@ use crate::{
         action::On,
         etcd::{
             client::{Api, Trouble},
+            names::Names,
             pages::{peer_answers, peer_list},
             probe::status,
             voice::Voice,
@@ -35,13 +36,13 @@ const SPREADS: Duration = Duration::from_secs(20);
 /// its peers for the list: where that one lags, it ends with "member count is unequal".
 pub(super) async fn await_known(
     cluster: &Cluster,
-    voice: &Voice,
+    names: &Names,
     members: &[ListedMember],
     id: EtcdId,
 ) {
-    let others = members.iter().filter(|one| !one.learner && one.id != voice.status.member_id);
-    let others = others.filter_map(|one| cluster.member(voice.names.of(one).as_str()));
-    let waits = others.map(async |voter| {
+    let voters = members.iter().filter(|one| !one.learner);
+    let voters = voters.filter_map(|one| cluster.member(names.of(one).as_str()));
+    let waits = voters.map(async |voter| {
         while own_list(cluster, voter).await.is_some_and(|list| list.iter().all(|one| one.id != id))
         {
             tokio::time::sleep(AGAIN).await;
