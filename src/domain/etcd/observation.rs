@@ -54,7 +54,12 @@ impl Observation {
             let text = format!("; {}, as while {} served: not believed", wrong.said, wrong.member);
             judgement.reason.push_str(&text);
         }
-        let remembered = judgement.remembered(&evidence);
+        let mut remembered = judgement.remembered(&evidence);
+        // on other data a member may have begun anew, and would vouch for its own history from then on
+        remembered.marks.retain(|name, mark| {
+            observed.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
+                || verdict::is_in_step(&evidence, name, judgement.leader.as_ref())
+        });
         let mut seen = Self { evidence: heard, remembered, judgement, survivor: None, loss: None };
         seen.weigh(known);
         seen

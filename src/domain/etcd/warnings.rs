@@ -106,9 +106,13 @@ fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
     never.into_iter().chain(why.map(|text| Warning { about, text }))
 }
 
+const BEYOND: &str = "a voter told a revision that a later linearizable read did not find: the voters' data differ. Was one \
+    started without its data? `etcdctl endpoint status` shows which. Save a snapshot of each (etcdctl snapshot save), then \
+    replace the member whose data you give up";
+
 /// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
 /// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
-/// `told` stands until all voters are seen alike, or that member is replaced. And voters that are beyond this look's read.
+/// `told` stands until all voters are seen alike, or that member is replaced.
 pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>) -> Vec<Warning> {
     let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
     let Some((set, read)) = set.zip(read) else {
@@ -125,11 +129,8 @@ pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>)
     }
     let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
     let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
-        // its status came before the read
-        let is_beyond = own.is_some_and(|(_, revision)| revision > set.revision);
-        let what = if is_beyond { "has a revision that the cluster has not reached" } else { "has applied the same log as the other voters and lacks their revision" };
         let text = format!(
-            "{name} {what} (member {}): their data differ, \
+            "{name} has applied the same log as the other voters and lacks their revision (member {}): their data differ, \
              and each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
              of each (etcdctl snapshot save), then replace the member whose data you give up",
             listed.id
@@ -137,9 +138,16 @@ pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>)
         let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
             applied >= *enough && revision < read
         });
-        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || is_beyond || told.contains(it))
+        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || told.contains(it))
     });
-    warn.collect()
+    let mut found: Vec<Warning> = warn.collect();
+    // A status comes before the read. Which of the two is wrong, nothing tells.
+    let is_beyond = all.iter().flatten().any(|(_, revision)| *revision > set.revision);
+    let beyond = Warning { about: Concern::Diverged, text: BEYOND.into() };
+    if found.is_empty() && (is_beyond || told.contains(&beyond)) {
+        found.push(beyond);
+    }
+    found
 }
 
 /// Members that let nobody of us ask, those with the same words together. Where the cluster was never

@@ -34,8 +34,8 @@ pub struct Choice {
     pub discarded: Option<u64>,
     /// The revision that is kept, and whose data was read.
     pub kept: Kept,
-    /// Whether it is a backup of an earlier cluster, whose revisions say nothing of this one's.
-    pub is_earlier: bool,
+    /// Whether its revisions may say nothing of this cluster's: a backup of an earlier one, or data that was put there.
+    pub may_be_foreign: bool,
     /// Whether a backup holds more: then nothing is decided unasked.
     pub has_better_backup: bool,
     /// Members whose data could not be chosen, and why.
@@ -64,7 +64,7 @@ impl Choice {
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
             discarded: output.get("discarded").and_then(count),
             kept: Kept { revision: output.get("revision")?.as_int()?, read },
-            is_earlier: output.get("behind").is_some(),
+            may_be_foreign: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
             excluded,
             notes: notes.filter_map(|note| note.as_str().map(str::to_owned)).collect(),

@@ -7,7 +7,7 @@
 //! can be, and differ, are refused.
 //!
 //! The caller may add an argument `observed` to the call: `voters` (names of the last linearizable
-//! voter set), `cluster_id` (of the current epoch), `peers` (URLs per member), `replaced` and `strayed` (names).
+//! voter set), `cluster_id` (of the current epoch), `peers` (URLs per member) and `replaced` (names).
 
 use std::collections::BTreeMap;
 
@@ -62,8 +62,6 @@ pub(crate) struct Past {
     peers: BTreeMap<MemberName, String>,
     /// Those whose data is not what they last served with.
     replaced: Vec<MemberName>,
-    /// Who of these was seen as a voter of another history.
-    strayed: Vec<MemberName>,
 }
 
 impl Past {
@@ -76,7 +74,6 @@ impl Past {
         Self {
             voters: listed("voters"),
             replaced: listed("replaced").unwrap_or_default(),
-            strayed: listed("strayed").unwrap_or_default(),
             cluster_id: observed.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse),
             highest: observed.get("highest").and_then(Value::as_int).unwrap_or(0),
             peers: texts(observed.get("peers")).collect(),
@@ -137,7 +134,7 @@ fn candidate(
     })
 }
 
-/// Marks those that cannot be chosen whatever they hold: no voter, another cluster, another history.
+/// Marks those that cannot be chosen whatever they hold: no voter, another cluster.
 pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
@@ -148,10 +145,6 @@ pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), F
             });
             let (id, advice) = (one.cluster_id, advice.unwrap_or_default());
             one.why_not = Some(format!("it belongs to another cluster, {id}{advice}"));
-        } else if seen.strayed.contains(&one.member) && one.backup_of.is_none() {
-            one.why_not = Some(
-                "its data is not what it served with, and it was seen in another history".into(),
-            );
         }
     }
     let mut ids = standing(candidates).map(|one| (one.cluster_id, &one.member));
@@ -278,16 +271,23 @@ impl Found<'_> {
         read.chain(self.unread.iter().map(|(member, why)| (member, why.as_str())))
     }
 
-    /// Data that was put in the place of a member's own may have begun anew, whatever its revision. It pushes out
-    /// none that the cluster was seen with, unless it was compared with such.
-    fn must_be_vouched_for(&self, best: &Candidate, seen: &Past) -> Result<(), Failure> {
+    /// Whether the best data is what the cluster was seen with, or was compared with such. What was put in the place of
+    /// a member's own may have begun anew, whatever its revision: it pushes out none of the old.
+    fn is_vouched_for(&self, best: &Candidate, seen: &Past) -> Result<bool, Failure> {
         let is_old = |member: &MemberName| !seen.replaced.contains(member);
         if best.backup_of.is_some() || standing(self.candidates).any(|one| is_old(&one.member)) {
-            return Ok(());
+            return Ok(true);
         }
-        let Some((old, why)) = self.passed_over().find(|(member, _)| is_old(member)) else {
-            return Ok(());
+        // who is passed over for a fault of its own vetoes nothing
+        let is_pushed_out = |member: &MemberName| {
+            let read = self.candidates.iter().find(|one| one.member == *member);
+            let is_behind = |one: &Candidate| {
+                standing(self.candidates).any(|by| one.revision < by.compact_revision)
+            };
+            read.is_none_or(|one| one.cluster_id == best.cluster_id && is_behind(one))
         };
+        let old = self.passed_over().find(|(member, _)| is_old(member) && is_pushed_out(member));
+        let Some((old, why)) = old else { return Ok(false) };
         Err(refused(&format!(
             "the data of {} is not what it last served with, and may be of another history. It cannot be compared with \
              that of {old} ({why}). Find out which one is the cluster's, and move the other one's data aside",
@@ -330,7 +330,7 @@ pub(crate) fn output(
     seen: &Past,
 ) -> Result<Value, Failure> {
     let Some(best) = best(found.candidates) else { return Err(no_survivor(found)) };
-    found.must_be_vouched_for(best, seen)?;
+    let is_vouched_for = found.is_vouched_for(best, seen)?;
     let unread = found.unread.iter().map(|(member, why)| {
         Value::map([("member", Value::str(member.as_str())), ("why_not", Value::str(why.as_str()))])
     });
@@ -340,12 +340,13 @@ pub(crate) fn output(
         .iter()
         .map(|name| (name.as_str(), Value::str(seen.peers.get(name).map_or("", String::as_str))));
     let mut notes = found.notes(best);
-    if seen.replaced.contains(&best.member) && best.backup_of.is_none() {
+    let replaced = (!is_vouched_for).then(|| {
         notes.push(format!(
-            "{}: its data is not what it last served with; somebody has put it there",
+            "{}: its data is not what it last served with. Unless it is a true copy, all that the cluster held is lost",
             best.member
         ));
-    }
+        ("replaced", Value::Bool(true))
+    });
     // of an earlier cluster: by so much its revision has to be raised to be where this one was
     let behind = seen.cluster_id.filter(|id| *id != best.cluster_id).map(|id| {
         notes.push(format!(
@@ -371,7 +372,7 @@ pub(crate) fn output(
         ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
     ];
     let backup = found.better_backup.map(|text| ("better_backup", Value::str(text)));
-    Ok(Value::map(fields.into_iter().chain(behind).chain(backup)))
+    Ok(Value::map(fields.into_iter().chain(behind).chain(replaced).chain(backup)))
 }
 
 fn shown(one: &Candidate) -> Value {

@@ -300,8 +300,8 @@ impl Draft {
 
     /// What going on with what was chosen loses, as far as it is known now.
     pub(super) fn loss_of(&self, chosen: Option<&Choice>) -> Option<Loss> {
-        let Choice { kept, is_earlier, .. } = chosen?;
-        if *is_earlier { Some(Loss::untold(kept)) } else { self.cell.known().expect_loss(kept) }
+        let Choice { kept, may_be_foreign, .. } = chosen?;
+        if *may_be_foreign { Some(Loss::untold(kept)) } else { self.cell.known().expect_loss(kept) }
     }
 
     /// What an approval is bound to, as it is now.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Draft;
 use crate::domain::{
     base::id::MemberName,
-    etcd::observation::Observation,
+    etcd::{evidence::Observed, observation::Observation},
     journal::record::FollowUpKind,
     rules::{
         action::{Call, Changes},
@@ -58,18 +58,10 @@ impl Draft {
             let all = observed.voters.members.iter();
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
-            let members = self.latest_look().into_iter().flat_map(|look| &look.judgement.members);
-            let replaced: Vec<_> = members
-                .filter(|(_, member)| member.replaced.is_some())
-                .map(|(name, _)| name)
-                .collect();
-            let strayed =
-                replaced.iter().copied().filter(|name| observed.has_strayed(name)).collect();
-            for (field, names) in [("strayed", strayed), ("replaced", replaced)] {
-                let names: Vec<_> =
-                    names.into_iter().map(|name| Value::str(name.as_str())).collect();
-                fields.extend((!names.is_empty()).then(|| (field, Value::list(names))));
-            }
+            let replaced =
+                observed.voters.members.keys().filter(|name| self.may_be_replaced(observed, name));
+            let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
+            fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
         }
         call.args.insert("observed".into(), Value::map(fields));
     }
@@ -98,16 +90,23 @@ impl Draft {
 
     /// What the cell knows and a removal needs: who follows the leader by the last look.
     pub(super) fn add_following(&self, call: &mut Call) {
-        let members =
-            self.latest_look().into_iter().flat_map(|look| look.judgement.members.values());
+        let members = self.looks().take(1).flat_map(|look| look.judgement.members.values());
         let ids = members.filter_map(|member| member.id.filter(|_| member.follows == Some(true)));
         let ids = ids.map(|id| Value::str(id.to_string()));
         call.args.insert("following".into(), Value::list(ids.collect()));
     }
 
-    fn latest_look(&self) -> Option<&Observation> {
+    /// The run's own last look, and the cell's.
+    fn looks(&self) -> impl Iterator<Item = &Observation> {
         let own = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
-        own.or(self.cell.look())
+        own.into_iter().chain(self.cell.look())
+    }
+
+    /// Whether a member's data is not what it served with. Of one that was seen in another history, not to see it is enough.
+    fn may_be_replaced(&self, row: &Observed, name: &MemberName) -> bool {
+        let seen = || self.looks().filter_map(|look| look.judgement.members.get(name));
+        seen().any(|member| member.replaced.is_some())
+            || (row.has_strayed(name) && seen().all(|member| member.data.is_none()))
     }
 
     /// What was chosen in this run.

@@ -2,8 +2,8 @@
 //!
 //! Members that begin anew on empty directories are behind only for a while, and no look has to fall into that time.
 //! Ids do not tell: kubeadm's first member gets its old ones again. So a cluster of which no voter serves on the data
-//! that it had is held against what raft keeps within one history. One that was restored from a snapshot is not
-//! judged here.
+//! that it had is held against what raft keeps within one history. One that was restored from a snapshot is
+//! taken as meant, unless it leaves out a majority that still has its data.
 
 use crate::domain::{
     base::id::MemberName,
@@ -19,7 +19,7 @@ pub(crate) enum Lineage {
     Unbroken,
     /// It did, unless a voter whose data could not be read still has the old one.
     Unread,
-    /// It began on empty directories; what shows that, for people.
+    /// It began anew; what shows that, for people.
     Broken(&'static str),
 }
 
@@ -43,8 +43,7 @@ impl Lineage {
             return Self::Broken(OTHER_LOG);
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
-        let Some(sign) = furthest.and_then(|status| sign(evidence, &row.voters, set, status))
-        else {
+        let Some(sign) = furthest.and_then(|status| sign(evidence, row, set, status)) else {
             return Self::Unbroken;
         };
         let kept = || serving().map(|(name, status)| has_old_data(evidence, row, name, status));
@@ -56,6 +55,21 @@ impl Lineage {
             Self::Broken(sign)
         }
     }
+}
+
+/// Whether a member follows this leader, and as many entries wrote nothing on both. Of one history that holds in any
+/// look that no write falls into.
+pub(crate) fn is_in_step(
+    evidence: &Evidence,
+    name: &MemberName,
+    leader: Option<&MemberName>,
+) -> bool {
+    let status = |name: &MemberName| evidence.members.get(name)?.client.value();
+    status(name).zip(leader.and_then(status)).is_some_and(|(own, leader)| {
+        own.leader == Some(leader.member_id)
+            && unwritten(own.applied_index, own.revision)
+                == unwritten(leader.applied_index, leader.revision)
+    })
 }
 
 /// Where its host gives its data no mark, its id is all that there is to go by.
@@ -77,10 +91,11 @@ fn has_old_data(
 /// What speaks against its data having only been moved, or handed on from member to member.
 fn sign(
     evidence: &Evidence,
-    then: &VoterSet,
+    row: &Observed,
     now: &VoterSet,
     status: &Status,
 ) -> Option<&'static str> {
+    let then = &row.voters;
     let has = |set: &VoterSet, id| set.members.values().any(|listed| listed.id == id);
     // where members were replaced one after the other, none has its old id on other data
     let has_old_id = now.voters().any(|(_, listed)| has(then, listed.id));
@@ -89,7 +104,11 @@ fn sign(
         evidence.members.contains_key(*name) && !is_in
     });
     if unwritten(status.raft_index, status.revision) < 0 {
-        None
+        let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
+        let intact =
+            left_out.filter(|(name, _)| mark(name).is_some() && mark(name) == row.marks.get(*name));
+        (intact.count() > then.voters().count() / 2)
+            .then_some("it has left out a majority that still has it")
     } else if now.cluster_id != then.cluster_id {
         Some("it has another cluster id")
     } else if left_out.count() * 2 >= then.voters().count() {
@@ -114,7 +133,14 @@ fn unwritten(index: u64, revision: i64) -> i128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::{base::id::EtcdId, etcd::verdict::fixtures::*};
+    use crate::domain::{
+        base::id::EtcdId,
+        etcd::{
+            loss::Writes,
+            observation::{Known, Observation},
+            verdict::fixtures::*,
+        },
+    };
 
     const ALL: [&str; 3] = ["m1", "m2", "m3"];
 
@@ -132,10 +158,10 @@ mod tests {
         let (alone, other) = (&ALL[..1], EtcdId(0xc2));
         let mut later = led(up(100).mark("new"), &ALL);
         later.observed.as_mut().unwrap().voters.term = 8;
-        let follower = |revision, mark| up(revision).leader("m1").mark(mark);
+        let behind = |revision, mark| up(revision).leader("m1").mark(mark);
         let followed = led(up(160).mark("new"), &ALL)
-            .member("m2", follower(160, "new"))
-            .member("m3", follower(100, "wal-m3"));
+            .member("m2", behind(160, "new"))
+            .member("m3", behind(100, "wal-m3"));
         let mut regrown = led(up(100).mark("new"), &ALL[..2]);
         let listed = &mut regrown.evidence.voters.as_mut().unwrap().members;
         std::sync::Arc::make_mut(listed).get_mut("m2").unwrap().id = EtcdId(22);
@@ -145,11 +171,17 @@ mod tests {
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
             ("moved", led(up(100).mark("new"), &ALL), None),
             ("restored", led(up(9000).mark("new").of_cluster(other), alone), None),
+            (
+                "restored beside",
+                led(up(9000).mark("new").of_cluster(other), alone)
+                    .member("m3", stopped().mark("wal-m3")),
+                Some("a majority"),
+            ),
             ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
             ("other", led(up(100).no_host().of_cluster(other), alone), Some("another cluster id")),
             ("fewer entries", led(up(101).mark("new"), &ALL), Some("raft log")),
             ("earlier term", later, Some("raft log")),
-            ("unread", led(up(100).no_host(), alone), Some("until its hosts show")),
+            ("unread", led(up(100).no_host(), alone), Some("quorate doctor")),
         ] {
             let found = case.judge();
             assert_eq!(found.voters_current, said.is_none(), "{what}: {}", found.reason);
@@ -160,12 +192,20 @@ mod tests {
     /// It would vouch for its own cluster at the next look.
     #[test]
     fn the_data_of_a_member_that_is_apart_from_the_others_is_not_remembered() {
-        for m1 in [up(100).leader("m1"), up(160).leader("m2")] {
+        for (m1, is_kept) in [
+            (up(120).leader("m2"), true),
+            (up(120).leader("m1"), false),
+            (up(160).leader("m2"), false),
+            (up(110).leader("m2"), false),
+        ] {
             let case = evidence()
                 .member("m1", m1.mark("new"))
-                .members(&ALL[1..], &up(100).leader("m2"))
-                .reads(voters(&ALL, 100));
-            assert_eq!(case.judge().remembered(&case.evidence).marks.get("m1"), None);
+                .members(&ALL[1..], &up(120).leader("m2"))
+                .reads(voters(&ALL, 120));
+            let (observed, attested) = (case.observed.as_ref(), &case.attested);
+            let known = Known { observed, attested, writes: Writes::default(), built: None };
+            let look = Observation::judge(case.evidence, &case.quiesced, known, NOW);
+            assert_eq!(look.remembered.marks.contains_key("m1"), is_kept);
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    evidence::{DataState, Evidence, MemberEvidence, Permanence, Remembered},
+    evidence::{DataState, Evidence, Permanence, Remembered},
     standing::Vantages,
 };
 use crate::domain::base::{
@@ -30,7 +30,7 @@ mod quorum;
 mod tests;
 mod words;
 
-pub(super) use lineage::Lineage;
+pub(super) use lineage::{Lineage, is_in_step};
 pub(super) use quorum::is_same_history;
 pub use quorum::judge;
 pub(super) use words::never_started;
@@ -283,14 +283,6 @@ impl Judgement {
         }
     }
 
-    /// Whether it names another leader, or told a revision beyond the read that came after that.
-    fn is_apart(&self, member: &MemberEvidence, evidence: &Evidence) -> bool {
-        let Some(status) = member.client.value() else { return false };
-        let ours = self.leader.as_ref().and_then(|name| self.members.get(name)?.id);
-        ours.zip(status.leader).is_some_and(|(ours, named)| ours != named)
-            || evidence.voters.as_ref().is_some_and(|set| status.revision > set.revision)
-    }
-
     /// What is worth remembering: of voters that live and serve. The mark of a member that lost its
     /// memory never gets in, so it stays recognisable.
     pub fn remembered(&self, evidence: &Evidence) -> Remembered {
@@ -302,8 +294,6 @@ impl Judgement {
         let mut all = Remembered::default();
         for (name, member) in evidence.members.iter().filter(|(name, _)| fit(name)) {
             let mark = member.data.value().and_then(|data| data.mark.clone());
-            // it may have begun anew, and would vouch for its own history from then on
-            let mark = mark.filter(|_| !self.is_apart(member, evidence));
             all.marks.extend(mark.map(|mark| (name.clone(), mark)));
             let version = member.client.value().map(|status| status.version.clone());
             all.versions.extend(version.map(|version| (name.clone(), version)));

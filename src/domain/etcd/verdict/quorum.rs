@@ -55,14 +55,8 @@ pub fn judge(
     let is_anew = current.is_some_and(|set| !is_same_history(set, observed));
     let mut seen: BTreeMap<MemberName, MemberObservation> = BTreeMap::new();
     for (name, readings) in &evidence.members {
-        let context = Context {
-            set,
-            observed,
-            attested: attested.get(name),
-            before: quiesced.get(name),
-            is_anew,
-            now,
-        };
+        let (attested, before) = (attested.get(name), quiesced.get(name));
+        let context = Context { set, observed, attested, before, is_anew, now };
         seen.insert(name.clone(), member::see(name, readings, context));
     }
     for (name, listed) in set.iter().flat_map(|set| set.members.iter()) {
@@ -97,8 +91,7 @@ pub fn judge(
         reason = if is_all { told } else { format!("{reason}; {told}") };
     }
     if !evidence.rivals.is_empty() && built.is_none() {
-        reason.push_str("; ");
-        reason.push_str(two_lead);
+        reason.extend(["; ", two_lead]);
     }
     reason.push_str(&in_their_places(&seen, current));
     let voters = table.voters.clone().unwrap_or_default();
@@ -139,7 +132,8 @@ fn strand(seen: &mut BTreeMap<MemberName, MemberObservation>, evidence: &Evidenc
 fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
     let what = match lineage {
         Lineage::Unread if is_same_history(other, Some(row)) => {
-            "until its hosts show that it has the old data it counts as another history".into()
+            return "a cluster answers that may have begun anew. It is believed once a host shows that one of its voters has \
+                    the old data: `quorate doctor` tells why none does".into();
         }
         Lineage::Broken(sign) => {
             format!("another history (it does not run on the old data, and {sign})")

@@ -65,9 +65,9 @@ fn a_voter_that_has_applied_all_and_lacks_what_was_read_before_is_told_and_one_t
     assert_eq!(of_m1(99, 500, 90, &[]), [], "a write came between its two numbers");
     assert_eq!(of_m1(99, 500, 90, &told), told, "that does not show that it is mended");
     assert_eq!(of_m1(100, 500, 90, &told), []);
-    assert!(
-        of_m1(140, 540, 90, &[])[0].text.starts_with("m1 has a revision that the cluster has not")
-    );
+    let beyond = of_m1(140, 540, 90, &[]);
+    assert!(beyond[0].text.starts_with("a voter told a revision"));
+    assert_eq!(of_m1(100, 540, 90, &beyond), beyond, "the others have only passed it");
 }
 
 #[test]

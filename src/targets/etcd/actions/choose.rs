@@ -115,6 +115,7 @@ fn output() -> Type {
         ("checked", Type::Bool),
         ("behind", Type::Int),
         ("better_backup", Type::Str),
+        ("replaced", Type::Bool),
         ("notes", Type::list(Type::Str)),
     ])
 }

@@ -1,6 +1,7 @@
 //! Who is chosen, and who is left out.
 
 use super::*;
+use crate::domain::rules::output::Choice;
 
 fn mk_candidate(member: &str, revision: i64) -> Candidate {
     Candidate {
@@ -156,16 +157,15 @@ fn the_others_are_the_voters_in_the_order_of_the_inventory() {
 /// Rows: E1, E4, E7.
 #[test]
 fn data_that_was_put_there_pushes_out_none_that_it_cannot_be_compared_with() {
-    let choose = |compact_revision, strayed: &[&str]| {
-        let mut all =
-            [Candidate { compact_revision, ..mk_candidate("m1", 61) }, mk_candidate("m3", 21)];
-        let strayed = strayed.iter().copied().map(MemberName::from).collect();
-        let seen = Past { replaced: vec!["m1".into()], strayed, ..Past::default() };
-        exclude(&mut all, &seen)?;
+    let choose = |compact_revision, why_not: Option<&str>| {
+        let old = Candidate { why_not: why_not.map(Into::into), ..mk_candidate("m3", 21) };
+        let mut all = [Candidate { compact_revision, ..mk_candidate("m1", 61) }, old];
         ground(&mut all);
-        output(&of(&all), &order(), &seen).map(|chosen| chosen.get("member").cloned())
+        let seen = Past { replaced: vec!["m1".into()], ..Past::default() };
+        output(&of(&all), &order(), &seen)
+            .map(|chosen| Choice::read(&chosen).unwrap().may_be_foreign)
     };
-    assert_eq!(choose(-1, &[]), Ok(Some(Value::str("m1"))), "their hashes tell");
-    assert!(choose(56, &[]).unwrap_err().message.contains("cannot be compared with that of m3"));
-    assert_eq!(choose(56, &["m1"]), Ok(Some(Value::str("m3"))));
+    assert_eq!(choose(-1, None), Ok(false), "their hashes tell");
+    assert!(choose(56, None).unwrap_err().message.contains("cannot be compared with that of m3"));
+    assert_eq!(choose(-1, Some("corrupt")), Ok(true), "its loss is not known");
 }
