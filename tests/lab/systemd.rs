@@ -165,6 +165,10 @@ fn is_led_through_a_repair(test: &str, unit: Unit) {
         assert_eq!(bench.examined(), None);
 
         bench.act("host.service.mask");
+        bench.act("host.service.unmask");
+        assert_eq!((&*bench.left(), &*bench.shown("SendSIGKILL")), ("", "yes"), "never stopped");
+
+        bench.act("host.service.mask");
         let told = bench.examined().unwrap();
         assert!(told.contains("zzzz-quorate-block.conf"), "{told}");
         assert_eq!(bench.look(), (true, true), "whoever ends it, ends it for good");
@@ -179,6 +183,7 @@ fn is_led_through_a_repair(test: &str, unit: Unit) {
         bench.set_args(ArgsBy::DropIn).unwrap();
         bench.act("host.service.unmask");
         assert_eq!(bench.look(), (false, false));
+        assert!(bench.shown("ExecStart").contains("state=existing"), "whoever starts it now");
         bench.act("host.service.start");
         let argv = bench.argv();
         assert!(argv.contains("--initial-cluster-state=existing"), "{argv}");

@@ -52,7 +52,7 @@ impl Action for Halt {
             loop {
                 let shown = unit::shown(name, STATUS).await?;
                 let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
-                if rests && matches!(shown.get("Job"), "" | "0") {
+                if rests && !shown.has_job() {
                     return Ok(done(changed));
                 }
                 if !changed {

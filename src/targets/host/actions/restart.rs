@@ -92,7 +92,7 @@ impl Action for Restart {
             let now = unit::main(&shown, STATUS).await?;
             Ok(match now {
                 Some(now) if value(Some(now)) != *before => Probed::Done(done(on, now)),
-                Some(now) if matches!(shown.get("Job"), "" | "0") => {
+                Some(now) if !shown.has_job() => {
                     Probed::not_done(format!("{name} runs as process {}, as before", now.pid))
                 }
                 // a further start harms nothing, whatever became of the first

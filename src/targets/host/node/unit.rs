@@ -137,8 +137,7 @@ pub(in crate::targets::host) async fn restart(
         if let Some(new) = now.filter(|now| Some(*now) != old) {
             return lives(name, new).await;
         }
-        let rests = matches!(shown.get("ActiveState"), "inactive" | "failed")
-            && matches!(shown.get("Job"), "" | "0");
+        let rests = matches!(shown.get("ActiveState"), "inactive" | "failed") && !shown.has_job();
         if rests {
             let message = format!("{name} was started, and does not run{}", shown.why());
             return Err(Failure::new(ErrorKind::Tool, message));

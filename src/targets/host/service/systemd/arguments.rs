@@ -88,6 +88,10 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
     let text = format!(
         "# quorate gives this member other arguments until it is one of the cluster again.\n[Service]\n{text}"
     );
+    if drop_in::blocks(&shown).await? {
+        // Whatever reload lets it start reads these, too; and our start reads them back.
+        return drop_in::prepare(&shown, DropIn::Arguments, text).await;
+    }
     drop_in::put(unit, &shown, DropIn::Arguments, text).await
 }
 

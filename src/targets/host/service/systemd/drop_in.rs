@@ -95,10 +95,20 @@ ExecStartPost=-+/bin/sh -c {}
     )
 }
 
-/// Writes it for the next reload: after one, [`put`] needs none of its own.
-pub(super) async fn prepare(shown: &Shown, what: DropIn, text: String) -> Result<(), Failure> {
+/// Writes it for the next reload: after one, [`put`] needs none of its own. Whether it was not there before.
+pub(super) async fn prepare(shown: &Shown, what: DropIn, text: String) -> Result<bool, Failure> {
     let path = what.path(shown.id());
-    blocking(move |_| write(&path, &text)).await
+    blocking(move |_| Ok(replace(&path, &text)?.0)).await
+}
+
+/// Whether the text is new there, and what stood there.
+fn replace(path: &Path, text: &str) -> Result<(bool, Option<String>), Failure> {
+    let before = fs::read_to_string(path).ok();
+    let is_new = before.as_deref() != Some(text);
+    if is_new {
+        write(path, text)?;
+    }
+    Ok((is_new, before))
 }
 
 /// Puts it in force; whether it was not before. `shown` was read just now.
@@ -110,15 +120,7 @@ pub(super) async fn put(
 ) -> Result<bool, Failure> {
     let path = what.path(shown.id());
     let at = path.clone();
-    let (is_new, before) = blocking(move |_| {
-        let before = fs::read_to_string(&at).ok();
-        let is_new = before.as_ref() != Some(&text);
-        if is_new {
-            write(&at, &text)?;
-        }
-        Ok((is_new, before))
-    })
-    .await?;
+    let (is_new, before) = blocking(move |_| replace(&at, &text)).await?;
     let is_loaded = has(shown, &path) && shown.get("NeedDaemonReload") != "yes";
     if !is_new && is_loaded {
         return Ok(false);

@@ -234,10 +234,37 @@ pub(super) async fn mask(unit: &Unit, run: RunId) -> Result<bool, Failure> {
     if shown.get("UnitFileState") == "masked-runtime" {
         systemctl(&["mask", "--", &unit.name], STATUS).await?;
     }
-    if !shown.is_masked() {
-        block(unit, run).await?;
+    if shown.is_masked() {
+        return Ok(false);
     }
-    Ok(!shown.is_masked())
+    // One that runs is blocked in order to be stopped: one reload does for both. The stop reads it back.
+    if is_at_rest(&shown) {
+        drop_in::prepare(&shown, DropIn::Patience, patience(shown.id())).await.ok();
+    }
+    let blocked = block(unit, run).await;
+    if blocked.is_err() {
+        end_patience(unit).await.ok();
+    }
+    blocked.map(|()| true)
+}
+
+/// Whether it runs, and is neither starting nor told to end.
+fn is_at_rest(shown: &Shown) -> bool {
+    shown.get("ActiveState") == "active" && !shown.has_job()
+}
+
+/// One that was never stopped has no start with which it would take our patience back.
+async fn end_patience(unit: &Unit) -> Result<(), Failure> {
+    if is_at_rest(&show(unit, STATUS).await?) {
+        drop_in::take(unit, DropIn::Patience).await?;
+    }
+    Ok(())
+}
+
+/// Takes our block away; whether it was there.
+async fn unblock(unit: &Unit) -> Result<bool, Failure> {
+    end_patience(unit).await?;
+    drop_in::take(unit, DropIn::Block).await
 }
 
 async fn block(unit: &Unit, run: RunId) -> Result<(), Failure> {
@@ -256,7 +283,7 @@ pub(super) async fn blocked_by(unit: &Unit) -> Result<Option<String>, Failure> {
 /// Takes away what a run left on a member that runs; in words, what that was.
 pub(super) async fn sweep(unit: &Unit) -> Result<Option<String>, Failure> {
     let run = blocked_by(unit).await?;
-    let was_blocked = drop_in::take(unit, DropIn::Block).await?;
+    let was_blocked = unblock(unit).await?;
     let had_args = arguments::put(unit, &BTreeMap::new()).await?;
     let run = run.unwrap_or_else(|| "a run".to_owned());
     Ok(match (was_blocked, had_args) {
@@ -270,7 +297,7 @@ pub(super) async fn sweep(unit: &Unit) -> Result<Option<String>, Failure> {
 
 /// Takes that back, and a mask that a person had put; whether there was anything.
 pub(super) async fn unmask(unit: &Unit) -> Result<bool, Failure> {
-    let had = drop_in::take(unit, DropIn::Block).await?;
+    let had = unblock(unit).await?;
     let is_masked = masked_by_hand(unit).await?;
     if is_masked {
         lift(unit).await?;
@@ -299,7 +326,7 @@ pub(super) async fn mask_by_hand(unit: &Unit, and_block: Option<RunId>) -> Resul
     systemctl(&["mask", "--", &unit.name], STATUS).await?;
     match and_block {
         Some(run) => block(unit, run).await,
-        None => drop_in::take(unit, DropIn::Block).await.map(drop),
+        None => unblock(unit).await.map(drop),
     }
 }
 

@@ -214,7 +214,12 @@ impl Shown {
     /// Whether systemd is about to start or end it.
     fn is_at_work(&self) -> bool {
         let rests = matches!(self.get("ActiveState"), "active" | "inactive" | "failed");
-        !rests || !matches!(self.get("Job"), "" | "0")
+        !rests || self.has_job()
+    }
+
+    /// Whether a start or a stop was ordered and is not over.
+    pub(in crate::targets::host) fn has_job(&self) -> bool {
+        !matches!(self.get("Job"), "" | "0")
     }
 }
 
