@@ -27,6 +27,11 @@ fn kill_at(quorate: &mut Quorate, hold: &Path) {
     await_reached(hold);
     quorate.kill9();
     fs::remove_file(hold).unwrap();
+    // it outlives quorate, and would mask what people have just unmasked
+    eventually(GENEROUS, "the command that was held has ended", || {
+        let pids = fs::read_to_string(hold.with_extension("reached")).unwrap();
+        pids.lines().next().is_some_and(|pid| !Path::new("/proc").join(pid).exists())
+    });
 }
 
 /// People have a member serve alone, a client is answered, and the member is stopped again.

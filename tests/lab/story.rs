@@ -357,11 +357,11 @@ pub(crate) fn failing(dir: &Path, verb: &str, member: &str, broken: &Path, why: 
 }
 
 /// A program that stands before another one: while `hold` exists it waits where `when` holds (a
-/// shell condition on the arguments) and says so by making `hold.reached`.
+/// shell condition on the arguments) and says so by writing its pid to `hold.reached`.
 pub(crate) fn holding(dir: &Path, name: &str, hold: &Path, when: &str) -> PathBuf {
     let hold = hold.display();
     let body = format!(
-        "if {when}; then\n  while [ -e '{hold}' ]; do : >'{hold}.reached'; sleep 0.05; done\nfi\n\
+        "if {when}; then\n  while [ -e '{hold}' ]; do echo $$ >>'{hold}.reached'; sleep 0.05; done\nfi\n\
          exec \"$@\""
     );
     script(dir, name, &body)
