@@ -215,7 +215,7 @@ fn standing(server: &Server, has_host: bool) -> (Standing, String) {
             format!("its host answers, and no API server does there: {answer}"),
         );
     }
-    (Standing::Silent, answer.clone())
+    (Standing::Silent, answer.to_string())
 }
 
 fn no_etcd() -> (Standing, String) {

@@ -351,7 +351,7 @@ fn doubt<T, S>(reading: &mut Reading<T>, standing: Option<&Standing<S>>, said: &
 }
 
 fn silence<T>(reading: &mut Reading<T>, cause: Cause, detail: String) {
-    reading.answer = Answer::Unknown { cause, detail };
+    reading.answer = Answer::Unknown { cause, detail: detail.into() };
 }
 
 fn prove(reading: &mut Reading<Data>, proves: Permanence) {

@@ -3,6 +3,8 @@
 //! A reading is a value or *unknown* with a cause. Unknown is never "healthy" and never "down":
 //! what it may lead to is decided where readings are combined (`verdict`), not here.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use crate::domain::base::time::Time;
@@ -107,14 +109,23 @@ impl Vantage {
 #[serde(rename_all = "snake_case")]
 pub enum Answer<T> {
     /// The probe was answered.
-    Known(T),
+    ///
+    /// Boxed: most readings of a watch are not asked for, and each cluster keeps its last ones.
+    Known(Box<T>),
     /// The probe was not answered; `detail` is for people.
     Unknown {
         /// Why.
         cause: Cause,
         /// What was seen instead, for people.
-        detail: String,
+        detail: Cow<'static, str>,
     },
+}
+
+impl<T> Answer<T> {
+    /// This value.
+    pub fn known(value: T) -> Self {
+        Self::Known(Box::new(value))
+    }
 }
 
 /// One answered or unanswered probe.
@@ -131,11 +142,16 @@ pub struct Reading<T> {
 impl<T> Reading<T> {
     /// An answered probe.
     pub fn known(value: T, at: Time, took_ms: u32) -> Self {
-        Self { answer: Answer::Known(value), at, took_ms }
+        Self { answer: Answer::known(value), at, took_ms }
     }
 
     /// An unanswered probe.
-    pub fn unknown(cause: Cause, detail: impl Into<String>, at: Time, took_ms: u32) -> Self {
+    pub fn unknown(
+        cause: Cause,
+        detail: impl Into<Cow<'static, str>>,
+        at: Time,
+        took_ms: u32,
+    ) -> Self {
         Self { answer: Answer::Unknown { cause, detail: detail.into() }, at, took_ms }
     }
 

@@ -371,7 +371,7 @@ fn reading<T>(
         _ if !reading.asked() => return None,
         Answer::Known(value) => (Some(show(value)), None, None),
         Answer::Unknown { cause, detail } => {
-            (None, Some(cause.label().to_owned()), Some(detail.clone()))
+            (None, Some(cause.label().to_owned()), Some(detail.to_string()))
         }
     };
     let (probe, vantage) = (probe.to_owned(), vantage.label().to_owned());

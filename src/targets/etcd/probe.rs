@@ -169,7 +169,7 @@ async fn read<T>(now: Now<'_>, question: impl Future<Output = Result<T, Silence>
     }
 }
 
-fn not_asked<T>(now: Now<'_>, detail: &str) -> Reading<T> {
+fn not_asked<T>(now: Now<'_>, detail: &'static str) -> Reading<T> {
     Reading::unknown(Cause::NotConfigured, detail, now(), 0)
 }
 
@@ -276,6 +276,7 @@ impl Host<'_> {
     /// none is shown, whether there is none.
     async fn look_closer(self, answer: &mut Answer<Option<Process>>) {
         let Answer::Known(process) = answer else { return };
+        let process = &mut **process;
         let pid = process.as_ref().map(|process| process.pid);
         let question = LookCloser { member: self.member.name.clone(), pid };
         let Ok(Closer { wrong, takes_none }) = self.ask(question).await else { return };
@@ -284,7 +285,7 @@ impl Host<'_> {
         }
         if let Some(detail) = wrong {
             let cause = if pid.is_some() { Cause::Unearned } else { Cause::Conflicting };
-            *answer = Answer::Unknown { cause, detail };
+            *answer = Answer::Unknown { cause, detail: detail.into() };
         }
     }
 }
@@ -320,7 +321,8 @@ async fn beside(
         tokio::time::sleep(after).await;
         let mut process = process.answer.clone();
         Box::pin(host.look_closer(&mut process)).await;
-        matches!(process, Answer::Known(Some(process)) if process.takes_none)
+        let Answer::Known(process) = process else { return false };
+        process.is_some_and(|process| process.takes_none)
     };
     let is_hopeless = async {
         if depth == Depth::FailFast {
@@ -364,10 +366,10 @@ fn spread(members: &mut Members, up: &Reading<BTreeMap<MemberName, Result<bool, 
         member.up = match (own, &up.answer) {
             (Some(Ok(up_now)), _) => Reading::known(*up_now, up.at, up.took_ms),
             (Some(Err(silence)), _) => {
-                Reading::unknown(silence.cause, silence.detail.as_str(), up.at, up.took_ms)
+                Reading::unknown(silence.cause, silence.detail.clone(), up.at, up.took_ms)
             }
             (None, Answer::Unknown { cause, detail }) => {
-                Reading::unknown(*cause, detail.as_str(), up.at, up.took_ms)
+                Reading::unknown(*cause, detail.clone(), up.at, up.took_ms)
             }
             (None, Answer::Known(_)) => Reading::unknown(
                 Cause::Vanished,

@@ -194,7 +194,7 @@ impl Readings {
 
     /// The client port answers, and refuses us.
     pub(crate) fn refuses(mut self, why: &str) -> Self {
-        self.0.client = Reading::unknown(Cause::Tls, why, NOW, 3);
+        self.0.client = Reading::unknown(Cause::Tls, why.to_owned(), NOW, 3);
         self
     }
 

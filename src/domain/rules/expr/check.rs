@@ -304,6 +304,7 @@ fn with_help(problem: Problem, op: Op, x: &Type, y: &Type) -> Problem {
 fn extend(of: Node, span: Range<usize>, by: By) -> NodeKind {
     let step = Step { span, by };
     if let NodeKind::Path(base, mut steps) = of.kind {
+        steps.reserve_exact(1); // thousands of them are kept
         steps.push(step);
         NodeKind::Path(base, steps)
     } else {

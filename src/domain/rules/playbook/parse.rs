@@ -180,7 +180,9 @@ impl Parser<'_, '_> {
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
         self.laws.steps += items.len();
-        items.iter().filter_map(|item| self.step(item, scope, around)).collect()
+        let mut steps = Vec::with_capacity(items.len()); // each is large, and they are kept
+        steps.extend(items.iter().filter_map(|item| self.step(item, scope, around)));
+        steps
     }
 
     /// Notes a point of no return.

@@ -4,13 +4,16 @@
 //! A later quorate with another catalogue goes on with this copy. It holds what decides (how a call
 //! in doubt is resolved, what it quiesces, which arguments it takes) and no text for people.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::domain::rules::{
-    action::{ActionSpec, ArgType, Changes, OnResume},
-    expr::Type,
+use crate::domain::{
+    base::small::SmallMap,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, OnResume},
+        expr::Type,
+    },
 };
 
 /// The declarations of one action.
@@ -58,8 +61,8 @@ pub struct ActionTraits {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incidental: bool,
     /// Its arguments by name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub takes: BTreeMap<String, Takes>,
+    #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
+    pub takes: SmallMap<String, Takes>,
     /// Fields of its output that are times: JSON has them as text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub times: Vec<String>,

@@ -36,7 +36,7 @@ const CRASHES: Duration = Duration::from_secs(15);
 pub(crate) type Told = Vec<(Option<Answer<Option<Process>>>, Answer<Data>)>;
 
 fn unknown<T>(cause: Cause, detail: impl Into<String>) -> Answer<T> {
-    Answer::Unknown { cause, detail: detail.into() }
+    Answer::Unknown { cause, detail: detail.into().into() }
 }
 
 fn unread<T>(failure: &Failure) -> Answer<T> {
@@ -81,7 +81,7 @@ pub(crate) async fn add(cluster: &Cluster, told: Told, members: &mut Members) {
         }
         readings.data.answer = data;
         match process {
-            Some(Answer::Known(None)) if readings.client.value().is_some() => {
+            Some(Answer::Known(shown)) if shown.is_none() && readings.client.value().is_some() => {
                 readings.process.answer =
                     unknown(Cause::Unearned, "its kubelet has not told yet that it runs");
             }
@@ -109,7 +109,7 @@ impl Set<'_> {
 
 async fn process(set: &Set<'_>, member: &Member) -> Result<Answer<Option<Process>>, Failure> {
     let Some(pod) = set.find("pods", member.name.as_str()).await? else {
-        return Ok(Answer::Known(None));
+        return Ok(Answer::known(None));
     };
     if let Some(node) = set.silent_node(&pod).await? {
         return Ok(unknown(Cause::Stale, format!("the kubelet of its node {node} is not heard")));
@@ -119,7 +119,7 @@ async fn process(set: &Set<'_>, member: &Member) -> Result<Answer<Option<Process
 
 fn running(status: &Json, now: Time) -> Answer<Option<Process>> {
     let Some(started) = time(&status["state"]["running"]["startedAt"]) else {
-        return Answer::Known(None);
+        return Answer::known(None);
     };
     let last = &status["lastState"]["terminated"];
     let last = time(&last["startedAt"]).zip(time(&last["finishedAt"]));
@@ -129,7 +129,7 @@ fn running(status: &Json, now: Time) -> Answer<Option<Process>> {
     }
     // no pid is told; the container's id is as good for telling one start from another
     let id = Sha256::digest(status["containerID"].to_string());
-    Answer::Known(Some(Process {
+    Answer::known(Some(Process {
         pid: id.first_chunk().map_or(0, |head| u32::from_be_bytes(*head)),
         started_at: Some(started),
         argv: Vec::new(),
@@ -149,7 +149,7 @@ async fn data(set: &Set<'_>, member: &Member) -> Result<Answer<Data>, Failure> {
         claim["spec"]["volumeName"].as_str().filter(|_| claim["status"]["phase"] == "Bound");
     let state = if bound.is_some() { DataState::Present } else { DataState::Missing };
     let volumes = vec![Volume::of_claim(&own, bound.unwrap_or_default())];
-    Ok(Answer::Known(Data {
+    Ok(Answer::known(Data {
         unopened: true,
         ..Data::seen(state, bound.map(str::to_owned), volumes)
     }))
@@ -187,9 +187,9 @@ mod tests {
         let seen = |ended: u8, now: u8| {
             let last = json!({"terminated": {"startedAt": at(0), "finishedAt": at(ended)}});
             let status = json!({"state": {"running": {"startedAt": at(30)}}, "lastState": last});
-            matches!(running(&status, at(now).parse().unwrap()), Answer::Known(Some(_)))
+            matches!(running(&status, at(now).parse().unwrap()), Answer::Known(one) if one.is_some())
         };
         assert_eq!([seen(1, 31), seen(1, 50), seen(20, 31)], [false, true, true]);
-        assert_eq!(running(&json!({"state": {"waiting": {}}}), Time(0)), Answer::Known(None));
+        assert_eq!(running(&json!({"state": {"waiting": {}}}), Time(0)), Answer::known(None));
     }
 }
