@@ -29,15 +29,15 @@ impl Collector for Process {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> fmt::Result {
         let to = &mut to;
         let help = "Seconds of processor time spent by this process";
-        counter(to, "process_cpu_seconds", help, &one(cpu()))?;
+        counter(to, "process_cpu_seconds", help, one(cpu()))?;
         let help = "Bytes of memory that this process has in RAM";
-        gauge(to, "process_resident_memory_bytes", help, &one(resident()))?;
+        gauge(to, "process_resident_memory_bytes", help, one(resident()))?;
         let help = "Files that this process has open";
-        gauge(to, "process_open_fds", help, &one(open_fds()))?;
+        gauge(to, "process_open_fds", help, one(open_fds()))?;
         let help = "Files that this process may have open";
-        gauge(to, "process_max_fds", help, &one(max_fds()))?;
+        gauge(to, "process_max_fds", help, one(max_fds()))?;
         let help = "When this process started, in seconds since the epoch";
-        gauge(to, "process_start_time_seconds", help, &one(self.started))
+        gauge(to, "process_start_time_seconds", help, one(self.started))
     }
 }
 

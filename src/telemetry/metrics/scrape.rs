@@ -204,18 +204,11 @@ fn fill_calls(to: &mut Scraped, from: &Scrape) {
         to.runs_waiting.insert(labels!(cluster: cluster, state: *state), 1.0);
     }
     for (cluster, response) in &from.escalated {
-        *to.incidents_escalated
-            .entry(labels!(cluster: cluster, response: response))
-            .or_default() += 1.0;
+        to.incidents_escalated.count(labels!(cluster: cluster, response: response));
     }
     for (cluster, response, reason) in &from.blocked {
         let labels = labels!(cluster: cluster, response: response, reason: *reason);
-        *to.incidents_blocked.entry(labels).or_default() += 1.0;
-    }
-    for (cluster, member, probe, cause) in &from.probes_failed {
-        let labels =
-            labels!(cluster: cluster, member: member.to_string(), probe: *probe, cause: *cause);
-        to.probe_failed.insert(labels, 1.0);
+        to.incidents_blocked.count(labels);
     }
     for (cluster, at) in &from.heartbeats {
         to.last_heartbeat_timestamp_seconds.insert(labels!(cluster: cluster), seconds(*at));
@@ -264,9 +257,16 @@ fn fill(to: &mut Scraped, from: Scrape) {
     for (cluster, about, count) in from.cluster_warnings {
         to.cluster_warnings.insert(labels!(cluster: cluster, about: about), number(count));
     }
-    for (cluster, what, ok) in from.capability_ok {
-        to.capability_ok.insert(labels!(cluster: cluster, what: what), number(u64::from(ok)));
-    }
+    to.capability_ok.stream(
+        from.capability_ok.into_iter().map(|(cluster, what, ok)| {
+            (labels!(cluster: cluster, what: what), number(u64::from(ok)))
+        }),
+    );
+    to.probe_failed.stream(from.probes_failed.into_iter().map(
+        |(cluster, member, probe, cause)| {
+            (labels!(cluster: cluster, member: member.to_string(), probe: probe, cause: cause), 1.0)
+        },
+    ));
     for (cluster, subject, verdict) in from.cluster_verdict {
         let labels = labels!(cluster: cluster, subject: subject, verdict: verdict);
         to.cluster_verdict.insert(labels, 1.0);

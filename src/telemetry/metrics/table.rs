@@ -23,8 +23,42 @@ pub(super) type Labels = Vec<(&'static str, Cow<'static, str>)>;
 pub(super) type Counters = Family<Labels, Counter>;
 /// One histogram per label set.
 pub(super) type Histograms = Family<Labels, Histogram, fn() -> Histogram>;
+
 /// Values read at scrape.
-pub(super) type Series = BTreeMap<Labels, f64>;
+#[derive(Default)]
+pub(super) struct Series {
+    kept: BTreeMap<Labels, f64>,
+    streamed: Option<Box<dyn Iterator<Item = (Labels, f64)>>>,
+}
+
+impl FromIterator<(Labels, f64)> for Series {
+    fn from_iter<I: IntoIterator<Item = (Labels, f64)>>(all: I) -> Self {
+        Self { kept: all.into_iter().collect(), streamed: None }
+    }
+}
+
+impl Extend<(Labels, f64)> for Series {
+    fn extend<I: IntoIterator<Item = (Labels, f64)>>(&mut self, all: I) {
+        self.kept.extend(all);
+    }
+}
+
+impl Series {
+    /// In the place of its zero, if it has one.
+    pub(super) fn insert(&mut self, labels: Labels, value: f64) {
+        self.kept.insert(labels, value);
+    }
+
+    /// One more.
+    pub(super) fn count(&mut self, labels: Labels) {
+        *self.kept.entry(labels).or_default() += 1.0;
+    }
+
+    /// For a family without zeros that has a dozen series per cluster: labels are made one by one, as they are printed.
+    pub(super) fn stream(&mut self, all: impl Iterator<Item = (Labels, f64)> + 'static) {
+        self.streamed = Some(Box::new(all));
+    }
+}
 
 /// A row of the table, for tests and documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,14 +152,14 @@ macro_rules! events {
 macro_rules! scraped {
     ($(#[doc = $help:literal] $name:ident: $kind:ident;)*) => {
         /// What is read at scrape.
-        #[derive(Debug, Default)]
+        #[derive(Default)]
         pub(super) struct Scraped {
             $(#[doc = $help] pub(super) $name: Series,)*
         }
 
         impl Scraped {
-            pub(super) fn encode(&self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-                $($kind(to, stringify!($name), &help($help), &self.$name)?;)*
+            pub(super) fn encode(self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
+                $($kind(to, stringify!($name), &help($help), self.$name)?;)*
                 Ok(())
             }
         }
@@ -284,7 +318,7 @@ pub(super) fn gauge(
     to: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    series: &Series,
+    series: Series,
 ) -> fmt::Result {
     family(to, name, help, series, ConstGauge::new)
 }
@@ -294,7 +328,7 @@ pub(super) fn counter(
     to: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    series: &Series,
+    series: Series,
 ) -> fmt::Result {
     family(to, name, help, series, ConstCounter::new)
 }
@@ -303,17 +337,19 @@ fn family<M: EncodeMetric>(
     to: &mut DescriptorEncoder<'_>,
     name: &str,
     help: &str,
-    series: &Series,
+    series: Series,
     metric: impl Fn(f64) -> M,
 ) -> fmt::Result {
-    let Some(first) = series.values().next() else { return Ok(()) };
+    let mut series =
+        series.kept.into_iter().chain(series.streamed.into_iter().flatten()).peekable();
+    let Some((_, first)) = series.peek() else { return Ok(()) };
     let kind = metric(*first).metric_type();
     let mut family = to.encode_descriptor(name, help, None, kind)?;
     for (labels, value) in series {
         if labels.is_empty() {
-            return metric(*value).encode(family);
+            return metric(value).encode(family);
         }
-        metric(*value).encode(family.encode_family(labels)?)?;
+        metric(value).encode(family.encode_family(&labels)?)?;
     }
     Ok(())
 }
