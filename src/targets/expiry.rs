@@ -17,7 +17,7 @@ use rustls::{
     crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::{
@@ -98,7 +98,7 @@ async fn shown(url: &str, mut config: ClientConfig) -> Option<Vec<u8>> {
     if let Some(port) = super::kubernetes::forward::to(url.as_str()) {
         connector.connect(name, Box::pin(port.open()).await.ok()?).await.ok();
     } else {
-        let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
+        let tcp = super::dns::connect((host, url.port_or_known_default()?)).await.ok()?;
         connector.connect(name, tcp).await.ok();
     }
     shown.0.get().cloned()

@@ -131,7 +131,7 @@ fn builder() -> ClientBuilder {
 /// port offers HTTP/2 over TLS and serves nothing but gRPC on it.
 fn by_proxy() -> ClientBuilder {
     let builder = reqwest::Client::builder().http1_only().pool_max_idle_per_host(0);
-    builder.redirect(redirect::Policy::none())
+    builder.dns_resolver(super::dns::Resolver).redirect(redirect::Policy::none())
 }
 
 fn built(builder: ClientBuilder) -> Result<reqwest::Client, Silence> {

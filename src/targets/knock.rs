@@ -17,6 +17,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
     certificate::Validity,
+    dns,
     http::{Silence, tls_error},
     kubernetes::forward,
     papers::{self, Papers},
@@ -54,9 +55,12 @@ async fn unasked(url: &str, silence: &Silence, limit: Duration) -> Option<String
     if silence.detail.contains("Network is unreachable") {
         return Some("this machine has no route to its address: look at its network".into());
     }
+    if silence.detail.contains("Too many open files") {
+        return Some("quorate has too many open files: raise its hard limit".into());
+    }
     let url = reqwest::Url::parse(url).ok()?;
     let name = url.domain()?;
-    let found = tokio::time::timeout(limit, tokio::net::lookup_host((name, 0))).await;
+    let found = tokio::time::timeout(limit, dns::resolve((name, 0))).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut found| found.next().is_some()));
     let text =
         || format!("the name {name} does not resolve here: look at DNS, or write the address");
@@ -76,7 +80,7 @@ async fn knock(files: Option<&Tls>, url: &str) -> Option<String> {
     let papers = papers.as_deref();
     let config = papers.map_or_else(|| papers::config(None, None), |papers| papers.config.clone());
     let config = config.ok()?;
-    let tcp = TcpStream::connect(at).await.ok()?;
+    let tcp = dns::connect(at).await.ok()?;
     let shaken = TlsConnector::from(Arc::new(config)).connect(name.to_owned(), tcp).await;
     if !speaks_tls {
         let answered = shaken.map_or_else(|error| has_tls_answer(&error), |_| true);
@@ -113,7 +117,7 @@ fn has_tls_answer(error: &io::Error) -> bool {
 
 async fn speaks_http(at: (&str, u16)) -> bool {
     let asked = async {
-        let mut tcp = TcpStream::connect(at).await?;
+        let mut tcp = dns::connect(at).await?;
         tcp.write_all(b"GET /version HTTP/1.0\r\n\r\n").await?;
         let mut start = [0; 5];
         tcp.read_exact(&mut start).await?;

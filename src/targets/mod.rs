@@ -10,6 +10,7 @@ pub(crate) mod carry;
 pub mod catalogue;
 pub(crate) mod certificate;
 pub mod cluster;
+mod dns;
 pub(crate) mod effect;
 pub(crate) mod etcd;
 pub(crate) mod expiry;

@@ -5,7 +5,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
@@ -18,6 +18,7 @@ use tower::ServiceExt as _;
 use crate::{
     domain::inventory::Tls,
     targets::{
+        dns,
         http::host,
         kubernetes::forward::Port,
         papers::{self, Papers},
@@ -37,9 +38,7 @@ pub(super) async fn secure(
     let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
     let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
     let connector = TlsConnector::from(Arc::new(config(files).await?));
-    let mut http = HttpConnector::new();
-    http.enforce_http(false);
-    http.set_nodelay(true);
+    let mut http = dns::connector();
     http.set_connect_timeout(Some(limit));
     let wanted = origin.clone();
     let connect = tower::service_fn(move |_: Uri| {

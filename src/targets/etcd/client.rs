@@ -21,6 +21,7 @@ use crate::{
         rules::action::{ErrorKind, Failure},
     },
     targets::{
+        dns,
         http::{LATE, tls_error},
         kubernetes::forward,
         papers,
@@ -175,7 +176,14 @@ impl Api {
         } else {
             let unusable = |error| Trouble::from(etcd_client::Error::TransportError(error));
             let endpoint = Endpoint::from_shared(url.to_owned()).map_err(unusable)?;
-            endpoint.connect_timeout(limit).connect_lazy()
+            let endpoint = endpoint.connect_timeout(limit);
+            if url.starts_with("http://") {
+                let mut connector = dns::connector();
+                connector.set_connect_timeout(Some(limit));
+                endpoint.connect_with_connector_lazy(connector)
+            } else {
+                endpoint.connect_lazy()
+            }
         };
         let user = User::of(etcd, url);
         let badge = user.as_ref().map(User::badge).unwrap_or_default();

@@ -95,8 +95,8 @@ fn place(url: &str) -> Option<(String, u16)> {
 /// The addresses that URLs lead to.
 async fn at(urls: impl IntoIterator<Item = &String>) -> BTreeSet<SocketAddr> {
     let places = urls.into_iter().filter_map(|url| place(url)).map(async |(host, port)| {
-        let host = host.trim_matches(['[', ']']).to_owned();
-        let asked = tokio::time::timeout(RESOLVE, tokio::net::lookup_host((host, port))).await;
+        let asked =
+            tokio::time::timeout(RESOLVE, crate::targets::dns::resolve((&host, port))).await;
         asked.ok().and_then(Result::ok).map(Iterator::collect::<Vec<_>>).unwrap_or_default()
     });
     join_all(places).await.into_iter().flatten().collect()

@@ -32,7 +32,7 @@ use crate::{
         rules::action::Failure,
     },
     targets::{
-        BRIEF, Depth,
+        BRIEF, Depth, dns,
         host::{
             questions::{
                 Closer, IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions,
@@ -390,8 +390,11 @@ async fn control(cluster: &Cluster, client: &Result<http::Client, Silence>) -> V
                 Err(_) => false,
             }
         } else {
-            let connect = tokio::net::TcpStream::connect(&target);
-            matches!(tokio::time::timeout(cluster.probe_timeout, connect).await, Ok(Ok(_)))
+            let connect = async {
+                let (host, port) = target.rsplit_once(':')?;
+                dns::connect((host, port.parse().ok()?)).await.ok()
+            };
+            matches!(tokio::time::timeout(cluster.probe_timeout, connect).await, Ok(Some(_)))
         };
         ControlReading { target: shown(&target), reachable }
     });

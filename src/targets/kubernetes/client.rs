@@ -7,10 +7,7 @@ use std::{
 };
 
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
-use hyper_util::{
-    client::legacy::{self, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+use hyper_util::{client::legacy, rt::TokioExecutor};
 use kube::{
     Client, Config,
     client::{Body, ConfigExt as _},
@@ -132,9 +129,7 @@ impl Way {
 
 /// Each question has a connection of its own.
 fn open(config: &Config) -> kube::Result<Client> {
-    let mut connector = HttpConnector::new();
-    connector.enforce_http(false);
-    connector.set_nodelay(true); // else a request waits 40 ms behind the end of its handshake
+    let mut connector = crate::targets::dns::connector();
     connector.set_keepalive(Some(ALIVE));
     connector.set_keepalive_interval(Some(ALIVE));
     connector.set_keepalive_retries(Some(2));
