@@ -183,6 +183,27 @@ mod tests {
         assert_eq!(failure.kind, ErrorKind::Timeout);
     }
 
+    /// Each look would leave one more.
+    #[tokio::test]
+    async fn a_question_that_is_given_up_leaves_no_child_behind() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let holds =
+            argv(&["flock", file.path().to_str().unwrap(), "sh", "-c", "echo >$0; sleep 100"]);
+        let holds = [&holds[..], &holds[1..2]].concat();
+        let has_begun = async {
+            while file.as_file().metadata().unwrap().len() == 0 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            _ = run(&holds, Bond::Read, Duration::from_mins(1)) => panic!("it has ended"),
+            () = has_begun => {}
+        }
+        run(&argv(&["flock", &holds[1], "true"]), Bond::Read, Duration::from_secs(30))
+            .await
+            .unwrap();
+    }
+
     #[tokio::test]
     async fn a_daemon_that_keeps_the_output_open_delays_nobody() {
         let script = argv(&["sh", "-c", "sleep 3 & echo started"]);

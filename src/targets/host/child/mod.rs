@@ -52,8 +52,10 @@ pub(crate) fn bound_by() -> Option<&'static Path> {
 /// How a child is bound to us. All are ended when nobody waits for them any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bond {
-    /// It changes nothing.
+    /// It changes nothing. Cut off, its process group ends with it.
     Read,
+    /// A [`Bond::Command`], as the process that stays with it starts it.
+    Kept,
     /// It ends with us.
     Ours,
     /// It ends with us. Cut off, it ends with all that it started, wherever that went; after its own end only
@@ -118,9 +120,9 @@ impl Process {
         // One that just ended is what was wanted; whoever waits sees whether it has.
         match self.bond {
             Bond::Script if is_bound() => kill_process(self.pid, verb::END),
-            Bond::Ours | Bond::Script => kill_process_group(self.pid, Signal::KILL),
+            Bond::Ours | Bond::Script | Bond::Read => kill_process_group(self.pid, Signal::KILL),
             Bond::Command if is_bound() => kill_process(self.pid, Signal::TERM),
-            Bond::Command | Bond::Read => kill_process(self.pid, Signal::KILL),
+            Bond::Command | Bond::Kept => kill_process(self.pid, Signal::KILL),
         }
         .ok();
     }
@@ -214,7 +216,7 @@ fn command(start: Start) -> Command {
         (Bond::Command, Some(_)) => {
             vec!["child".into(), "--for".into(), limit.as_secs().to_string()]
         }
-        (Bond::Read, _) | (_, None) => Vec::new(),
+        (Bond::Read | Bond::Kept, _) | (_, None) => Vec::new(),
     };
     let bound_by = PROGRAM.get().filter(|_| !prefix.is_empty());
     let mut command = match (bound_by, argv.first()) {
@@ -234,7 +236,7 @@ fn command(start: Start) -> Command {
     }
     // Started as it is it may leave a daemon behind, which would hold the lock for ever.
     let holds = bond != Bond::Command || is_bound();
-    let lock = lock.filter(|_| holds && bond != Bond::Read);
+    let lock = lock.filter(|_| holds && !matches!(bond, Bond::Read | Bond::Kept));
     command.stdin(lock.map_or_else(Stdio::null, Stdio::from));
     match logs {
         Some([output, errors]) => command.stdout(output).stderr(errors),

@@ -137,7 +137,7 @@ pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
             cancelled.cancel();
             futures::future::pending::<()>().await;
         };
-        let work = run(argv, Bond::Read, limit);
+        let work = run(argv, Bond::Kept, limit);
         tokio::select! {
             // The lock is ours until the child is reaped, however long that takes.
             ran = effect::whole_within(&deadline, Duration::MAX, work) => ran,
