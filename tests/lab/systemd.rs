@@ -172,6 +172,7 @@ fn is_led_through_a_repair(test: &str, unit: Unit) {
         let told = bench.examined().unwrap();
         assert!(told.contains("zzzz-quorate-block.conf"), "{told}");
         assert_eq!(bench.look(), (true, true), "whoever ends it, ends it for good");
+        assert_eq!(bench.shown("Restart"), "no");
         let stopped = bench.act("host.service.stop");
         assert_eq!(stopped.get("ended_by"), Some(&Value::str("term")));
         let refused = bench.shell.ask(1, "systemctl start etcd").unwrap_err();
@@ -422,6 +423,16 @@ fn a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables() {
     Hosts::with(1, test, |hosts| {
         let machines = Machines::boot_all(hosts);
         let bench = Bench::start(&machines, Unit::Debian);
+        let script = "[Service]\nExecStart=\nExecStart=/usr/local/bin/run-etcd\n";
+        bench.shell.write_file(1, &format!("{ETC}.d/shell.conf"), script);
+        for (rest, is_refused) in [("\"$@\"", false), ("", true)] {
+            let text = format!("#!/bin/sh\n. /etc/default/etcd\nexec /usr/bin/etcd {rest}\n");
+            bench.shell.write_file(1, "/usr/local/bin/run-etcd", &text);
+            bench.run("systemctl daemon-reload");
+            assert_eq!(bench.examined().is_some(), is_refused, "{text}");
+        }
+        let refused = bench.set_args(ArgsBy::EnvFile("/etc/default/etcd".into())).unwrap_err();
+        assert!(refused.message.contains("EnvironmentFile="), "{refused}");
         let shell = "[Service]\nExecStart=\nExecStart=/bin/sh -c 'exec /usr/bin/etcd'\n";
         bench.shell.write_file(1, &format!("{ETC}.d/shell.conf"), shell);
         bench.run("systemctl daemon-reload; systemctl restart etcd");

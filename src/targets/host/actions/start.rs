@@ -378,7 +378,7 @@ async fn must_join(member: &Member, process: &Process) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "{} (process {}) has no data and was not told to join: its start command has to give etcd, last, what it is given itself. See `service` and `args` in the inventory",
+        "{} (process {}) has no data and was not told to join: its start command has to give etcd, last, what it is given itself. See `service` and `args` in the inventory. Until it is stopped it may acknowledge writes that the cluster never gets: look into the data that is kept of it",
         member.name, process.pid
     );
     Err(Failure::new(ErrorKind::Conflict, message))

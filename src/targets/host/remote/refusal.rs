@@ -18,12 +18,17 @@ const KNOWN: &[(&str, ErrorKind, &str)] = &[
     (
         "banner exchange",
         ErrorKind::Timeout,
-        "the machine takes connections and its sshd says nothing: it hangs, or is overloaded",
+        "the machine takes connections and its sshd says nothing: it hangs, or is overloaded. Behind a jump host it may be off, too",
     ),
     (
         "host key verification failed",
         ErrorKind::Denied,
         "its host key is not the one in the known_hosts file: find out why, and write the new one there only if the machine is yours",
+    ),
+    (
+        "unable to execute",
+        ErrorKind::Denied,
+        "the agent lies where nothing may be run (noexec?): install quorate there",
     ),
     (
         "permission denied",

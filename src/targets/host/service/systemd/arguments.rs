@@ -72,6 +72,7 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
             started(&command, flags(&command, args)) + &unset(names)
         }
         ArgsBy::EnvFile(file) => {
+            not_read_again(&shown, file).await?;
             let copy = beside(file);
             let lines = args.iter().map(|(name, value)| assigned(name, value)).collect();
             write(file.clone(), copy.clone(), move |_| Ok(lines)).await?;
@@ -99,7 +100,8 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
 pub(super) async fn possible(unit: &Unit, shown: &Shown) -> Result<(), Failure> {
     let file = match &unit.args {
         ArgsBy::DropIn => return not_by_a_file(shown, &command(shown).await?).await,
-        ArgsBy::EnvFile(file) | ArgsBy::ConfigFile(file) => file.clone(),
+        ArgsBy::EnvFile(file) => not_read_again(shown, file).await.map(|()| file.clone())?,
+        ArgsBy::ConfigFile(file) => command(shown).await.map(|_| file.clone())?,
     };
     let read = move |_: &_| {
         fs::read_to_string(&file).map_err(|error| files::failure("reading", &file, &error))
@@ -136,16 +138,60 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
         let message = format!("{id} has no ExecStart or several: arguments cannot be added to it");
         return Err(Failure::new(ErrorKind::Invalid, message));
     };
-    let program = command.trim_start_matches(['@', '-', ':', '+', '!']);
-    let program = program.split_whitespace().next().unwrap_or_default().trim_matches('"');
-    let name = Path::new(program).file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    if SHELLS.contains(&name) {
+    let program = program(&command);
+    let name = program.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    let passes_on = |code: &str| ["$@", "$*", "${@", "${*"].iter().any(|all| code.contains(all));
+    if SHELLS.contains(&name) || script(&command).await?.is_some_and(|code| !passes_on(&code)) {
         let message = format!(
             "{id} starts etcd through {name}, which does not pass arguments on: write `args: {{env_file: F}}` in the inventory, where F is the file that holds its variables"
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
     Ok(command)
+}
+
+fn program(command: &str) -> PathBuf {
+    let program = command.trim_start_matches(['@', '-', ':', '+', '!']);
+    program.split_whitespace().next().unwrap_or_default().trim_matches('"').into()
+}
+
+/// The program of a command without its comments, where it is a script of a shell.
+async fn script(command: &str) -> Result<Option<String>, Failure> {
+    let program = program(command);
+    let read = move || {
+        fs::metadata(&program).ok().filter(|file| file.is_file() && file.len() < 1 << 20)?;
+        let text = files::read_lossy(&program).ok()?;
+        let by = text.lines().next()?.strip_prefix("#!")?;
+        let code = text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with('#'));
+        by.split_whitespace().any(|word| word.ends_with("sh")).then(|| code.collect())
+    };
+    blocking(move |_| Ok(read())).await
+}
+
+fn paths(code: &str) -> impl Iterator<Item = &str> {
+    let words = code.split(|c: char| c.is_whitespace() || "\"'`=;<()}|&".contains(c));
+    words.filter_map(|word| word.get(word.find('/')?..))
+}
+
+/// Fails where what the unit runs reads the file of variables itself, and so writes over ours.
+async fn not_read_again(shown: &Shown, file: &Path) -> Result<(), Failure> {
+    if shown.is_masked() {
+        return Ok(()); // nobody can read its command
+    }
+    let (command, file) = (own_command(shown).await?.concat(), file.to_string_lossy());
+    let mut code = command.clone();
+    let named: Vec<&str> = paths(&command).collect();
+    for path in named {
+        code.extend(["\n".to_owned(), script(path).await?.unwrap_or_default()]);
+    }
+    if paths(&code).all(|path| path != file) {
+        return Ok(());
+    }
+    let message = format!(
+        "what {} runs reads {file} itself, so the member could not be told to join: leave that to the unit (EnvironmentFile=)",
+        shown.id()
+    );
+    Err(Failure::new(ErrorKind::Invalid, message))
 }
 
 /// Fails where the member has a configuration file: with one it would start as if nothing had been said.

@@ -48,7 +48,7 @@ impl DropIn {
 
 /// A condition that no machine meets. An assertion, for it fails whoever starts the unit; a condition
 /// would skip the start and say that all is well. It names its run: whoever finds it later must know that no
-/// person put it there.
+/// person put it there. systemd 257 tries no assertion before a restart of its own.
 pub(super) fn block(run: RunId) -> String {
     format!(
         "\
@@ -56,6 +56,8 @@ pub(super) fn block(run: RunId) -> String {
 # `quorate runs` shows whether it is at work. If no quorate knows it: remove this file, `systemctl daemon-reload`.
 [Unit]
 AssertPathExists=!/
+[Service]
+Restart=no
 "
     )
 }
@@ -153,9 +155,14 @@ pub(super) async fn take(unit: &Unit, what: DropIn) -> Result<bool, Failure> {
     let shown = show(unit, STATUS).await?;
     let path = what.path(shown.id());
     let at = path.clone();
-    let changes = blocking(move |_| remove(&at)).await? || has(&shown, &path);
-    if changes {
-        systemctl(&["daemon-reload"], STATUS).await?;
+    let (text, was_there) = blocking(move |_| Ok((fs::read_to_string(&at), remove(&at)?))).await?;
+    let changes = was_there || has(&shown, &path);
+    if changes && let Err(failure) = systemctl(&["daemon-reload"], STATUS).await {
+        // Else the block would end with whatever reload comes next, when nobody expects it.
+        if let (DropIn::Block, Ok(text)) = (what, text) {
+            blocking(move |_| write(&path, &text)).await?;
+        }
+        return Err(failure);
     }
     Ok(changes)
 }
