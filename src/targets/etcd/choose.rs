@@ -31,6 +31,8 @@ pub(crate) struct Candidate {
     /// Applied index of a serving member, commit index in the log of a scratch copy.
     pub(crate) index: i64,
     pub(crate) term: i64,
+    /// Of a scratch copy whose log was read: the last entry that is kept, without those that its forced start added.
+    pub(crate) committed: Option<i64>,
     pub(crate) version: String,
     pub(crate) snapshot: String,
     /// Whether it was read by a scratch copy.
@@ -96,7 +98,12 @@ pub(crate) fn candidates(among: &Value, order: &[MemberName]) -> Result<Vec<Cand
         // told by what they hold: steps are called as their playbook likes
         let with = |field| outputs.as_map()?.values().find(|one| one.get(field).is_some());
         let Some(snapshot) = with("hash_kv") else { continue };
-        found.push(candidate(member, snapshot, with("endpoint"))?);
+        let mut one = candidate(member, snapshot, with("endpoint"))?;
+        let all = outputs.as_map().into_iter().flat_map(|all| all.values());
+        let mut logs = all.filter(|one| one.get("term").is_some() && one.get("revision").is_none());
+        let last = logs.find_map(|log| log.get("index")?.as_int()).filter(|_| one.scratch);
+        one.committed = last.map(|last| last - one.discarded);
+        found.push(one);
     }
     Ok(found)
 }
@@ -121,6 +128,7 @@ fn candidate(
         revision: int("revision")?,
         index: of_scratch("commit_index").map_or_else(|| int("index"), Ok)?,
         term: int("term")?,
+        committed: None,
         version: text("version")?.into(),
         snapshot: text("path")?.into(),
         scratch: scratch.is_some(),
@@ -234,14 +242,16 @@ pub(crate) fn one_history(
     }
 }
 
-/// The best standing candidate: the revision, then the index among those read the same way.
+/// The best standing candidate: the revision, then the index where that can be compared: users and leases raise no revision.
 /// Equal ones hold the same; then one that serves is preferred, then the inventory's order.
 pub(crate) fn best(candidates: &[Candidate]) -> Option<&Candidate> {
     let mut best: Option<&Candidate> = None;
     for one in standing(candidates) {
         let better = best.is_none_or(|held| {
-            let index = if one.scratch == held.scratch { one.index } else { held.index };
-            (one.revision, index, !one.scratch) > (held.revision, held.index, !held.scratch)
+            let kept = |one: &Candidate| if one.scratch { one.committed } else { Some(one.index) };
+            let alike = (one.scratch == held.scratch).then_some((one.index, held.index));
+            let (own, other) = kept(one).zip(kept(held)).or(alike).unwrap_or_default();
+            (one.revision, own, !one.scratch) > (held.revision, other, !held.scratch)
         });
         if better {
             best = Some(one);
@@ -275,7 +285,10 @@ impl Found<'_> {
     /// a member's own may have begun anew, whatever its revision: it pushes out none of the old.
     fn is_vouched_for(&self, best: &Candidate, seen: &Past) -> Result<bool, Failure> {
         let is_old = |member: &MemberName| !seen.replaced.contains(member);
-        if best.backup_of.is_some() || standing(self.candidates).any(|one| is_old(&one.member)) {
+        // they are compared where the shortest ends: before what was seen, a fork holds the same
+        let is_compared = standing(self.candidates).any(|one| is_old(&one.member))
+            && standing(self.candidates).all(|one| one.revision >= seen.highest);
+        if best.backup_of.is_some() || is_old(&best.member) || is_compared {
             return Ok(true);
         }
         // who is passed over for a fault of its own vetoes nothing

@@ -11,6 +11,7 @@ fn mk_candidate(member: &str, revision: i64) -> Candidate {
         revision,
         index: revision + 7,
         term: 2,
+        committed: None,
         version: "3.5.16".into(),
         snapshot: format!("/b/{member}/snapshot.db"),
         scratch: false,
@@ -168,4 +169,27 @@ fn data_that_was_put_there_pushes_out_none_that_it_cannot_be_compared_with() {
     assert_eq!(choose(-1, None), Ok(false), "their hashes tell");
     assert!(choose(56, None).unwrap_err().message.contains("cannot be compared with that of m3"));
     assert_eq!(choose(-1, Some("corrupt")), Ok(true), "its loss is not known");
+}
+
+/// Rows: E1, E4.
+#[test]
+fn an_old_member_that_lags_vouches_for_nothing() {
+    let all = [mk_candidate("m1", 82), mk_candidate("m3", 21)];
+    for (highest, may_be_foreign) in [(21, false), (71, true)] {
+        let seen = Past { replaced: vec!["m1".into()], highest, ..Past::default() };
+        let chosen = output(&of(&all), &order(), &seen).unwrap();
+        assert_eq!(Choice::read(&chosen).unwrap().may_be_foreign, may_be_foreign);
+    }
+}
+
+/// Users and leases raise no revision.
+/// Rows: E1.
+#[test]
+fn a_copy_that_has_committed_more_wins_over_one_that_serves() {
+    for (committed, best) in [(17, "m1"), (18, "m2")] {
+        let committed = Some(committed);
+        let copy = Candidate { scratch: true, index: 99, committed, ..mk_candidate("m2", 10) };
+        assert_eq!(chosen(&[mk_candidate("m1", 10), copy.clone()]), best);
+        assert_eq!(chosen(&[copy, mk_candidate("m1", 10)]), best);
+    }
 }
