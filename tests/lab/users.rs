@@ -57,6 +57,20 @@ fn a_cluster_behind_passwords_is_rebuilt_with_its_users() {
     assert!(!quorate.log().contains(PASSWORD));
 }
 
+/// The token that is held ends with the restart of a rebuild, which is past its point of no return.
+/// Rows: E16.
+#[test]
+fn doctor_tries_the_password_also_while_a_token_is_good() {
+    let etcd = Layout::of(1).start();
+    let revision = etcd.put_many("m1", "k", 1);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = with_password(automatic(&etcd)).start();
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    fs::write(quorate.path("password"), "wrong").unwrap();
+    let told = quorate.cli(&["doctor"]).stdout;
+    assert!(told.contains("invalid user ID or password"), "{told}");
+}
+
 /// quorate was restarted during the outage and holds no token: the member serves, and lets nobody in.
 /// Nothing that serves is stopped unasked. After a no a person restarts it, and its copy takes the password.
 /// Rows: E2, E16.

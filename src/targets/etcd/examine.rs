@@ -18,6 +18,7 @@ use super::{
     capable,
     client::{Api, Trouble},
     probe::status,
+    user::Tokens,
 };
 use crate::{
     domain::{
@@ -348,6 +349,8 @@ async fn linearized(cluster: &Cluster, member: &Member) -> Result<(Api, i64), St
         let revision = api.linearize().await?;
         Ok::<_, Trouble>((api, revision))
     };
+    // by the password: a token that is held outlives a wrong one, but no rebuild
+    let read = Tokens::default().with(read);
     read.await.map_err(|trouble| format!("{}: {}", member.name, trouble.detail))
 }
 

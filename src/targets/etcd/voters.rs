@@ -107,7 +107,8 @@ fn why(member: &MemberName, trouble: &Trouble) -> String {
     if trouble.cause == Cause::Auth {
         return format!(
             "{member} refuses to be read ({detail}): etcd asks for a user. Name one that has the role \
-             root in `etcd.auth`, with its password of now, or show a client certificate whose CN is one"
+             root in `etcd.auth`, with its password of now (after a restore: that of the backup's time), \
+             or show a client certificate whose CN is one"
         );
     }
     format!("{member}: {detail}")
