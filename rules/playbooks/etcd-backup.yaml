@@ -19,6 +19,7 @@ spec:
       foreach:
         in: >-
           etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows
+            && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
             && etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable)
         as: m
         do:

@@ -26,6 +26,10 @@ spec:
           !has(steps.state.output.owner) || !has(etcd.members[params.member].id)
           || steps.state.output.owner == etcd.members[params.member].id
         message: "What runs on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was stopped. Look where its `address` leads."
+    - name: own_data            # one that began anew has a list of its own, and would elect itself
+      expect:
+        that: '!has(etcd.members[params.member].replaced)'
+        message: "${params.member} is not restarted: ${etcd.members[params.member].replaced}. Stop it and move that data aside: then it is replaced."
     - name: disk
       expect:
         that: '!has(steps.state.output.hangs_on) || steps.state.output.hangs_on != "disk"'

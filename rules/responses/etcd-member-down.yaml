@@ -42,9 +42,9 @@ spec:
     # It runs, and by its own or its host's word it serves nobody. One that only we do not reach is left alone.
     - playbook: etcd-restart-member
       with:
-        member: "${away.filter(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive)[0]}"
+        member: "${away.filter(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive && !has(etcd.members[m].replaced))[0]}"
       when: >-
-        away.exists(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive)
+        away.exists(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive && !has(etcd.members[m].replaced))
     # Its machine is gone: the inventory names it no more, and has a member on another host that is none of the
     # cluster's yet.
     - playbook: etcd-move-member          # with it go all that are lost for good: until they are out, nobody can join

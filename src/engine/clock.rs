@@ -26,7 +26,8 @@ const JITTER: Duration = Duration::from_secs(1);
 /// What a person should know of a clock that is ahead.
 const AHEAD: &str = "quorate's own goes on from there, so that no span that is journalled is cut short. \
     If the wall clock is right, a restart does not help: the journal was written ahead of it. Spans that \
-    quorate measures are right; the times it shows, the age of an alert since its start, and the outage \
+    quorate measures while it runs are right, and a loss across a restart is asked about; \
+    the times it shows, the age of an alert since its start, and the outage \
     that Prometheus is asked about are too late by as much. Maintenance windows count by both clocks. \
     To end it, stop quorate for as long as it is ahead. Or, when no incident is open: stop quorate, move its store away and start with an \
     empty one (what the old one knows of past repairs, losses and pauses is not known then)";

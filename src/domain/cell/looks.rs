@@ -207,7 +207,8 @@ impl Draft {
         self.observe(&mut look);
         look.weigh(self.cell.known()); // this look may be the one that shows the end of the writes
         if !looked.is_shallow {
-            self.warn(&look, read_before);
+            let late = self.too_late(asked, looked.began);
+            self.warn(&look, read_before, late);
             self.tend_claims(&look);
             self.time_next_full(&look, asked);
         }
@@ -233,18 +234,29 @@ impl Draft {
         self.start_scheduled();
     }
 
+    /// Where a look at an open incident waited so long for its place that no grace can come to its end.
+    fn too_late(&self, asked: Time, began: Time) -> Option<Warning> {
+        let opened = self.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
+        let text = "its looks wait for their turn so long that a grace may begin anew each time: too many \
+                    clusters with an incident are silent. Raise quorate's hard limit of open files, and `watch.concurrent`";
+        (began.since(asked.max(opened)) > self.gap(false)? / 2)
+            .then(|| Warning { about: Concern::Unread, text: text.into() })
+    }
+
     /// Takes in what a full look found wrong, and notes what is new or over.
-    fn warn(&mut self, look: &Observation, read_before: Option<i64>) {
+    fn warn(&mut self, look: &Observation, read_before: Option<i64>, late: Option<Warning>) {
         let setup = self.cell.setup.clone();
         let other = self.cell.claimed_by_another(look).map(ToString::to_string);
         let blocked = self.cell.blocked_by(look);
         let sight = &mut self.cell.sight;
         let mut found = warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.now);
         found.extend(diverged(look, read_before, &sight.warnings));
+        found.extend(late);
         found.extend(other.map(|text| Warning { about: Concern::Claimed, text }));
         found.extend(blocked.map(|text| Warning { about: Concern::Blocked, text }));
-        let before = std::mem::replace(&mut sight.warnings, found);
-        let (new, over) = (sight.warnings.difference(&before), before.difference(&sight.warnings));
+        let before = std::mem::replace(&mut sight.warnings, found.into_iter().collect());
+        let new = sight.warnings.iter().filter(|one| !before.contains(one));
+        let over = before.iter().filter(|one| !sight.warnings.contains(one));
         self.notes.extend(new.cloned().map(Note::Warned));
         self.notes.extend(over.cloned().map(Note::Mended));
     }
@@ -292,7 +304,7 @@ impl Draft {
     fn observe(&mut self, look: &mut Observation) {
         let previous = self.cell.sight.observed.clone();
         let known = std::mem::take(&mut look.remembered);
-        let row = if let Some(voters) =
+        let mut row = if let Some(voters) =
             look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current)
         {
             self.cell.sight.scraped = None;
@@ -312,6 +324,7 @@ impl Draft {
             };
             row.clone().unled(unled)
         };
+        row.timing.is_ahead = self.cell.skew < 0;
         let is_news = previous.is_none_or(|before| row.is_news(&before));
         let row = Arc::new(row);
         let sight = &mut self.cell.sight;
@@ -320,6 +333,31 @@ impl Draft {
             sight.kept_at = Some(row.at);
             self.observed = Some(row);
         }
+    }
+
+    /// At a start: a clock that goes on from the journal has not counted the time in between, in which clients wrote.
+    pub(super) fn mark_downtime(&mut self) {
+        let Some(row) = &self.cell.sight.observed else { return };
+        let has_ended = row.ended.as_ref().is_some_and(|end| end.is_final);
+        if (self.cell.skew < 0 || row.timing.is_ahead) && !has_ended {
+            self.mark_gap();
+        }
+    }
+
+    /// A wall clock that leaps forward may be all that shows of a virtual machine that was paused, and only later.
+    pub(super) fn take_skew(&mut self, skew: i64) {
+        if skew > std::mem::replace(&mut self.cell.skew, skew) {
+            self.mark_gap();
+            if self.cell.state.open_run().is_some() {
+                self.take_up();
+            }
+        }
+    }
+
+    fn mark_gap(&mut self) {
+        let Some(row) = &mut self.cell.sight.observed else { return };
+        Arc::make_mut(row).timing.gap = Some(self.now);
+        self.observed = Some(row.clone());
     }
 
     /// Begins nothing more. How far the cluster was is written down, though it is no news: the next start

@@ -183,7 +183,7 @@ pub struct Sight {
     /// The voters that do not follow the leader.
     away: BTreeMap<MemberName, Away>,
     /// What the last full look found wrong, though it changes no verdict.
-    pub warnings: BTreeSet<Warning>,
+    pub warnings: Box<[Warning]>,
     /// How the members are asked; another way has its no yet to earn.
     ways: Arc<Ways>,
     /// The row as it was before they were asked in another way; it counts until a leader is read again.
@@ -254,7 +254,7 @@ impl Cell {
             tools: None,
             foreign: BTreeMap::new(),
             away: BTreeMap::new(),
-            warnings: BTreeSet::new(),
+            warnings: Box::default(),
             ways: Arc::default(),
             earned: None,
             eager: 0,
@@ -419,8 +419,11 @@ impl Draft {
             Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
             Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
             Input::Reload(setup) => self.reload(setup.clone()),
-            Input::Skew(skew) => self.cell.skew = *skew,
-            Input::Started => self.started(),
+            Input::Skew(skew) => self.take_skew(*skew),
+            Input::Started => {
+                self.mark_downtime();
+                self.started();
+            }
             Input::Compacted(rested) => {
                 self.cell.state.keep_in_brief(&rested.incidents, &rested.runs);
             }

@@ -12,6 +12,7 @@ use crate::domain::{
     base::{id::EtcdId, time::Time},
     etcd::{
         evidence::VoterSet,
+        loss::Kept,
         verdict::{
             Quorum,
             fixtures::{Case, NOW, evidence, observed, stopped, up, voters},
@@ -201,4 +202,33 @@ fn no_word_is_taken_on_a_leader_that_only_the_others_hear() {
         matches!(&answer, Err(OrderError::Invalid(why)) if !why.contains("nobody sees")),
         "{answer:?}"
     );
+}
+
+/// Of a virtual machine that was paused only the wall clock may know.
+#[test]
+fn a_leap_of_the_wall_clock_leaves_the_time_of_a_loss_unknown() {
+    let lost = evidence().members(&ALL, &up(100));
+    let span = |skew| {
+        let cell = look(&seen(), &lost, NOW).0.step(&[Input::Skew(skew)], NOW).next;
+        let kept = Kept { revision: 100, ..Kept::default() };
+        cell.known().expect_loss(&kept).unwrap().window.span()
+    };
+    assert_eq!([0, -51_000, 51_000].map(|skew| span(skew).is_some()), [true, true, false]);
+}
+
+/// Rows: E4, E7.
+#[test]
+fn a_majority_whose_disks_were_rolled_back_is_not_believed_when_it_has_caught_up() {
+    let later = NOW.after(Duration::from_secs(1));
+    let led = |revision| {
+        let on = |mark| up(revision).leader("m1").mark(mark);
+        let case = evidence().member("m1", on("wal-m1")).member("m2", on("wal-m2"));
+        case.member("m3", stopped()).reads(VoterSet { began: later, ..voters(&ALL, revision) })
+    };
+    for (first, is_believed) in [(100, true), (22, false)] {
+        let (cell, _) = look(&look(&seen(), &led(first), later).0, &led(120), later);
+        let found = &cell.look().unwrap().judgement;
+        assert_eq!(found.voters_current, is_believed, "{}", found.reason);
+        assert_eq!(found.members["m1"].replaced.is_none(), is_believed);
+    }
 }

@@ -236,7 +236,7 @@ fn forgetful(
     };
     let moved = set.voters().filter(|(name, now)| {
         row.voters.members.get(*name).is_some_and(|then| then.id == now.id)
-            && has_moved(name) == Some(true)
+            && (has_moved(name) == Some(true) || row.was_rolled_back(name))
             && !words.get(*name).is_some_and(|word| word.is_given(evidence.at))
     });
     let moved: Vec<&str> = moved.map(|(name, _)| name.as_str()).collect();

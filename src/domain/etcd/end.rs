@@ -22,3 +22,19 @@ pub struct Ended {
     #[serde(default)]
     pub elected: Option<Time>,
 }
+
+/// For how long quorate was down, only the wall clock tells; and not where its own clock was ahead of that.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timing {
+    /// Whether its own was ahead at the last look.
+    pub is_ahead: bool,
+    /// The last start, or leap of the wall clock, before which any time may have passed.
+    pub gap: Option<Time>,
+}
+
+impl Timing {
+    /// Whether all that has passed since then was counted.
+    pub fn is_measured(self, since: Time) -> bool {
+        self.gap.is_none_or(|gap| gap < since)
+    }
+}

@@ -62,6 +62,9 @@ impl Observed {
         if let Some(other) = other.filter(|set| !is_open(set)) {
             self.other = Some(other.history().into());
         }
+        if other.is_some_and(|set| set.revision < self.voters.revision) {
+            self.find_rolled_back(look.evidence);
+        }
         let told = self.voters.voters().filter_map(|(name, listed)| {
             let readings = look.evidence.members.get(name)?;
             self.told_revision(listed.id, readings)
@@ -95,6 +98,24 @@ impl Observed {
             (_, found) => found,
         };
         self
+    }
+
+    /// Any majority holds what was read. A snapshot of a disk keeps its marks, and clients soon write past the old revision.
+    fn find_rolled_back(&mut self, evidence: &Evidence) {
+        let behind = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = evidence.members.get(name)?;
+            // a host that has just booted may not answer yet
+            let known = self.marks.get(name)?;
+            let is_same =
+                readings.data.value().is_none_or(|data| data.mark.as_ref() == Some(known));
+            let revision = self.told_revision(listed.id, readings)?;
+            (is_same && revision < self.voters.revision).then_some(listed.id)
+        });
+        let mut behind: Vec<_> = behind.collect();
+        if behind.len() > self.voters.voters().count() / 2 {
+            behind.retain(|id| !self.rolled_back.contains(id));
+            self.rolled_back.extend(behind);
+        }
     }
 
     /// The end by this look alone.

@@ -13,7 +13,7 @@ pub use super::permanence::Permanence;
 use super::{
     certificate::Certificate,
     claim::Claim,
-    end::Ended,
+    end::{Ended, Timing},
     history::History,
     reading::Reading,
     standing::{Vantages, Volume},
@@ -374,9 +374,18 @@ pub struct Observed {
     /// Another history that was seen to take writes in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<Arc<History>>,
+    /// The voters that did not follow the leader at the last read: they may lack what it found.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub absent: Vec<EtcdId>,
+    /// A majority that was seen behind that read since, on the same directories: their disks were rolled back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rolled_back: Vec<EtcdId>,
     /// How the vantages were asked.
     #[serde(default)]
     pub ways: Arc<Ways>,
+    /// How far its times can be compared.
+    #[serde(default)]
+    pub timing: Timing,
 }
 
 /// Per member, a number for the way in which it is asked ([`ways`](super::earned::ways)).
@@ -402,44 +411,13 @@ impl Observed {
         };
         self.voters.voters().next().is_some() && self.voters.voters().all(is_gone)
     }
-
-    /// Whether it tells something else than an earlier row, beside how far the cluster has come.
-    pub fn is_news(&self, earlier: &Self) -> bool {
-        let Self {
-            epoch,
-            voters,
-            at: _,
-            reads: _,
-            highest: _,
-            learners: _,
-            busiest: _,
-            ended,
-            marks,
-            versions,
-            vantages,
-            clients: _,
-            forces,
-            former: _,
-            replaced: _,
-            other,
-            ways: _,
-        } = self;
-        // one that is not final moves on with each look
-        let end = |ended: &Option<Ended>| ended.as_ref().map(|end| end.is_final.then_some(end.at));
-        *epoch != earlier.epoch
-            || *other != earlier.other
-            || voters.members != earlier.voters.members
-            || end(ended) != end(&earlier.ended)
-            || *marks != earlier.marks
-            || *versions != earlier.versions
-            || *vantages != earlier.vantages
-            || *forces != earlier.forces
-    }
 }
 
 /// What is worth remembering of the members that live and serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remembered {
+    /// The voters that are not known to follow the leader.
+    pub absent: Vec<EtcdId>,
     /// Per member, the mark of its data directory.
     pub marks: SmallMap<MemberName, String>,
     /// Per member, its version.

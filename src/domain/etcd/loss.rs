@@ -80,6 +80,8 @@ pub enum Unbound {
     NoEnd,
     /// More was written than `etcd.write_rate_max` allows.
     RateRefuted,
+    /// The clock was set: quorate may have been away for any time.
+    ClockSet,
 }
 
 /// A span of time; an end that is missing is not known.
@@ -126,7 +128,8 @@ impl Loss {
         let told = row.learners.values().copied().chain(writes.prometheus);
         let highest = told.fold(row.highest, i64::max);
         let held = row.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
-        let until = row.ended.as_ref().map(|ended| ended.at);
+        let is_measured = row.timing.is_measured(held.map_or(row.voters.began, |(at, _)| *at));
+        let until = row.ended.as_ref().map(|ended| ended.at).filter(|_| is_measured);
         let closed = row.ended.as_ref().map(|ended| ended.closed.clone()).unwrap_or_default();
         let window = Window { from: held.map(|(began, _)| *began), until };
         let lower = count(highest, kept.revision);
@@ -134,6 +137,7 @@ impl Loss {
         let upper = read(row, kept).filter(|upper| upper.most() >= Some(lower));
         let upper = upper.unwrap_or_else(|| match capped() {
             Ok((last, per_s)) => Upper::Capped { most: count(last, kept.revision), per_s },
+            Err(_) if !is_measured => Upper::Unknown(Unbound::ClockSet),
             Err(why) => Upper::Unknown(why),
         });
         let voters = row.voters.voters().map(|(name, _)| name);

@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::{
-    end::Ended,
+    end::{Ended, Timing},
     evidence::{Busiest, Epoch, ListedMember, Observed, Remembered, VoterSet, Ways},
     standing::{Standing, Vantages, Volume},
     verdict::is_same_history,
@@ -69,7 +69,10 @@ impl Observed {
             former,
             replaced,
             other: None,
+            rolled_back: Vec::new(),
+            absent: known.absent,
             ways: Arc::default(),
+            timing: Timing::default(),
         };
         if let Some(before) = previous.filter(|_| !recovered) {
             if now < before.at || !is_same_history(&row.voters, Some(&before)) {
@@ -90,6 +93,50 @@ impl Observed {
         row.former.retain(|name, _| !row.vantages.get(name).is_some_and(Vantages::shows_data));
         row.read(began, revision);
         row
+    }
+
+    /// Whether it tells something else than an earlier row, beside how far the cluster has come.
+    pub fn is_news(&self, earlier: &Self) -> bool {
+        let Self {
+            epoch,
+            voters,
+            at: _,
+            reads: _,
+            highest: _,
+            learners: _,
+            busiest: _,
+            ended,
+            marks,
+            versions,
+            vantages,
+            clients: _,
+            forces,
+            former: _,
+            replaced: _,
+            other,
+            rolled_back,
+            absent,
+            ways: _,
+            timing,
+        } = self;
+        // one that is not final moves on with each look
+        let end = |ended: &Option<Ended>| ended.as_ref().map(|end| end.is_final.then_some(end.at));
+        *epoch != earlier.epoch
+            || *timing != earlier.timing
+            || *absent != earlier.absent
+            || *rolled_back != earlier.rolled_back
+            || *other != earlier.other
+            || voters.members != earlier.voters.members
+            || end(ended) != end(&earlier.ended)
+            || *marks != earlier.marks
+            || *versions != earlier.versions
+            || *vantages != earlier.vantages
+            || *forces != earlier.forces
+    }
+
+    /// Whether it was seen to lack what it had, although its directory is the same.
+    pub fn was_rolled_back(&self, member: &MemberName) -> bool {
+        self.voters.members.get(member).is_some_and(|one| self.rolled_back.contains(&one.id))
     }
 
     /// Whether its id was seen among the voters of another history.
@@ -146,7 +193,10 @@ impl Observed {
             former,
             replaced: _,
             other: _,
+            rolled_back: _,
+            absent: _,
             ways,
+            timing: _,
         } = self;
         renamed(Arc::make_mut(&mut voters.members), &new);
         renamed(learners, &new);
@@ -188,11 +238,11 @@ impl Observed {
         let written = now.revision.saturating_sub(then.revision);
         // from before the earlier read was answered to after this one was
         let span = self.at.since(then.began);
-        if span <= TELLING {
+        if span <= TELLING && before.timing.is_measured(then.began) {
             self.busiest = self.busiest.max(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest = self.highest.max(before.highest);
-        (self.reads, self.other) = (before.reads, other);
+        (self.reads, self.other, self.timing) = (before.reads, other, before.timing);
     }
 
     /// Of reads that found the same revision the latest one says most.

@@ -113,7 +113,7 @@ const BEYOND: &str = "a voter told a revision that a later linearizable read did
 /// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
 /// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
 /// `told` stands until all voters are seen alike, or that member is replaced.
-pub fn diverged(look: &Observation, read: Option<i64>, told: &BTreeSet<Warning>) -> Vec<Warning> {
+pub fn diverged(look: &Observation, read: Option<i64>, told: &[Warning]) -> Vec<Warning> {
     let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
     let Some((set, read)) = set.zip(read) else {
         return told.iter().filter(|one| one.about == Concern::Diverged).cloned().collect();

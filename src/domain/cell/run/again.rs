@@ -141,7 +141,7 @@ impl Draft {
     }
 
     /// Goes on as after a restart: all that was about to begin, in any iteration, is asked about anew.
-    pub(super) fn take_up(&mut self) {
+    pub(in crate::domain::cell) fn take_up(&mut self) {
         self.forget_readings();
         let driving = &mut self.cell.driving;
         driving.is_taken_up = true;

@@ -133,6 +133,9 @@ impl Loss {
                 "until {until}: no majority could write any more (dead, or without a leader: {})",
                 names(&self.closed)
             ),
+            None if self.upper == Upper::Unknown(Unbound::ClockSet) => {
+                "no end: clients may have written for all the time that quorate was away".into()
+            }
             None => {
                 "no end: nothing shows that no majority writes; if you know since when the lost \
                      members are gone: `quorate attest … --since`"
@@ -147,6 +150,7 @@ impl Unbound {
         match self {
             Self::NoRate => "`etcd.write_rate_max` is not set",
             Self::NoEnd => "nothing shows when the last write was made",
+            Self::ClockSet => "the clock was set, and so does not tell how long quorate was away",
             Self::RateRefuted => "more was written than `etcd.write_rate_max` allows: raise it",
         }
     }

@@ -290,6 +290,9 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         former: SmallMap::default(),
         replaced: None,
         other: None,
+        rolled_back: Vec::new(),
+        absent: Vec::new(),
+        timing: crate::domain::etcd::end::Timing::default(),
         ways: Arc::default(),
         voters,
     }

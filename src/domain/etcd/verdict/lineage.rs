@@ -21,6 +21,8 @@ pub(crate) enum Lineage {
     Unread,
     /// It began anew; what shows that, for people.
     Broken(&'static str),
+    /// It went on from voters that were away, without the others: as after a `--force-new-cluster` on one that lagged.
+    Lagging,
 }
 
 impl Lineage {
@@ -43,18 +45,27 @@ impl Lineage {
             return Self::Broken(OTHER_LOG);
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
+        let goes_on = if is_of_absent(row, set) { Self::Lagging } else { Self::Unbroken };
         let Some(sign) = furthest.and_then(|status| sign(evidence, row, set, status)) else {
-            return Self::Unbroken;
+            return goes_on;
         };
         let kept = || serving().map(|(name, status)| has_old_data(evidence, row, name, status));
         if kept().any(|has| has == Some(true)) {
-            Self::Unbroken
+            goes_on
         } else if kept().any(|has| has.is_none()) {
             Self::Unread
         } else {
             Self::Broken(sign)
         }
     }
+}
+
+/// Whether, of the old voters, only some are left that had no part in the last read.
+fn is_of_absent(row: &Observed, now: &VoterSet) -> bool {
+    let ids = row.voters.voters().map(|(_, then)| then.id);
+    let (absent, present): (Vec<_>, Vec<_>) = ids.partition(|id| row.absent.contains(id));
+    let has_any = |ids: &[_]| now.voters().any(|(_, listed)| ids.contains(&listed.id));
+    has_any(&absent) && !present.is_empty() && !has_any(&present)
 }
 
 /// Whether a member follows this leader, and as many entries wrote nothing on both. Of one history that holds in any
@@ -165,7 +176,14 @@ mod tests {
         let mut regrown = led(up(100).mark("new"), &ALL[..2]);
         let listed = &mut regrown.evidence.voters.as_mut().unwrap().members;
         std::sync::Arc::make_mut(listed).get_mut("m2").unwrap().id = EtcdId(22);
+        let lagged = |revision| {
+            let mut case = led(up(revision).mark("wal-m1"), alone);
+            case.observed.as_mut().unwrap().absent.push(id("m1"));
+            case
+        };
         for (what, case, said) in [
+            ("forced on one that lagged", lagged(100), Some("were away")),
+            ("the same after an earlier rebuild", lagged(9000), Some("were away")),
             ("followed by an old one", followed, Some("raft log")),
             ("grown again", regrown, Some("left the others out")),
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
@@ -186,6 +204,19 @@ mod tests {
             let found = case.judge();
             assert_eq!(found.voters_current, said.is_none(), "{what}: {}", found.reason);
             assert!(found.reason.contains(said.unwrap_or_default()), "{what}: {}", found.reason);
+        }
+    }
+
+    /// It would count for the quorum, and be backed up.
+    #[test]
+    fn a_member_on_other_data_that_is_beyond_a_later_read_follows_nobody() {
+        for (revision, follows) in [(120, true), (160, false)] {
+            let found = evidence()
+                .member("m1", up(revision).leader("m2").mark("new"))
+                .members(&ALL[1..], &up(120).leader("m2"))
+                .reads(voters(&ALL, 120))
+                .judge();
+            assert_eq!((found.members["m1"].follows, found.is_healthy()), (Some(follows), follows));
         }
     }
 

@@ -66,6 +66,22 @@ pub(super) struct MemberObservation {
 }
 
 impl MemberObservation {
+    /// One that began anew under its old id names the leader of the others, and has a store of its own. No member of the
+    /// cluster is beyond a read that was made after it was asked.
+    pub(super) fn unless_astray(mut self, read: Option<&VoterSet>) -> Self {
+        let state = &mut self.state;
+        let is_beyond = read.is_some_and(|read| state.revision > Some(read.revision));
+        let Some(replaced) = state.replaced.as_ref().filter(|_| is_beyond && !state.quiesced)
+        else {
+            return self;
+        };
+        state.why = format!(
+            "{replaced}, and holds writes that the cluster never made: stop it and move its data aside, and it is replaced"
+        );
+        let (claim, follows) = (None, None);
+        Self { claim, has_leader: false, follows, follows_some: false, says_none: true, ..self }
+    }
+
     /// Whether it may be leading, or following somebody whom we do not see: it lives or may live, and
     /// neither it nor its host says otherwise. One that a run stopped leads nobody.
     pub(super) fn may_lead(&self) -> bool {

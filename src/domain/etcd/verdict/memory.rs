@@ -15,6 +15,8 @@ pub(super) struct Memory<'a> {
     has_moved: bool,
     /// Whether it was seen as a voter of another history.
     has_strayed: bool,
+    /// Whether it was seen to lack what it had, on the same directory.
+    was_rolled_back: bool,
 }
 
 impl<'a> Memory<'a> {
@@ -30,12 +32,14 @@ impl<'a> Memory<'a> {
         let mark = readings.data.value().and_then(|data| data.mark.as_ref());
         let is_other =
             observed.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
-        let has_moved = !is_anew && id(&observed.voters) == set.and_then(id) && is_other;
+        let is_same = !is_anew && id(&observed.voters) == set.and_then(id);
+        let has_moved = is_same && is_other;
         Self {
             readings,
             seen: observed.voters.revision,
             has_moved,
             has_strayed: observed.has_strayed(name),
+            was_rolled_back: is_same && mark.is_some() && observed.was_rolled_back(name),
         }
     }
 
@@ -70,7 +74,8 @@ impl<'a> Memory<'a> {
         let least = self.readings.data.value()?.holds.map(|(least, _)| least);
         let revision = told.or(least);
         let is_copy = revision == Some(self.seen) && !self.has_strayed;
-        (self.has_moved && !is_copy).then(|| self.told("its data is not what it ran on", revision))
+        (self.was_rolled_back || (self.has_moved && !is_copy))
+            .then(|| self.told("its data is not what it ran on", revision))
     }
 
     fn told(&self, what: &str, revision: Option<i64>) -> String {

@@ -291,7 +291,9 @@ impl Judgement {
                 member.voter && member.serving && !member.quiesced && member.alive == Some(true)
             })
         };
-        let mut all = Remembered::default();
+        let absent = self.members.values().filter(|one| one.voter && one.follows != Some(true));
+        let absent = absent.filter_map(|one| one.id).collect();
+        let mut all = Remembered { absent, ..Remembered::default() };
         for (name, member) in evidence.members.iter().filter(|(name, _)| fit(name)) {
             let mark = member.data.value().and_then(|data| data.mark.clone());
             all.marks.extend(mark.map(|mark| (name.clone(), mark)));

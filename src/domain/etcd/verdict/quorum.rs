@@ -57,7 +57,7 @@ pub fn judge(
     for (name, readings) in &evidence.members {
         let (attested, before) = (attested.get(name), quiesced.get(name));
         let context = Context { set, observed, attested, before, is_anew, now };
-        seen.insert(name.clone(), member::see(name, readings, context));
+        seen.insert(name.clone(), member::see(name, readings, context).unless_astray(current));
     }
     for (name, listed) in set.iter().flat_map(|set| set.members.iter()) {
         let attested = attested.get(name);
@@ -138,6 +138,7 @@ fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
         Lineage::Broken(sign) => {
             format!("another history (it does not run on the old data, and {sign})")
         }
+        Lineage::Lagging => "another history (it goes on from members that were away then)".into(),
         Lineage::Unbroken | Lineage::Unread => "another history".into(),
     };
     let voters: Vec<MemberName> = row.voters.voters().map(|(name, _)| name.clone()).collect();

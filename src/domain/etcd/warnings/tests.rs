@@ -56,7 +56,7 @@ fn a_voter_that_has_applied_all_and_lacks_what_was_read_before_is_told_and_one_t
         let client = &mut case.evidence.members.get_mut("m1").unwrap().client;
         let status = Status { applied_index: applied, ..client.value().unwrap().clone() };
         *client = Reading::known(status, NOW, 1);
-        diverged(&observation(&case), Some(read), &told.iter().cloned().collect())
+        diverged(&observation(&case), Some(read), told)
     };
     let told = of_m1(82, 500, 90, &[]);
     assert!(told[0].text.starts_with("m1 has applied the same log"));
