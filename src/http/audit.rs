@@ -57,10 +57,16 @@ pub struct Entry {
 impl Entry {
     /// Has it written, and does not wait.
     pub(super) fn send(self, file: PathBuf) -> JoinHandle<()> {
-        tokio::task::spawn_blocking(move || {
+        // on a disk that hangs they wait without a thread each: `/metrics` needs one, too
+        static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
+        let write = move || {
             if let Err(error) = self.append(&file) {
                 tracing::error!(%error, file = %file.display(), entry = ?self, "the audit log lacks this order");
             }
+        };
+        tokio::spawn(async {
+            let _turn = THREADS.acquire().await;
+            tokio::task::spawn_blocking(write).await.ok();
         })
     }
 

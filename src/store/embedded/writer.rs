@@ -75,8 +75,10 @@ impl Writer {
             }
         }
         self.write(&mut group, &mut answers);
+        // asked first: on a slow disk the tidying alone takes that long, and every commit would cost five syncs
+        let is_idle = self.journal.wrote_at.elapsed() >= IDLE_AFTER;
         self.journal.tidy();
-        if self.journal.wrote_at.elapsed() >= IDLE_AFTER {
+        if is_idle {
             self.journal.rest();
         }
         self.report_broken();

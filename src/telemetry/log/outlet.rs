@@ -7,11 +7,13 @@ use std::{
     io::{self, Write},
     sync::mpsc::{Receiver, Sender, channel},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// How long a line is waited for; those behind one that is late are not.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// After a line that took so long, none is waited for ten times as long: a slow log takes a tenth of the time.
+const SLOW: Duration = Duration::from_millis(200);
 /// Lines that may wait: about a megabyte, and more than a repair logs.
 const WAITING_MAX: usize = 4096;
 
@@ -22,6 +24,7 @@ pub(super) struct Outlet {
     written: Receiver<()>,
     waiting: usize,
     dropped: u64,
+    patient_from: Instant,
     /// The line that tells of so many that were dropped.
     gap: fn(u64) -> String,
 }
@@ -35,7 +38,7 @@ impl Outlet {
                 done.send(()).ok();
             }
         });
-        Self { lines, written, waiting: 0, dropped: 0, gap }
+        Self { lines, written, waiting: 0, dropped: 0, patient_from: Instant::now(), gap }
     }
 }
 
@@ -49,8 +52,14 @@ impl Write for Outlet {
         let gap = Some(std::mem::take(&mut self.dropped)).filter(|count| *count > 0).map(self.gap);
         let lines = [gap.unwrap_or_default().as_bytes(), line].concat();
         self.lines.send(lines).map_err(io::Error::other)?;
-        if self.waiting > 0 || self.written.recv_timeout(PATIENCE).is_err() {
+        let sent = Instant::now();
+        if self.waiting > 0
+            || sent < self.patient_from
+            || self.written.recv_timeout(PATIENCE).is_err()
+        {
             self.waiting += 1;
+        } else if sent.elapsed() >= SLOW {
+            self.patient_from = sent + sent.elapsed() * 10;
         }
         Ok(line.len())
     }
@@ -65,6 +74,24 @@ mod tests {
     use std::io::{BufRead as _, BufReader};
 
     use super::*;
+
+    #[test]
+    fn after_a_slow_line_the_next_is_not_waited_for() {
+        struct Slow;
+        impl Write for Slow {
+            fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+                thread::sleep(SLOW * 3);
+                Ok(line.len())
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let mut log = Outlet::new(Slow, |_| String::new());
+        log.write_all(b"one\n").unwrap();
+        log.write_all(b"two\n").unwrap();
+        assert!(log.waiting > 0);
+    }
 
     /// Rows: E9.
     #[test]
