@@ -1,6 +1,6 @@
 //! The composition root: what is built in which order, and how it stops.
 //!
-//! Start: store, engine (a replay of the journal), listener, `ready`. Stop: intake first, so that
+//! Start: store, engine (a replay of the journal), listener, `ready`. Stop: no run takes another step; intake, so that
 //! nothing is acknowledged that nobody works on; then the engine, which lets runs reach a journal
 //! boundary and closes the store. A second signal ends the process at once: everything needed to go
 //! on is in the journal at any moment.
@@ -199,6 +199,7 @@ impl App {
     pub async fn stop(self) -> anyhow::Result<()> {
         let Self { handle, api, intake, work, reloading, serving, working, .. } = self;
         intake.cancel();
+        handle.halt().await; // a request may take seconds yet, in which nobody could pause a run
         handle.state().feed.close(); // who follows along would never let its connection end
         reloading.await.context("the reloads broke")?;
         serving.await.context("the server broke")?.context("the server ended")?;
@@ -268,11 +269,20 @@ async fn until_stopped(
     rules: Rules,
     threads: Threads<'_>,
 ) -> anyhow::Result<()> {
-    // before anything is opened: what arrives during the start is not lost, and ends nothing
+    // before anything is opened: what arrives during the start is not lost
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let mut app = App::start_with(Parts::open(origin, config, rules)?, threads).await?;
+    let start = async {
+        let parts = tokio::task::spawn_blocking(|| Parts::open(origin, config, rules)).await??;
+        App::start_with(parts, threads).await
+    };
+    // the disk may hang, and nothing is acknowledged yet
+    let mut app = tokio::select! {
+        app = start => app?,
+        _ = terminate.recv() => return Ok(()),
+        _ = interrupt.recv() => return Ok(()),
+    };
     loop {
         tokio::select! {
             _ = terminate.recv() => break,
@@ -281,7 +291,7 @@ async fn until_stopped(
             error = app.broken() => return Err(error),
         }
     }
-    tracing::info!("stopping: intake first, then runs at their next journal boundary");
+    tracing::info!("stopping: intake at once, runs at their next journal boundary");
     tokio::select! {
         result = app.stop() => result,
         _ = terminate.recv() => at_once(),

@@ -61,7 +61,8 @@ pub(super) fn engine_settings(
         rules,
         catalogue,
         look_every: config.poll.every,
-        looks_concurrent: config.poll.concurrent as usize,
+        // the calm and the urgent together take another quarter of the files
+        looks_concurrent: (config.poll.concurrent as usize).min(looks_waiting() / 4),
         looks_waiting: looks_waiting(),
         runs_concurrent: config.runs_concurrent as usize,
         retention: config.retention_finished,

@@ -21,7 +21,7 @@ pub fn grammar() -> Grammar {
     let path = need("path", PATH, "Its folder; never in a data directory of a member. Without `store` it is `data`.");
     let store = key("embedded", Form::Keys(vec![path]), "In files of this machine.");
     let finished = key("finished", Form::Duration(load::RETENTION), "How long finished incidents and runs are kept.");
-    let runs = key("concurrent", Form::count(load::RUNS), "Runs at once, of all clusters together.");
+    let runs = key("concurrent", Form::count(load::RUNS), "Steps that act at once, of all clusters; half of them for backups and the like.");
     let tokens = need("tokens", Form::list(Form::Keys(token())), "One for each person or program.");
     let root = vec![
         key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),

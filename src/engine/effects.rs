@@ -14,7 +14,12 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    Settings, alerts::IntakeHandle, clock::Clock, cuts::Cuts, event::Event, lanes::Lanes,
+    Settings,
+    alerts::IntakeHandle,
+    clock::Clock,
+    cuts::Cuts,
+    event::Event,
+    lanes::{Lanes, Last},
     leash::Leash,
 };
 use crate::{
@@ -64,6 +69,8 @@ pub(super) struct Performer {
     /// For looks at nodes: API servers that hang take no place from a look at etcd.
     node_lanes: Lanes,
     acting: Arc<Semaphore>,
+    /// The half of those places that backups and their like may take: no repair waits behind them.
+    chores: Arc<Semaphore>,
     cuts: Cuts,
     /// For what is nobody's effect: one at a time, so that it takes nobody's processor or disk.
     asides: Arc<Semaphore>,
@@ -98,6 +105,7 @@ impl Performer {
             lanes: Lanes::new(looking, waiting),
             node_lanes: Lanes::new(looking, waiting / 2),
             acting: Arc::new(Semaphore::new(acting)),
+            chores: Arc::new(Semaphore::new(acting.div_ceil(2))),
             cuts: Cuts::default(),
             asides: Arc::new(Semaphore::new(1)),
             sizes: (looking, acting),
@@ -115,6 +123,7 @@ impl Performer {
             self.resize_one(permits, looking, now.0);
         }
         self.resize_one(&self.acting, acting, now.1);
+        self.resize_one(&self.chores, acting.div_ceil(2), now.1.div_ceil(2));
         self.sizes = now;
     }
 
@@ -131,6 +140,11 @@ impl Performer {
                 taken.forget();
             }
         });
+    }
+
+    /// No call begins to act any more.
+    pub(super) fn halt(&self) {
+        self.acting.close();
     }
 
     /// Ends what only looks and asks, now and from now on; no call begins to act any more.
@@ -157,17 +171,17 @@ impl Performer {
         cell: &Cell,
         target: &Arc<dyn Target>,
         effect: Effect,
-        (leash, was_silent): (&Leash, bool),
+        (leash, last): (&Leash, Last),
     ) {
         let target = target.clone();
         let limit = cell.inventory().probe_timeout * 4 + LOOK_BEYOND;
         match effect {
             Effect::Look(wanted) => {
-                self.look(name, target, wanted, (limit, was_silent), leash);
+                self.look(name, target, wanted, (limit, last), leash);
             }
             Effect::LookAtNodes(wanted) => self.look_at_nodes(name, target, wanted, limit, leash),
             Effect::RunLook(pace) => self.run_look(name, target, pace, limit, leash),
-            Effect::Call(wanted) => self.call(name, target, *wanted, leash),
+            Effect::Call(wanted) => self.call(cell, target, *wanted, leash),
             Effect::CutOff(key) => self.cuts.cut(&key),
             Effect::Prove(follow_up, proving) => {
                 let proof = cell.setup.catalogue.get(proving.action.as_str()).cloned();
@@ -182,7 +196,7 @@ impl Performer {
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
                 let work = async move {
                     let examine = || tokio::time::timeout(limit, target.examine(at_rest.clone()));
-                    let found = lanes.pass(was_silent, &hurry, examine).await;
+                    let found = lanes.pass(last, &hurry, examine).await;
                     Input::Examined(found.unwrap_or_default())
                 };
                 let failed = |_| Input::Examined(Vec::new());
@@ -236,7 +250,7 @@ impl Performer {
         name: &ClusterName,
         target: Arc<dyn Target>,
         wanted: LookWanted,
-        (limit, was_silent): (Duration, bool),
+        (limit, last): (Duration, Last),
         leash: &Leash,
     ) {
         let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
@@ -260,7 +274,7 @@ impl Performer {
             };
             // the limit counts from the place on: a queue of silent clusters is no failed look
             let look = || tokio::time::timeout(limit, look());
-            match lanes.pass(was_silent, &hurry, look).await {
+            match lanes.pass(last, &hurry, look).await {
                 Ok(looked) => Input::Looked(Box::new(looked)),
                 Err(_) => Input::LookFailed(format!("no look within {}", format_duration(limit))),
             }

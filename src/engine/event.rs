@@ -47,6 +47,8 @@ pub(super) enum Event {
     Compacted(ClusterName, Option<Compacted>),
     /// Entries were dropped, but for these.
     Dropped(ClusterName, Vec<u64>),
+    /// quorate is about to stop: no run takes another step.
+    Halt,
     /// Works by something else from now on; with the cells of the clusters that are new.
     Reload(Box<Reload>, Vec<Recovered>, oneshot::Sender<()>),
 }

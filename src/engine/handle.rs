@@ -76,6 +76,11 @@ impl Handle {
         !self.events.is_closed()
     }
 
+    /// No run takes another step until the next start.
+    pub async fn halt(&self) {
+        self.events.send(Event::Halt).await.ok();
+    }
+
     /// Does what a person wants.
     pub async fn command(&self, order: Order) -> Result<Reply, CommandError> {
         let cluster = cluster_of(&order, &self.state)?;

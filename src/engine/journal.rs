@@ -211,7 +211,7 @@ impl Shared {
 
     fn record_result(&self, result: &Result<Committed, CommitError>, is_proof: bool) {
         let mut state = self.state();
-        if std::mem::take(&mut state.hangs) {
+        if std::mem::take(&mut state.hangs) && result.is_ok() {
             tracing::info!("the store answers again");
         }
         match result {

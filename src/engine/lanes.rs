@@ -22,7 +22,22 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Looks that wait for the silent where nothing is urgent. Each takes a third of a megabyte: of
 /// thousands of silent clusters one after the other is looked at, and whoever has an incident at once.
-const CALM_MAX: usize = 96;
+const CALM_MAX: usize = 64;
+
+/// How much longer one that was well keeps its place. Where the processors are all taken, handshakes outlast
+/// [`PATIENCE`], and healthy clusters would stand behind the silent ones for minutes.
+const CREDIT: Duration = Duration::from_secs(3);
+
+/// What the last look at a cluster lets expect of the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Last {
+    /// It was read, and nobody was waited for in vain.
+    Well,
+    /// It had to wait for somebody.
+    Silent,
+    /// Neither, or there was none.
+    Other,
+}
 
 /// Places of looks of one urgency.
 #[derive(Clone, Debug)]
@@ -83,11 +98,11 @@ impl Lanes {
     /// memory with its place: thousands of clusters wait for one at a start.
     pub(super) async fn pass<L: Future>(
         &self,
-        was_silent: bool,
+        last: Last,
         hurry: &CancellationToken,
         look: impl Fn() -> L,
     ) -> L::Output {
-        if !was_silent {
+        if last != Last::Silent {
             let place = self.place(|lane| &lane.working, hurry).await;
             let mut look = Box::pin(look());
             if let Ok(seen) = timeout(PATIENCE, &mut look).await {
@@ -96,6 +111,12 @@ impl Lanes {
             if let Some(_waits) = self.free_to_wait(hurry) {
                 drop(place);
                 return look.await;
+            }
+            if last == Last::Well
+                && !hurry.is_cancelled()
+                && let Ok(seen) = timeout(CREDIT, look).await
+            {
+                return seen;
             }
         }
         let _place = self.place(|lane| &lane.waiting, hurry).await;
@@ -127,9 +148,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waits_for_the_silent_holds_up_nobody_who_works() {
         let (lanes, calm) = (Lanes::new(2, 400), CancellationToken::new());
-        let silent = join_all((0..10).map(|_| lanes.pass(false, &calm, silence)));
-        let known = join_all((0..50).map(|_| lanes.pass(true, &calm, silence)));
-        let quick = took(lanes.pass(false, &calm, || async {}));
+        let silent = join_all((0..10).map(|_| lanes.pass(Last::Other, &calm, silence)));
+        let known = join_all((0..50).map(|_| lanes.pass(Last::Silent, &calm, silence)));
+        let quick = took(lanes.pass(Last::Other, &calm, || async {}));
         let (_, _, quick) = tokio::join!(silent, known, quick);
         assert_eq!(quick, PATIENCE * 5, "two at a time moved over");
     }
@@ -137,7 +158,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn who_waits_is_bounded_too() {
         let (lanes, calm) = (Lanes::new(1, 8), CancellationToken::new());
-        let known = join_all((0..4).map(|_| lanes.pass(true, &calm, silence)));
+        let known = join_all((0..4).map(|_| lanes.pass(Last::Silent, &calm, silence)));
         assert_eq!(took(async { drop(known.await) }).await, SILENT * 2);
     }
 
@@ -150,12 +171,20 @@ mod tests {
             let _one = Counted::new(&under_way, &most);
             silence().await;
         };
-        let known = join_all((0..100).map(|_| lanes.pass(true, &calm, counted)));
-        let cut_off = join_all((0..20).map(|_| lanes.pass(false, &calm, counted)));
-        let quick = took(lanes.pass(false, &calm, || async {}));
+        let known = join_all((0..100).map(|_| lanes.pass(Last::Silent, &calm, counted)));
+        let cut_off = join_all((0..20).map(|_| lanes.pass(Last::Other, &calm, counted)));
+        let quick = took(lanes.pass(Last::Other, &calm, || async {}));
         let (_, cut_off, quick) = tokio::join!(known, cut_off, quick);
         assert_eq!((quick, cut_off.len()), (PATIENCE * 10, 20), "two at a time gave up");
         assert_eq!(most.into_inner(), 4, "two that work and two that wait");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_was_well_and_is_slow_does_not_stand_behind_the_silent() {
+        let (lanes, calm) = (Lanes::new(1, 4), CancellationToken::new());
+        let queue = join_all((0..20).map(|_| lanes.pass(Last::Silent, &calm, silence)));
+        let slow = took(lanes.pass(Last::Well, &calm, || sleep(PATIENCE * 2)));
+        assert_eq!(tokio::join!(queue, slow).1, PATIENCE * 2);
     }
 
     struct Counted<'c>(&'c AtomicUsize);
@@ -175,17 +204,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn whoever_is_in_a_hurry_leaves_the_queue_of_the_calm() {
-        for was_silent in [true, false] {
+        for last in [Last::Silent, Last::Other] {
             let (lanes, calm) = (Lanes::new(1, 4), CancellationToken::new());
-            let queue = join_all((0..20).map(|_| lanes.pass(was_silent, &calm, silence)));
+            let queue = join_all((0..20).map(|_| lanes.pass(last, &calm, silence)));
             let hurry = CancellationToken::new();
             let incident = async {
                 sleep(SILENT / 2).await;
                 hurry.cancel();
             };
-            let looked = took(lanes.pass(was_silent, &hurry, silence));
+            let looked = took(lanes.pass(last, &hurry, silence));
             let (_, looked, ()) = tokio::join!(queue, looked, incident);
-            assert_eq!(looked, SILENT / 2 + SILENT, "silent before: {was_silent}");
+            assert_eq!(looked, SILENT / 2 + SILENT, "{last:?}");
         }
     }
 }

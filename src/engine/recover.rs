@@ -89,7 +89,7 @@ impl Recovered {
             not_before: None,
             timer: None,
             stopped: None,
-            was_silent: false,
+            last: super::lanes::Last::Other,
             leash,
         }
     }
@@ -128,9 +128,12 @@ pub(super) async fn everything(
         let row = observed.remove(&name);
         let recovered = retired(settings, &name, folded, row, clock);
         let state = &recovered.cell.state;
-        if state.open_run().is_some() || state.open_incidents().next().is_some() {
+        if state.open_run().is_some()
+            || state.open_loss().is_some()
+            || state.open_incidents().next().is_some()
+        {
             tracing::warn!(cluster = %name, "the inventory does not name this cluster any more; \
-                what it left open is closed, and its run is shown");
+                what it left open is closed, and its run and its loss are shown");
             cells.push(recovered);
         }
     }

@@ -12,10 +12,13 @@ use super::{
     recover::{self, Recovered},
     shell::Engine,
 };
-use crate::domain::{
-    base::id::ClusterName,
-    cell::{Setup, input::Input},
-    incident::owners::Owners,
+use crate::{
+    domain::{
+        base::id::ClusterName,
+        cell::{Setup, input::Input},
+        incident::owners::Owners,
+    },
+    store::Batch,
 };
 
 /// Why a reload was not taken over.
@@ -43,6 +46,10 @@ impl Handle {
         let new = all.filter(|(cluster, _)| is_new(&cluster.name)).cloned().collect();
         let clock = &self.state().clock;
         let added = recover::more(&reload.settings, new, &self.store, clock).await;
+        if added.is_err() {
+            // claims go past the journal, which alone heals the store: by this it learns of the failure
+            drop(self.state().journal.commit(Batch::default()).await);
+        }
         let added = added.map_err(ReloadError::Journal)?;
         let (done, answer) = tokio::sync::oneshot::channel();
         let event = Event::Reload(Box::new(reload), added, done);

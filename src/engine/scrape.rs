@@ -51,43 +51,50 @@ impl State {
             if self.why_stopped(name).is_some() {
                 scrape.cluster_stopped.push(name.clone());
             }
-            if let Some(look) = cell.look() {
-                scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
-            }
-            scrape_nodes(cell, &mut scrape);
             scrape_calls(cell, &mut scrape);
             let left = cell.leftovers_count(now);
             if left > 0 {
                 scrape.repair_leftovers.push((name.clone(), left as u64));
             }
-            if let Some((_, found)) = cell.findings() {
-                for what in Capability::ALL {
-                    let mut tried = found.iter().filter(|one| one.what == what).peekable();
-                    if tried.peek().is_some() {
-                        let ok = tried.all(|one| one.ok);
-                        scrape.capability_ok.push((name.clone(), what.label(), ok));
-                    }
-                }
-            }
-            let unless_none =
-                |label, count| (count > 0).then(|| (name.clone(), label, count as u64));
-            for about in Concern::ALL {
-                let warnings = cell.sight.warnings.iter().filter(|one| one.about == about);
-                scrape.cluster_warnings.extend(unless_none(about.label(), warnings.count()));
-            }
             scrape_losses(cell, &mut scrape);
-            scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
-                let last = state.routines.get(playbook).cloned().unwrap_or_default();
-                (name.clone(), playbook.clone(), *every, last)
-            }));
-            for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
-                let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
-                scrape.watch_findings.extend(unless_none(label(kind), found));
-            }
             scrape_ledgers(cell, now, &mut scrape);
+            if !cell.setup.is_retired {
+                scrape_watched(cell, &mut scrape);
+            }
         }
         scrape.runs_in_state = runs.into_iter().collect();
         scrape
+    }
+}
+
+/// What ends when a cluster is taken out of the inventory: nobody would ever clear it.
+fn scrape_watched(cell: &Cell, scrape: &mut Scrape) {
+    let (name, state) = (cell.name(), &cell.state);
+    if let Some(look) = cell.look() {
+        scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
+    }
+    scrape_nodes(cell, scrape);
+    if let Some((_, found)) = cell.findings() {
+        for what in Capability::ALL {
+            let mut tried = found.iter().filter(|one| one.what == what).peekable();
+            if tried.peek().is_some() {
+                let ok = tried.all(|one| one.ok);
+                scrape.capability_ok.push((name.clone(), what.label(), ok));
+            }
+        }
+    }
+    let unless_none = |label, count| (count > 0).then(|| (name.clone(), label, count as u64));
+    for about in Concern::ALL {
+        let warnings = cell.sight.warnings.iter().filter(|one| one.about == about);
+        scrape.cluster_warnings.extend(unless_none(about.label(), warnings.count()));
+    }
+    scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
+        let last = state.routines.get(playbook).cloned().unwrap_or_default();
+        (name.clone(), playbook.clone(), *every, last)
+    }));
+    for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
+        let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
+        scrape.watch_findings.extend(unless_none(label(kind), found));
     }
 }
 

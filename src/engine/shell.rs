@@ -31,7 +31,7 @@ use super::{
 use crate::{
     domain::{
         base::{id::ClusterName, time::Time},
-        cell::{Cell, Step, effect::Effect, input::Input},
+        cell::{Cell, effect::Effect, input::Input},
         inventory::Cluster,
     },
     store::{Append, Batch, Committed, NewEntry, ObservedRow, Store, StreamName},
@@ -41,10 +41,8 @@ use crate::{
 
 /// How often what is over is dropped.
 const SWEEP_EVERY: Duration = Duration::from_hours(1);
-/// How often quorate's clock is compared with those of the machine.
+/// How often quorate's clock is compared with those of the machine where nothing else happens.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
-/// Inputs that one step takes: more wait for the next one, so that no cluster holds up the others.
-const INPUTS_MAX: usize = 256;
 /// Steps of one cell in a row.
 const STEPS_AT_ONCE: usize = 8;
 /// Before a step whose commit did not become durable is made again.
@@ -213,6 +211,7 @@ impl Engine {
                 let ticket = self.tickets.take(&cluster, reply);
                 self.give(&cluster, Input::Ordered(ticket, order));
             }
+            Event::Halt => self.halt(),
             Event::Compacted(cluster, done) => self.compacted(&cluster, done),
             Event::Dropped(cluster, left) => self.dropped(&cluster, left),
             Event::Reload(reload, added, done) => {
@@ -251,16 +250,14 @@ impl Engine {
 
     /// Steps every cell whose time has come; once an hour what is over is dropped.
     pub(super) fn step_due(&mut self) {
-        if self.compare_due <= self.clock.now() {
-            if let Some(news) = self.clock.compare() {
-                tracing::warn!("{news}");
-                for name in self.slots.keys().cloned().collect::<Vec<_>>() {
-                    self.give(&name, Input::Skew(self.clock.skew()));
-                }
+        if let Some(news) = self.clock.compare() {
+            tracing::warn!("{news}");
+            for name in self.slots.keys().cloned().collect::<Vec<_>>() {
+                self.give(&name, Input::Skew(self.clock.skew()));
             }
-            self.compare_due = self.clock.now().after(COMPARE_EVERY);
         }
         let now = self.clock.now();
+        self.compare_due = now.after(COMPARE_EVERY);
         let due = self.timers.iter().take_while(|(at, _)| *at <= now);
         for (at, name) in due.cloned().collect::<Vec<_>>() {
             self.timers.remove(&(at, name.clone()));
@@ -273,7 +270,9 @@ impl Engine {
         if self.sweep_due <= now {
             self.sweep_due = now.after(SWEEP_EVERY);
             let keep = self.settings.retention;
-            self.intake.sweep(keep);
+            // an alert that fires counts for so long without being repeated
+            let counts = self.settings.rules.responses.values().map(|one| one.stale_after);
+            self.intake.sweep(counts.fold(keep, Duration::max));
             let names: Vec<ClusterName> = self.slots.keys().cloned().collect();
             for name in names {
                 self.give(&name, Input::Sweep(now.before(keep)));
@@ -304,16 +303,14 @@ impl Engine {
             self.set_timer(name);
             return false;
         }
-        let count = slot.inbox.len().min(INPUTS_MAX);
-        let later = slot.inbox.split_off(count);
-        let inputs = Vec::from(std::mem::replace(&mut slot.inbox, later));
+        let (inputs, target) = (slot.take_inputs(), slot.target.clone());
         let (cell, at) = (slot.cell.clone(), now.max(slot.last_at));
         match catch_unwind(AssertUnwindSafe(|| cell.step(&inputs, at))) {
             Ok(step) if step.records.is_empty() && step.observed.is_none() => {
-                self.take_over(name, step, at, 0);
+                self.take_over(name, Committing { step, inputs, at, target }, 0);
                 return true;
             }
-            Ok(step) => self.commit(name, Committing { step, inputs, at }),
+            Ok(step) => self.commit(name, Committing { step, inputs, at, target }),
             Err(_) => {
                 self.stop_cell(name, "its step panicked: a bug in quorate; restart quorate");
             }
@@ -386,7 +383,7 @@ impl Engine {
             Err(CommitError::Ended(error)) => return Err(Fatal(chain(error))),
         };
         if let Some(last_seq) = last_seq {
-            self.take_over(&name, committing.step, committing.at, last_seq);
+            self.take_over(&name, *committing, last_seq);
         } else {
             self.refuse_orders(&committing.inputs, &result);
             if let Some(slot) = self.slots.get_mut(&name) {
@@ -400,7 +397,8 @@ impl Engine {
     }
 
     /// The next cell counts from now on: published, told, and its effects performed.
-    fn take_over(&mut self, name: &ClusterName, step: Step, at: Time, last_seq: u64) {
+    fn take_over(&mut self, name: &ClusterName, made: Committing, last_seq: u64) {
+        let Committing { step, at, target, .. } = made;
         let Some(slot) = self.slots.get_mut(name) else { return };
         if !step.records.is_empty() {
             slot.tail += step.records.len() as u64;
@@ -409,9 +407,9 @@ impl Engine {
         let before = std::mem::replace(&mut slot.cell, Arc::new(step.next));
         let (incidents, runs) = &step.forgotten;
         let dropped = before.state.places_of(incidents, runs);
-        let (cell, target) = (slot.cell.clone(), slot.target.clone());
+        let cell = slot.cell.clone();
         slot.leash.set_urgent(cell.is_urgent());
-        let (leash, was_silent) = (slot.leash.clone(), slot.was_silent);
+        let (leash, last) = (slot.leash.clone(), slot.last);
         self.state.append(name, &step.records);
         self.state.forget(&step.forgotten);
         self.state.publish(&cell);
@@ -433,7 +431,7 @@ impl Engine {
                     self.performer.reconcile(name, &target, &self.intake, &leash);
                 }
                 effect if !self.stopping => {
-                    self.performer.perform(name, &cell, &target, effect, (&leash, was_silent));
+                    self.performer.perform(name, &cell, &target, effect, (&leash, last));
                 }
                 Effect::Call(wanted) => unbegun.extend(effects::calls::unbegun(*wanted)),
                 _ => {}

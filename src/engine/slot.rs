@@ -4,22 +4,32 @@ use std::{collections::VecDeque, sync::Arc};
 
 use tokio_util::sync::DropGuard;
 
-use super::{lanes::PATIENCE, leash::Leash, settle::Unsettled};
+use super::{
+    lanes::{Last, PATIENCE},
+    leash::Leash,
+    settle::Unsettled,
+};
 use crate::{
     domain::{
         base::time::Time,
-        cell::{Cell, Step, input::Input},
+        cell::{
+            Cell, Step,
+            input::{Input, Looked},
+        },
+        etcd::{evidence::MemberEvidence, reading::Cause},
     },
     store::{Fence, StoreError, StreamName},
     targets::Target,
 };
+
+/// Inputs that one step takes: more wait for the next one, so that no cluster holds up the others.
+const INPUTS_MAX: usize = 256;
 
 /// Why a look counts as failed where only the disk did.
 pub(super) const UNWRITTEN: &str = "what was seen could not be written down";
 
 /// One cell with what the shell keeps beside it.
 #[derive(Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a mark of its own, not a state")]
 pub(super) struct Slot {
     /// As it was last durable.
     pub(super) cell: Arc<Cell>,
@@ -51,8 +61,8 @@ pub(super) struct Slot {
     pub(super) timer: Option<Time>,
     /// Why it is not stepped any more.
     pub(super) stopped: Option<String>,
-    /// Whether the last look had to wait for a system that was silent.
-    pub(super) was_silent: bool,
+    /// How the last look went.
+    pub(super) last: Last,
     /// Ends its effects.
     pub(super) leash: Leash,
 }
@@ -66,16 +76,33 @@ pub(super) struct Committing {
     pub(super) inputs: Vec<Input>,
     /// When it was made.
     pub(super) at: Time,
+    /// The systems that it was decided about: a reload may name others before it has landed.
+    pub(super) target: Arc<dyn Target>,
+}
+
+fn went(Looked { evidence, began, .. }: &Looked) -> Last {
+    let is_silent = |one: &MemberEvidence| {
+        let MemberEvidence { client, peer, metrics, process, data, up, .. } = one;
+        [client.cause(), peer.cause(), metrics.cause(), process.cause(), data.cause(), up.cause()]
+            .contains(&Some(Cause::Timeout))
+    };
+    let is_whole = !evidence.members.values().any(is_silent)
+        && evidence.control.iter().all(|target| target.reachable);
+    if evidence.voters.is_some() && is_whole {
+        Last::Well
+    } else if evidence.at.since(*began) >= PATIENCE {
+        Last::Silent
+    } else {
+        Last::Other
+    }
 }
 
 impl Slot {
     /// Puts something into the inbox; deliveries of alerts that follow one another are one.
     pub(super) fn push(&mut self, input: Input) {
         match &input {
-            Input::Looked(look) => {
-                self.was_silent = look.evidence.at.since(look.began) >= PATIENCE;
-            }
-            Input::LookFailed(_) => self.was_silent = true,
+            Input::Looked(look) => self.last = went(look),
+            Input::LookFailed(_) => self.last = Last::Silent,
             _ => {}
         }
         if let Input::Alerts { alerts, forgotten, .. } = &input
@@ -86,6 +113,13 @@ impl Slot {
             return;
         }
         self.inbox.push_back(input);
+    }
+
+    /// What the next step is made of. A reload comes first: [`Self::target`] is the new one already.
+    pub(super) fn take_inputs(&mut self) -> Vec<Input> {
+        self.inbox.make_contiguous().sort_by_key(|input| !matches!(input, Input::Reload(_)));
+        let later = self.inbox.split_off(self.inbox.len().min(INPUTS_MAX));
+        std::mem::replace(&mut self.inbox, later).into()
     }
 
     /// Puts back what a step was made of, in front of what came since.

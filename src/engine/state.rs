@@ -38,7 +38,7 @@ pub struct State {
     pub started_at: Time,
     /// What is committed, for who follows along.
     pub feed: Arc<Feed>,
-    journal: Journal,
+    pub(super) journal: Journal,
     settings: RwLock<Arc<Settings>>,
     cells: RwLock<BTreeMap<ClusterName, Arc<Cell>>>,
     index: RwLock<Index>,

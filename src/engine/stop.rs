@@ -16,13 +16,19 @@ use crate::domain::{base::id::ClusterName, cell::input::Input};
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Engine {
-    /// Stops in order, or says why what is on disk cannot be told.
-    pub(super) async fn stop(mut self) -> Result<(), Fatal> {
-        self.stopping = true;
+    /// No run takes another step; looks go on, for who still waits for an answer.
+    pub(super) fn halt(&mut self) {
+        self.performer.halt();
         let names: Vec<ClusterName> = self.slots.keys().cloned().collect();
         for name in &names {
             self.give(name, Input::Stopping);
         }
+    }
+
+    /// Stops in order, or says why what is on disk cannot be told.
+    pub(super) async fn stop(mut self) -> Result<(), Fatal> {
+        self.stopping = true;
+        self.halt();
         self.performer.begin_nothing();
         self.come_to_rest().await?;
         self.performer.cancel();
@@ -52,7 +58,8 @@ impl Engine {
                 Some(event) = self.events.recv() => self.take(event),
                 () = &mut idle, if acting => acting = false,
                 () = tokio::time::sleep_until(until) => {
-                    tracing::warn!("a step is still under way: it will be in doubt after the restart");
+                    let what = if acting { "a step" } else { "a commit" };
+                    tracing::warn!("{what} is still under way: it will be in doubt after the restart");
                     return Ok(());
                 }
                 () = tokio::time::sleep(LOOK_EVERY) => {}

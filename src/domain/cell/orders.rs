@@ -10,7 +10,10 @@ use super::{
 use crate::domain::{
     base::id::RunId,
     journal::record::{Acknowledged, Attribution, Paused, Record},
-    rules::action::{ErrorKind, Failure},
+    rules::{
+        action::{ErrorKind, Failure},
+        playbook::model::Destroys,
+    },
     run::{
         event::{Outcome, RunEvent, RunRecord},
         parking, resume,
@@ -71,7 +74,12 @@ impl Draft {
                 let retry = resume::retry(parked);
                 let event =
                     RunEvent::RunResumed { by: said.by, reason: said.reason, retry, places };
-                Ok(self.append(run, event, "goes on"))
+                let what = if has_moved {
+                    "goes on, with the members and places that the entry names now"
+                } else {
+                    "goes on"
+                };
+                Ok(self.append(run, event, what))
             }
             Order::Abandon(run, said) => self.abandon(run, &said),
             Order::Clean(run, said) => self.clean(run, said),
@@ -144,7 +152,18 @@ impl Draft {
             self.cell.setup.is_retired && self.cell.inventory().etcd.members.is_empty();
         // What is only ours, like a claim, binds nobody for long.
         let mut left = parking::left(parked).into_iter();
-        if undo && is_nowhere && left.any(|(_, entry)| entry.call.traits.changes.is_of_cluster()) {
+        let changes = undo && left.any(|(_, entry)| entry.call.traits.changes.is_of_cluster());
+        let may_serve = !self.cell.setup.is_retired
+            && self.cell.look().is_none_or(|look| {
+                !look.judgement.lacks_quorum() || look.evidence.voters.is_some()
+            });
+        let is_rebuild = parked.plan.destroys == Destroys::Data;
+        if changes && is_rebuild && may_serve && !parked.plan.fits(self.cell.inventory()) {
+            let message = "the entry names other members or places than when the run acted, and a cluster may take \
+                writes there: its members would be masked and their data moved. Put the entry back, then abandon the run";
+            return Err(OrderError::Conflict { message: message.into(), run: Some(run) });
+        }
+        if changes && is_nowhere {
             let message = format!(
                 "cluster {} is not in the inventory any more, and where its members are is not known: \
                  nothing could be taken back; put its entry back, then abandon the run",

@@ -415,10 +415,12 @@ impl Incident {
 
     /// What it is called when it closes healthy.
     pub fn outcome(&self) -> Closed {
-        let repaired = self.runs.iter().any(|(.., outcome)| *outcome == Some(Outcome::Succeeded));
-        match (repaired, self.was_confirmed) {
+        let had = |end| self.runs.iter().any(|(.., outcome)| *outcome == Some(end));
+        // what was not taken back may be why it is well
+        let was_left = had(Outcome::Failed) || had(Outcome::Parked);
+        match (had(Outcome::Succeeded), self.was_confirmed) {
             (true, _) => Closed::Recovered,
-            (false, true) if self.is_escalated() => Closed::Escalated,
+            (false, true) if self.is_escalated() || was_left => Closed::Escalated,
             (false, true) => Closed::RecoveredByItself,
             (false, false) => Closed::NotConfirmed,
         }

@@ -216,13 +216,13 @@ impl ClusterState {
         // one whose run has not ended gets that run's attempt yet
         let has_open_run = |i: &Incident| {
             let mut runs = i.runs.iter().filter_map(|(run, ..)| self.runs.get(run));
-            runs.any(|run| run.finished.is_none())
+            runs.any(|run| run.finished.is_none() || self.has_left(run))
         };
         let incidents = incidents.filter(|i| over(i.closed.as_ref().map(|(_, at)| *at)));
         let incidents = incidents.filter(|incident| !has_open_run(incident));
         let incidents: Vec<IncidentId> = incidents.map(|incident| incident.id).collect();
         let runs = self.runs.values().filter(|run| over(run.finished.as_ref().map(|(.., at)| *at)));
-        let runs: Vec<RunId> = runs.map(|run| run.id).collect();
+        let runs: Vec<RunId> = runs.filter(|run| !self.has_left(run)).map(|run| run.id).collect();
         for id in &incidents {
             self.incidents.remove_mut(id);
         }
@@ -256,13 +256,17 @@ impl ClusterState {
     /// ended, its incident rests, and no follow-up lists what it left.
     pub fn run_rests(&self, run: &Run) -> bool {
         let incident = run.incident.and_then(|id| self.incidents.get(&id));
-        let is_listed = |follow_up: &FollowUp| {
-            matches!(follow_up.kind, FollowUpKind::Leftovers | FollowUpKind::Marks)
-                && follow_up.run == run.id
-        };
         run.finished.is_some()
             && incident.is_none_or(|incident| self.rests(incident))
-            && !self.follow_ups.iter().any(is_listed)
+            && !self.has_left(run)
+    }
+
+    /// Whether a follow-up lists what it left.
+    fn has_left(&self, run: &Run) -> bool {
+        self.follow_ups.iter().any(|follow_up| {
+            matches!(follow_up.kind, FollowUpKind::Leftovers | FollowUpKind::Marks)
+                && follow_up.run == run.id
+        })
     }
 
     /// Keeps these in brief from now on; what is left out stays in the journal.

@@ -13,15 +13,16 @@ use tokio_util::sync::CancellationToken;
 use super::Performer;
 use crate::{
     domain::{
-        base::{
-            id::ClusterName,
-            time::{Time, format_duration},
-        },
+        base::time::{Time, format_duration},
         cell::{
+            Cell,
             effect::{Ask, CallWanted},
             input::{Answer, Answered, Input},
         },
-        rules::action::{Call, ErrorKind, Failure, Probed},
+        rules::{
+            action::{Call, ErrorKind, Failure, Probed},
+            playbook::model::Destroys,
+        },
     },
     engine::{clock::Clock, cuts::Cut, event::Event, leash::Leash},
     targets::{Deadline, Target, progress},
@@ -31,15 +32,22 @@ impl Performer {
     /// One call of a run. A step that acts waits for its turn first; its limit counts from then on.
     pub(super) fn call(
         &self,
-        name: &ClusterName,
+        cell: &Cell,
         target: Arc<dyn Target>,
         wanted: CallWanted,
         leash: &Leash,
     ) {
         let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
-        let (events, name, metrics) = (self.events.clone(), name.clone(), self.metrics.clone());
+        let (events, name, metrics) =
+            (self.events.clone(), cell.name().clone(), self.metrics.clone());
         let cut = self.cuts.register(&key);
+        let is_chore = cell
+            .state
+            .open_run()
+            .is_some_and(|run| run.incident.is_none() && run.plan.destroys == Destroys::Nothing);
+        let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
         let turn = Turn {
+            share: (is_chore && !is_down).then(|| self.chores.clone()),
             permits: self.acting.clone(),
             stops: leash.looks.clone(),
             clock: self.clock.clone(),
@@ -62,7 +70,7 @@ impl Performer {
                         Ok(permit) => permit,
                         Err(why) => return Answered::Unbegun(why.into()),
                     },
-                    Ask::Before | Ask::Probe(_) => None,
+                    Ask::Before | Ask::Probe(_) => Vec::new(),
                 };
                 let clock = Instant::now();
                 let result =
@@ -99,6 +107,8 @@ pub(in crate::engine) fn unbegun(wanted: CallWanted) -> Option<Input> {
 
 /// What stands between a step that is written down as started and its act.
 struct Turn {
+    /// Taken first, by who may have only some of the permits.
+    share: Option<Arc<Semaphore>>,
     permits: Arc<Semaphore>,
     stops: CancellationToken,
     clock: Clock,
@@ -107,13 +117,16 @@ struct Turn {
 
 impl Turn {
     /// Waits for it; the error says why it never comes. Then nothing was done.
-    async fn come(self) -> Result<Option<OwnedSemaphorePermit>, &'static str> {
-        let permit = self.stops.run_until_cancelled(self.permits.acquire_owned()).await;
-        let permit = permit.ok_or(STOPS)?;
+    async fn come(self) -> Result<Vec<OwnedSemaphorePermit>, &'static str> {
+        let mut held = Vec::new();
+        for permits in self.share.into_iter().chain([self.permits]) {
+            let permit = self.stops.run_until_cancelled(permits.acquire_owned()).await;
+            held.push(permit.and_then(Result::ok).ok_or(STOPS)?);
+        }
         if self.begin_by.is_some_and(|by| self.clock.now() > by) {
             return Err("it did not begin: what allowed it was too old when its turn came");
         }
-        Ok(permit.ok()) // they are never closed
+        Ok(held)
     }
 }
 
@@ -167,13 +180,25 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
+    async fn chores_leave_a_place_for_a_repair() {
+        let [share, permits] = [1, 2].map(|count| Arc::new(Semaphore::new(count)));
+        let come = |share| {
+            let (clock, stops) = (Clock::at(Time(0)), CancellationToken::new());
+            let turn = Turn { share, permits: permits.clone(), stops, clock, begin_by: None };
+            tokio::time::timeout(REACH, turn.come())
+        };
+        let all = tokio::join!(come(Some(share.clone())), come(Some(share)), come(None));
+        assert_eq!([all.0.is_ok(), all.1.is_ok(), all.2.is_ok()], [true, false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_turn_that_comes_too_late_or_never_begins_nothing() {
         let (clock, stops) = (Clock::at(Time(0)), CancellationToken::new());
         let permits = Arc::new(Semaphore::new(1));
         let come = |begin_by: Option<u64>| {
             let (permits, stops) = (permits.clone(), stops.clone());
             let begin_by = begin_by.map(|by| Time(0).after(Duration::from_secs(by)));
-            Turn { permits, stops, clock: clock.clone(), begin_by }.come()
+            Turn { share: None, permits, stops, clock: clock.clone(), begin_by }.come()
         };
         let held = come(Some(5)).await.unwrap();
         let copies = async {
@@ -183,7 +208,7 @@ mod tests {
         let (late, whenever, ()) = tokio::join!(come(Some(5)), come(None), copies);
         assert!(late.unwrap_err().contains("too old"));
         let held = whenever.unwrap();
-        assert!(held.is_some(), "it went on to the next one");
+        assert!(!held.is_empty(), "it went on to the next one");
         let stop = async { stops.cancel() };
         let (waits, ()) = tokio::join!(come(None), stop);
         assert_eq!(waits.unwrap_err(), STOPS);

@@ -20,7 +20,7 @@ use crate::{
         journal::record::FollowUp,
         rules::{action::Call, expr::Value},
     },
-    engine::{leash::Leash, narrate::count_nodes},
+    engine::{lanes::Last, leash::Leash, narrate::count_nodes},
     targets::{Deadline, Target},
 };
 
@@ -41,6 +41,7 @@ impl Performer {
         leash: &Leash,
     ) {
         let NodeLookWanted { hosts, leases, was_silent } = wanted;
+        let last = if was_silent { Last::Silent } else { Last::Other };
         let (lanes, hurry) = (self.node_lanes.clone(), leash.hurry.clone());
         let (clock, metrics) = (self.clock.clone(), self.metrics.clone());
         let work = async move {
@@ -54,7 +55,7 @@ impl Performer {
                 Some(Box::new(NodesLooked { began, servers, nodes, hosts }))
             };
             let look = || tokio::time::timeout(limit, look());
-            Input::NodesLooked(lanes.pass(was_silent, &hurry, look).await.ok().flatten())
+            Input::NodesLooked(lanes.pass(last, &hurry, look).await.ok().flatten())
         };
         self.spawn(name, leash.looks.clone(), Duration::MAX, work, |_| Input::NodesLooked(None));
     }

@@ -79,7 +79,9 @@ impl Folded {
 
     /// What stands before a stream's tail.
     async fn begin(head: &StreamHead, store: &Arc<dyn Store>) -> Result<Self, StartError> {
-        let Some(bytes) = head.snapshot.clone() else { return Ok(Self::default()) };
+        // one that is missing is one that cannot be read
+        let bytes = head.snapshot.clone().or_else(|| (head.compacted > 0).then(Vec::new));
+        let Some(bytes) = bytes else { return Ok(Self::default()) };
         let snapshot = if bytes.len() < SMALL {
             Snapshot::decode(&bytes)
         } else {

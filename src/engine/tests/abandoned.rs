@@ -189,3 +189,27 @@ async fn a_closed_incident_is_in_no_phase() {
     bed.until(1200, "it closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.handle.state().scrape(0).incidents_open, []);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_was_half_rebuilt_has_not_recovered_by_itself() {
+    let (bed, _) = given_up().await;
+    assert_eq!(bed.incidents().await[0].outcome().label(), "escalated");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_is_not_forgotten_while_what_it_left_is_there() {
+    let (bed, run) = given_up().await;
+    let forgotten = bed.known(|state| state.clone().forget(Time::MAX)).await;
+    assert!(!forgotten.1.contains(&run.id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_open_loss_of_a_cluster_that_was_taken_out_outlives_restarts() {
+    let (mut bed, _) = given_up().await;
+    bed.setup.names_first = false;
+    for _ in 0..2 {
+        bed = bed.crash().await;
+        bed.pass(60).await;
+        assert_eq!(bed.handle.state().scrape(0).data_loss_possible.len(), 1);
+    }
+}

@@ -1,6 +1,9 @@
 //! What breaks off, hangs or waits in one place holds nothing up in another.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use super::{
     bed::{Bed, QUORUM, Setup, handed_over, let_pass, said, three},
@@ -10,6 +13,7 @@ use super::{
 use crate::{
     domain::{
         alert::{Incoming, labels::Labels},
+        cell::input::{Input, Looked},
         inventory::Mode,
         journal::record::FollowUpKind,
         rules::action::ErrorKind,
@@ -380,4 +384,90 @@ async fn a_clock_that_was_set_back_leaves_no_calm_cluster_unread() {
     epoch.0 -= 3_600_000;
     let bed = Bed::on(bed.target.clone(), store, bed.setup.clone(), epoch).await;
     bed.until(180, "it is read again", async |bed| last_read(bed) > before).await;
+}
+
+/// Clients may have written for any time while quorate was down; once the cluster was read again that is over.
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_was_set_back_keeps_no_loss_within_its_budget() {
+    for is_read_again in [false, true] {
+        let bed = Bed::start(three(), Mode::Auto, 1000).await;
+        bed.pass(120).await;
+        let (target, store, setup) = (bed.target.clone(), bed.store.clone(), bed.setup.clone());
+        let mut epoch = bed.now();
+        epoch.0 -= 3_600_000;
+        bed.stop().await;
+        let bed = Bed::on(target, store.restart(), setup, epoch).await;
+        if is_read_again {
+            bed.pass(60).await;
+        }
+        bed.lose_majority().await;
+        bed.pass(600).await;
+        let cell = bed.handle.state().cell("c1").unwrap();
+        assert_eq!(cell.state.losses.size(), usize::from(is_read_again));
+        assert_eq!(cell.state.open_run().is_some_and(Run::is_asking), !is_read_again);
+    }
+}
+
+/// The entry names other members by the time that a step's record has landed.
+#[tokio::test(start_paused = true)]
+async fn what_was_decided_before_a_reload_is_not_done_to_the_new_members() {
+    for commits in 0..5 {
+        let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.lose_majority().await;
+        bed.approve(&bed.until_asked().await, None).await.unwrap();
+        for _ in 0..=commits {
+            bed.store.release();
+            bed.store.hold();
+            bed.pass(1).await;
+        }
+        let (mut cluster, other) = (bed.clusters[0].0.clone(), Arc::new(three()));
+        for member in &mut Arc::make_mut(&mut cluster).etcd.members {
+            member.data_dir.push("other");
+        }
+        bed.reload_clusters(vec![(cluster, other.clone())]).await;
+        bed.store.release();
+        assert!(bed.until_rest(60).await.parked.is_some());
+        assert!(other.calls().is_empty(), "after {commits}: {:?}", other.calls());
+        if commits == 4 {
+            let refused = bed.command(Order::Abandon(bed.runs().await[0].id, said())).await;
+            assert!(refused.unwrap_err().to_string().contains("Put the entry back"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_look_that_waits_too_long_for_its_turn_is_told() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Observe)).await;
+    bed.lose_majority().await;
+    bed.pass(20).await;
+    let asked = bed.now().after(Duration::from_mins(1));
+    let cell = bed.handle.state().cell("c1").unwrap().step(&[], asked).next;
+    let is_told = |waited| {
+        let began = asked.after(Duration::from_secs(waited));
+        let evidence = cell.look().unwrap().evidence.clone();
+        let looked =
+            Looked { began, evidence, is_shallow: false, prometheus_max: None, tools: None };
+        let next = cell.step(&[Input::Looked(looked.into())], began).next;
+        next.sight.warnings.iter().any(|one| one.text.contains("open files"))
+    };
+    assert_eq!([1, 50].map(is_told), [false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_retention_forgets_no_alert_that_still_counts() {
+    let setup = Setup { retention: Duration::from_hours(1), ..Setup::new(Mode::Observe) };
+    let bed = Bed::seen(three(), setup).await;
+    bed.alert("Other", &[], true).await;
+    bed.pass(7300).await;
+    assert_eq!(bed.handle.state().scrape(0).alerts_active, 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_run_goes_on_while_the_last_requests_are_answered() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+    bed.lose_majority().await;
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    bed.handle.halt().await;
+    bed.pass(60).await;
+    assert_eq!(bed.runs().await[0].past_return, None);
 }

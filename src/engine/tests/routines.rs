@@ -81,3 +81,13 @@ async fn a_drill_is_given_up_while_it_runs_and_its_snapshot_can_be_cleaned_up() 
     bed.pass(60).await;
     assert!(bed.known(move |state| !state.kept[&run].is_there()).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_backup_is_missed_of_a_cluster_that_was_taken_out() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    schedule(&bed).await;
+    assert_eq!(bed.handle.state().scrape(0).schedule.len(), 1);
+    bed.reload_clusters(Vec::new()).await;
+    bed.pass(5).await;
+    assert_eq!(bed.handle.state().scrape(0).schedule.len(), 0);
+}
