@@ -426,10 +426,10 @@ fn a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables() {
         let script = "[Service]\nExecStart=\nExecStart=/usr/local/bin/run-etcd\n";
         bench.shell.write_file(1, &format!("{ETC}.d/shell.conf"), script);
         for (rest, is_refused) in [("\"$@\"", false), ("", true)] {
-            let text = format!("#!/bin/sh\n. /etc/default/etcd\nexec /usr/bin/etcd {rest}\n");
-            bench.shell.write_file(1, "/usr/local/bin/run-etcd", &text);
+            let script = format!("#!/bin/sh\n. /etc/default/etcd\nexec /usr/bin/etcd {rest}\n");
+            bench.shell.write_file(1, "/usr/local/bin/run-etcd", &script);
             bench.run("systemctl daemon-reload");
-            assert_eq!(bench.examined().is_some(), is_refused, "{text}");
+            assert_eq!(bench.examined().is_some(), is_refused, "{script}");
         }
         let refused = bench.set_args(ArgsBy::EnvFile("/etc/default/etcd".into())).unwrap_err();
         assert!(refused.message.contains("EnvironmentFile="), "{refused}");

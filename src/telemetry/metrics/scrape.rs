@@ -215,9 +215,27 @@ fn fill_calls(to: &mut Scraped, from: &Scrape) {
     }
 }
 
+fn fill_losses(to: &mut Scraped, from: &Scrape) {
+    for cluster in &from.data_loss_possible {
+        to.data_loss_possible.insert(labels!(cluster: cluster), 1.0);
+    }
+    for (cluster, bound, revisions) in &from.data_loss_revisions {
+        let labels = labels!(cluster: cluster, bound: *bound);
+        to.data_loss_revisions.insert(labels, revisions.map_or(f64::INFINITY, number));
+    }
+    for (cluster, window) in &from.data_loss_window {
+        let seconds = window.map_or(f64::INFINITY, |window| window.as_secs_f64());
+        to.data_loss_window_seconds.insert(labels!(cluster: cluster), seconds);
+    }
+    for (cluster, count) in &from.data_loss_events {
+        to.data_loss_events.insert(labels!(cluster: cluster), number(*count));
+    }
+}
+
 fn fill(to: &mut Scraped, from: Scrape) {
     fill_schedule(to, &from);
     fill_calls(to, &from);
+    fill_losses(to, &from);
     to.alerts_active.insert(Vec::new(), number(from.alerts_active));
     for (cluster, response, phase, count) in from.incidents_open {
         let labels = labels!(cluster: cluster, response: response, phase: phase);
@@ -230,20 +248,6 @@ fn fill(to: &mut Scraped, from: Scrape) {
     for (cluster, response, until) in from.backoff_until {
         let labels = labels!(cluster: cluster, response: response);
         to.repair_backoff_until_timestamp_seconds.insert(labels, seconds(until));
-    }
-    for cluster in from.data_loss_possible {
-        to.data_loss_possible.insert(labels!(cluster: cluster), 1.0);
-    }
-    for (cluster, bound, revisions) in from.data_loss_revisions {
-        let labels = labels!(cluster: cluster, bound: bound);
-        to.data_loss_revisions.insert(labels, revisions.map_or(f64::INFINITY, number));
-    }
-    for (cluster, window) in from.data_loss_window {
-        let seconds = window.map_or(f64::INFINITY, |window| window.as_secs_f64());
-        to.data_loss_window_seconds.insert(labels!(cluster: cluster), seconds);
-    }
-    for (cluster, count) in from.data_loss_events {
-        to.data_loss_events.insert(labels!(cluster: cluster), number(count));
     }
     for (cluster, kind, count) in from.watch_findings {
         to.watch_findings.insert(labels!(cluster: cluster, kind: kind), number(count));
