@@ -13,7 +13,7 @@ use super::{
     alerts,
     folder::Folder,
     mark::{Mark, State},
-    schema::{Opened, SCHEMA, corrupt, number, unread},
+    schema::{Opened, SCHEMA, corrupt, meta, number, unread},
     write::Write,
 };
 use crate::store::{
@@ -144,11 +144,10 @@ impl Journal {
         &mut self,
         work: impl FnOnce(&mut Self) -> rusqlite::Result<T>,
     ) -> Result<T, StoreError> {
-        let worked = self.run("BEGIN IMMEDIATE").and_then(|()| work(self));
-        let done = match worked {
+        let done = self.begin().and_then(|()| match work(self) {
             Ok(done) => self.run("COMMIT").map(|()| done).map_err(|error| self.unknown(error)),
             Err(error) => Err(self.not_durable(error)),
-        };
+        });
         if done.is_ok() {
             (self.is_ahead, self.wrote_at) = (true, Instant::now());
             self.alone_since.get_or_insert_with(Instant::now);
@@ -157,6 +156,19 @@ impl Journal {
             drop(self.run("ROLLBACK"));
         }
         done
+    }
+
+    /// Begins a transaction, unless an older copy was restored into the database: our next state would hide that
+    /// from the next start.
+    fn begin(&mut self) -> Result<(), StoreError> {
+        let found = self.run("BEGIN IMMEDIATE").and_then(|()| meta::<i64>(&self.conn, "state"));
+        let found = found.map_err(|error| self.not_durable(error))?.unwrap_or(0).cast_unsigned();
+        let known = self.mark.state.number;
+        if found >= known {
+            return Ok(());
+        }
+        let source = Arc::new(corrupt(&format!("it went back from state {known} to {found}")));
+        Err(self.broken.get_or_insert(StoreError::Broken { source }).clone())
     }
 
     /// What a failed commit is called: its last page may have reached the file before the error,

@@ -13,6 +13,9 @@ use crate::store::StoreError;
 /// would misread. The tables of 1 are those of 2; its alerts were all JSON.
 pub(super) const SCHEMA: u32 = 2;
 
+/// Up to this size every page is checked at a start. A larger store would take seconds: `quorate store check` does it.
+const CHECKED_BYTES_MAX: i64 = 32 << 20;
+
 // The snapshot has a table of its own: in `head` every append would write it again.
 const TABLES: &str = "
     CREATE TABLE meta (key TEXT PRIMARY KEY, value) WITHOUT ROWID;
@@ -84,6 +87,9 @@ pub(super) fn open(
     let state = State { number, seq };
     is_whole(state, known, path)?;
     heads(&conn, path)?;
+    if let Some(damage) = damage(&conn).map_err(failed)? {
+        return Err(corrupt(&format!("{}: {damage}", path.display())));
+    }
     let pages = "PRAGMA wal_checkpoint(noop)";
     let pages: i64 = conn.query_row(pages, [], |row| row.get(1)).map_err(failed)?;
     Ok(Opened { conn, seq, state, has_log: pages > 0, written_by })
@@ -135,7 +141,18 @@ pub(super) fn meta<T: rusqlite::types::FromSql>(
     conn: &Connection,
     key: &str,
 ) -> rusqlite::Result<Option<T>> {
-    conn.query_row("SELECT value FROM meta WHERE key = ?1", [key], |row| row.get(0)).optional()
+    let mut value = conn.prepare_cached("SELECT value FROM meta WHERE key = ?1")?;
+    value.query_row([key], |row| row.get(0)).optional()
+}
+
+/// The first thing that is wrong with its pages. A damaged one may hide rows from a query without an error.
+fn damage(conn: &Connection) -> rusqlite::Result<Option<String>> {
+    let bytes = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size";
+    if conn.query_row(bytes, [], |row| row.get::<_, i64>(0))? > CHECKED_BYTES_MAX {
+        return Ok(None);
+    }
+    let found: String = conn.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
+    Ok((found != "ok").then(|| found.replace('\n', " ")))
 }
 
 /// No stream may hold an entry at or after its own end: the next append would be lost in it.

@@ -76,7 +76,7 @@ impl Journal {
             let made = self.transact(|journal| journal.state());
             self.made(made.ok());
         }
-        if self.alone_since.is_some() {
+        if self.alone_since.is_some() && self.broken.is_none() {
             self.checkpoint(how);
         }
         self.write_mark();

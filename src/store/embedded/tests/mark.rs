@@ -109,6 +109,36 @@ async fn a_loss_is_accepted_by_deleting_the_side_record() {
     drop(journal);
 }
 
+/// Rows: E22.
+#[test]
+fn a_database_that_goes_back_under_its_writer_takes_nothing_more() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut journal = filled(dir.path());
+    let older = "DELETE FROM alerts; DELETE FROM meta WHERE key = 'state'";
+    Connection::open(dir.path().join(FILE)).unwrap().execute_batch(older).unwrap();
+    let refused = journal.write(&[Write::Batch(batch().alert(200, "fires"))]).unwrap_err();
+    assert!(matches!(refused, StoreError::Broken { .. }), "{refused}");
+    journal.rest();
+    assert_missed(crashed(dir.path(), |_| {}).path(), &journal);
+}
+
+/// Rows: E22.
+#[test]
+fn a_page_that_hides_its_rows_is_found_at_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let journal = filled(dir.path());
+    let root = "SELECT rootpage FROM sqlite_schema WHERE name = 'alerts'";
+    let root: u16 = journal.conn.query_row(root, [], |row| row.get(0)).unwrap();
+    journal.close();
+    let mut file = fs::read(dir.path().join(FILE)).unwrap();
+    let rows = &mut file[usize::from(root - 1) * 8192 + 4];
+    assert_eq!(*rows, 200);
+    *rows ^= 128;
+    fs::write(dir.path().join(FILE), file).unwrap();
+    let refused = open_embedded(dir.path(), "1.0.0").unwrap_err();
+    assert!(matches!(refused, StoreError::Corrupt { .. }), "{refused}");
+}
+
 /// What is logged while a folder is opened.
 fn said(dir: &Path) -> String {
     let kept = tempfile::NamedTempFile::new().unwrap();
