@@ -15,6 +15,9 @@ use crate::domain::{base::id::ClusterName, cell::input::Input};
 /// Between two looks at what is left to do.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// How long commits alone are waited for: the grace is for steps, and a disk that hangs would use all of it.
+const COMMITS_WITHIN: Duration = Duration::from_secs(10);
+
 impl Engine {
     /// No run takes another step; looks go on, for who still waits for an answer.
     pub(super) fn halt(&mut self) {
@@ -44,7 +47,7 @@ impl Engine {
 
     /// Waits for what acts and for what is on its way to the disk, under the grace.
     async fn come_to_rest(&mut self) -> Result<(), Fatal> {
-        let until = tokio::time::Instant::now() + self.settings.shutdown_grace;
+        let mut until = tokio::time::Instant::now() + self.settings.shutdown_grace;
         let mut fatal = self.store.fatal();
         let mut idle = pin!(self.performer.idle());
         let mut acting = true;
@@ -56,7 +59,10 @@ impl Engine {
                 error = &mut fatal => return Err(Fatal(chain(&error))),
                 Some(landed) = futures::StreamExt::next(&mut self.committing) => self.landed(landed)?,
                 Some(event) = self.events.recv() => self.take(event),
-                () = &mut idle, if acting => acting = false,
+                () = &mut idle, if acting => {
+                    acting = false;
+                    until = until.min(tokio::time::Instant::now() + COMMITS_WITHIN);
+                }
                 () = tokio::time::sleep_until(until) => {
                     let what = if acting { "a step" } else { "a commit" };
                     tracing::warn!("{what} is still under way: it will be in doubt after the restart");

@@ -49,6 +49,20 @@ async fn an_ordered_stop_ends_on_a_disk_that_hangs() {
     assert!(ended.is_err_and(|error| error.to_string().contains("cannot tell")));
 }
 
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn a_disk_that_hangs_does_not_get_the_grace_of_steps() {
+    let mut bed = Bed::start(three(), Mode::Propose, 0).await;
+    bed.pass(30).await;
+    bed.store.hang();
+    bed.target.set("m3", State::Stopped);
+    let_pass(Duration::from_secs(70)).await;
+    let began = tokio::time::Instant::now();
+    bed.cancel.cancel();
+    bed.ended().await.unwrap_err();
+    assert!((10..30).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+}
+
 /// Nothing of it would be known to be durable.
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
