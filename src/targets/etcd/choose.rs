@@ -300,6 +300,15 @@ impl Found<'_> {
             read.is_none_or(|one| one.cluster_id == best.cluster_id && is_behind(one))
         };
         let old = self.passed_over().find(|(member, _)| is_old(member) && is_pushed_out(member));
+        let shortest = standing(self.candidates).min_by_key(|one| one.revision).unwrap_or(best);
+        let is_longer = |one: &&Candidate| is_old(&one.member) && one.revision > shortest.revision;
+        if let Some(longer) = standing(self.candidates).find(is_longer) {
+            let (best, old, laggard) = (&best.member, &longer.member, &shortest.member);
+            return Err(refused(&format!(
+                "the data of {best} is not what it last served with, and is compared with that of {old} only as far as \
+                 that of {laggard} goes. Both hold all of that: stop {laggard} and move its data aside"
+            )));
+        }
         let Some((old, why)) = old else { return Ok(false) };
         Err(refused(&format!(
             "the data of {} is not what it last served with, and may be of another history. It cannot be compared with \

@@ -182,6 +182,16 @@ fn an_old_member_that_lags_vouches_for_nothing() {
     }
 }
 
+/// Rows: E1, E4.
+#[test]
+fn a_laggard_lets_no_fork_push_out_a_member_that_has_everything() {
+    let all = [mk_candidate("m1", 82), mk_candidate("m2", 71), mk_candidate("m3", 21)];
+    let seen = Past { replaced: vec!["m1".into()], highest: 71, ..Past::default() };
+    let refused = output(&of(&all), &order(), &seen).unwrap_err();
+    assert!(refused.message.contains("stop m3"), "{refused:?}");
+    output(&of(&all[..2]), &order(), &seen).unwrap();
+}
+
 /// Users and leases raise no revision.
 /// Rows: E1.
 #[test]
