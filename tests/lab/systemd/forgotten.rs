@@ -29,3 +29,21 @@ fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest
         assert_eq!((bench.look().1, bench.left_by()), (true, None), "that is a person's");
     });
 }
+
+/// Else it would end with whatever reload comes next.
+/// Rows: E21.
+#[test]
+fn a_block_stays_where_its_end_cannot_be_loaded() {
+    Hosts::with(1, "systemd::forgotten::a_block_stays_where_its_end_cannot_be_loaded", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Debian);
+        bench.act("host.service.mask");
+        bench.act("host.service.stop");
+        let refuses = "#!/bin/sh\ncase \"$*\" in *daemon-reload*) exit 1;; esac\nexec /usr/bin/systemctl \"$@\"\n";
+        bench.shell.write_file(1, "/usr/local/sbin/systemctl", refuses);
+        bench.run("chmod +x /usr/local/sbin/systemctl");
+        bench.try_by(ArgsBy::DropIn, "host.service.unmask", &[]).unwrap_err();
+        bench.run("rm /usr/local/sbin/systemctl && systemctl daemon-reload");
+        assert_eq!(bench.look(), (false, true));
+    });
+}
