@@ -11,6 +11,15 @@ spec:
   destroys: nothing
   timeout: 10m
   steps:
+    - name: all_seen            # whose host misses one look would be passed over
+      on_error: continue
+      wait:
+        until: >-
+          etcd.voters.all(m, etcd.members[m].serving || etcd.members[m].host == ""
+            || (has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
+            || (has(etcd.members[m].data) && hosts[etcd.members[m].host].reachable))
+        timeout: 10s
+        poll: 500ms
     - name: each
       foreach:
         in: >-
@@ -22,7 +31,7 @@ spec:
             host.service.look: {member: "${m}"}
           - name: between_tries
             when: 'steps.tries.output.running && !steps.tries.output.hangs'
-            wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 1s}
+            wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 300ms}     # not in step with its tries
           - name: blank_stop
             when: 'etcd.members[m].quiet && steps.tries.output.running && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.stop: {member: "${m}"}

@@ -70,7 +70,7 @@ fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_
             }
             run["outcome"].is_string().then_some(run)
         });
-        assert_eq!(ended["state"], "succeeded", "{ended:#}");
+        assert_eq!(ended["state"], "succeeded", "{}\n{ended:#}", ended["failure"]);
         let run = await_run(&quorate, &["succeeded"]);
         assert_eq!(step(&run, "denied[m1].denied_blank.each[m2].blank_stop"), "done");
         assert_rebuilt(&etcd, &quorate, 100);

@@ -274,12 +274,29 @@ impl Host<'_> {
 
     /// Whether the process of a silent member is its own, and whether it takes connections at all; where
     /// none is shown, whether there is none.
+    ///
+    /// One that is started again and again begins between any two questions: a lock without a process has to last.
     async fn look_closer(self, answer: &mut Answer<Option<Process>>) {
-        let Answer::Known(process) = answer else { return };
+        self.look_closer_once(answer).await;
+        for _ in 0..2 {
+            let Answer::Unknown { cause: Cause::Conflicting, .. } = answer else { return };
+            let again = ReadProcess { member: self.member.name.clone(), clients: false };
+            let Ok(process) = Box::pin(self.ask(again)).await else { return };
+            let mut again = Answer::Known(process.into());
+            if self.look_closer_once(&mut again).await.is_none() {
+                return;
+            }
+            *answer = again;
+        }
+    }
+
+    /// `None` where the host has told nothing.
+    async fn look_closer_once(self, answer: &mut Answer<Option<Process>>) -> Option<()> {
+        let Answer::Known(process) = answer else { return None };
         let process = &mut **process;
         let pid = process.as_ref().map(|process| process.pid);
         let question = LookCloser { member: self.member.name.clone(), pid };
-        let Ok(Closer { wrong, takes_none }) = self.ask(question).await else { return };
+        let Closer { wrong, takes_none } = self.ask(question).await.ok()?;
         if let Some(process) = process {
             process.takes_none = takes_none;
         }
@@ -287,6 +304,7 @@ impl Host<'_> {
             let cause = if pid.is_some() { Cause::Unearned } else { Cause::Conflicting };
             *answer = Answer::Unknown { cause, detail: detail.into() };
         }
+        Some(())
     }
 }
 
@@ -437,5 +455,26 @@ mod tests {
         let targets: Vec<String> =
             control_targets(&cluster).iter().map(|target| shown(target)).collect();
         assert_eq!(targets, ["http://10.0.0.9:9093", "gateway:22"]);
+    }
+
+    /// Such a look voided the yes that a person had given.
+    /// Rows: E2, E19.
+    #[tokio::test]
+    async fn a_process_that_begins_during_a_look_is_not_taken_for_a_hidden_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], no_tools());
+        let member = &cluster.etcd.members[0];
+        std::fs::create_dir_all(member.data_dir.join("member/snap")).unwrap();
+        let database = std::fs::File::create(member.data_dir.join("member/snap/db")).unwrap();
+        database.lock().unwrap();
+        let host = Host { cluster: &cluster, member, limit: Duration::from_mins(1) };
+        for (status, is_hidden) in
+            [(format!("echo {}", std::process::id()), false), (String::new(), true)]
+        {
+            std::fs::write(dir.path().join("status"), status).unwrap();
+            let mut answer = Answer::Known(Box::new(None));
+            host.look_closer(&mut answer).await;
+            assert_eq!(matches!(answer, Answer::Unknown { .. }), is_hidden, "{answer:?}");
+        }
     }
 }

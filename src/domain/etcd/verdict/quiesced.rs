@@ -10,6 +10,8 @@ use crate::domain::{
 
 /// Whether a quiesced member contradicts the run that quiesced it: its process runs, and it is not the one
 /// that ran before; or it answers, and it did not before.
+///
+/// One that had no log, has none and answers nowhere is gone: its service tries it until our stop takes effect.
 pub(super) fn is_contradicted(current: &MemberEvidence, before: &MemberEvidence) -> bool {
     let runs_anew = match (current.process.value(), before.process.value()) {
         (Some(Some(now)), Some(Some(then))) => {
@@ -21,7 +23,12 @@ pub(super) fn is_contradicted(current: &MemberEvidence, before: &MemberEvidence)
         (Some(Some(_)), Some(None) | None) => true,
         (Some(None) | None, _) => false,
     };
-    runs_anew || (current.client.value().is_some() && before.client.value().is_none())
+    let is_blank = |readings: &MemberEvidence| {
+        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
+    };
+    let is_silent = current.peer.value().is_none() && current.metrics.value().is_none();
+    (runs_anew && !(is_blank(before) && is_blank(current) && is_silent))
+        || (current.client.value().is_some() && before.client.value().is_none())
 }
 
 /// Whether data of a dead member is there now that was not when a run quiesced it. No run puts any

@@ -226,6 +226,20 @@ fn a_held_member_that_runs_by_another_hand_is_alive() {
     check(&led.reads(voters(&["m1", "m2", "m3"], 100)), &degraded(&[], 0));
 }
 
+/// Its service starts it each second, also between the record of its stop and the stop.
+/// Rows: E5, E19.
+#[test]
+fn a_held_member_without_data_lives_only_once_it_has_a_log() {
+    let during = |now: Readings| {
+        let held = evidence().member("m1", up(100)).quiesced("m2", gone(DataState::Empty));
+        held.member("m2", now).member("m3", gone(DataState::Empty))
+    };
+    let tried = gone(DataState::Empty).pid(9);
+    check(&during(tried.clone()), &lost(&["m1"], true));
+    check(&during(tried.metrics(id("m2"), 100, false)), &Quorum::LeaderlessAlive);
+    check(&during(silent()), &Quorum::LeaderlessAlive);
+}
+
 /// The process that is about to be stopped is not another hand, and a claim from before is no claim.
 #[test]
 fn the_process_from_before_is_no_contradiction() {
