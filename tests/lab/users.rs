@@ -85,9 +85,11 @@ fn a_survivor_that_lets_nobody_in_is_read_by_copy_once_it_was_restarted() {
     cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I do it myself"]);
     etcd.stop("m1");
     etcd.start("m1");
-    eventually(REPAIR, "another run succeeds", || {
-        runs(&quorate).iter().any(|run| run["state"] == "succeeded")
+    let next = eventually_some(REPAIR, "the no holds, so the next run asks", || {
+        runs(&quorate).into_iter().find(|run| run["ask"]["survivor"] == "m1")
     });
+    cli(&quorate, &["approve", next["id"].as_str().unwrap(), "--reason", "go on"]);
+    await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
     assert_eq!(etcd.users("m2"), ["client", "root"]);
 }
