@@ -2,6 +2,7 @@
 //! silent. And the same probes alone, to tell what each kind costs.
 
 use std::{
+    collections::BTreeMap,
     fmt::Write as _,
     fs,
     path::{Path, PathBuf},
@@ -164,19 +165,20 @@ impl Server {
     }
 
     /// The part of it that went to deciding, storing and serving: probes have threads of their own.
-    fn spent_beside_effects(&self) -> Result<f64> {
-        let (pid, mut sum, mut has_cells) = (self.child.id(), 0.0, false);
+    /// `threads` remembers those that have ended, which would take their time out of the sum.
+    fn spent_beside_effects(&self, threads: &mut BTreeMap<String, f64>) -> Result<f64> {
+        let (pid, mut has_cells) = (self.child.id(), false);
         for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
             let at = format!("{pid}/task/{}", thread?.file_name().display());
             // it may have ended since
             let Ok(name) = fs::read_to_string(format!("/proc/{at}/comm")) else { continue };
             has_cells |= name.trim() == "cells";
             if !["effects", "child"].contains(&name.trim()) {
-                sum += processor_of(&at).map_or(0.0, |(own, _)| own);
+                threads.extend(processor_of(&at).map(|(own, _)| (at, own)));
             }
         }
         ensure!(has_cells, "the server's threads have other names");
-        Ok(sum)
+        Ok(threads.values().sum())
     }
 
     /// How many clusters have a verdict.
@@ -224,11 +226,16 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     tell("seen_s", began.elapsed().as_secs_f64());
     let (looks, pid) = (server.looks().await?, server.child.id().to_string());
     let counted = Instant::now();
-    tokio::time::sleep(SCRAPE_EVERY).await; // the thread of that scrape ends, and would take its time out of the sum
-    let (spent, own, clock) = (server.spent()?, server.spent_beside_effects()?, Instant::now());
-    tokio::time::sleep(IDLE).await;
+    tokio::time::sleep(SCRAPE_EVERY).await;
+    let mut threads = BTreeMap::new();
+    let (spent, own, clock) =
+        (server.spent()?, server.spent_beside_effects(&mut threads)?, Instant::now());
+    while clock.elapsed() < IDLE {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        server.spent_beside_effects(&mut threads)?;
+    }
     let (now, took) = (server.spent()?, clock.elapsed().as_secs_f64());
-    tell("own_cores", (server.spent_beside_effects()? - own) / took);
+    tell("own_cores", (server.spent_beside_effects(&mut threads)? - own) / took);
     tell("resident_mb", resident_of(&pid)?);
     let (seen, between) = (server.looks().await?, counted.elapsed().as_secs_f64());
     tell("scraped_mb", resident_of(&pid)?);
