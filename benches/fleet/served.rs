@@ -29,6 +29,9 @@ use super::{
 /// How long nothing is sent.
 const IDLE: Duration = Duration::from_secs(30);
 
+/// Between two readings of the threads meanwhile.
+const SAMPLE_EVERY: Duration = Duration::from_secs(1);
+
 /// How long open incidents are followed.
 const FOLLOWED: Duration = Duration::from_secs(45);
 
@@ -231,7 +234,7 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     let (spent, own, clock) =
         (server.spent()?, server.spent_beside_effects(&mut threads)?, Instant::now());
     while clock.elapsed() < IDLE {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        tokio::time::sleep(SAMPLE_EVERY).await;
         server.spent_beside_effects(&mut threads)?;
     }
     let (now, took) = (server.spent()?, clock.elapsed().as_secs_f64());
