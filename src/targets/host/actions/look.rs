@@ -128,6 +128,14 @@ fn owner(log: &Path) -> Option<(&'static str, Value)> {
     wal::owner(log).map(|id| ("owner", Value::str(id.to_string())))
 }
 
+/// Whether it was started since it was found between two processes, and lives on. With a start its manager forgets why
+/// the last one ended.
+async fn stays_up(on: On<'_>) -> Result<bool, Failure> {
+    let member = on.member()?;
+    let Ok(Found::Runs(process)) = found(member, STATUS).await else { return Ok(false) };
+    Ok(!ends_again(member, &process).await?)
+}
+
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let found = found(member, STATUS).await?;
@@ -161,7 +169,8 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let Settings { masked, concealed, restarts, left_by, disabled, failed } =
         settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
-    let crashing = ends_again || (restarts && matches!(found, Found::Changes));
+    let is_between = restarts && matches!(found, Found::Changes);
+    let crashing = ends_again || (is_between && !stays_up(on).await?);
     let answers = answers(on.cluster.etcd.tls.as_ref(), &member.peer).await;
     let is_settled = matches!(&found, Found::Runs(one) if process::age(one.pid) >= Some(YOUNG));
     let has_log = data.iter().any(|(name, _)| *name == "owner");
