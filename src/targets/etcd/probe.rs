@@ -457,7 +457,7 @@ mod tests {
         assert_eq!(targets, ["http://10.0.0.9:9093", "gateway:22"]);
     }
 
-    /// Such a look voided the yes that a person had given.
+    /// Such a look would void the yes that a person had given.
     /// Rows: E2, E19.
     #[tokio::test]
     async fn a_process_that_begins_during_a_look_is_not_taken_for_a_hidden_one() {
