@@ -306,7 +306,8 @@ impl Found<'_> {
             let (best, old, laggard) = (&best.member, &longer.member, &shortest.member);
             return Err(refused(&format!(
                 "the data of {best} is not what it last served with, and is compared with that of {old} only as far as \
-                 that of {laggard} goes. Both hold all of that: stop {laggard} and move its data aside"
+                 that of {laggard} goes. {laggard} has nothing that they lack: stop {laggard} and move its data aside, \
+                 and the two are compared further"
             )));
         }
         let Some((old, why)) = old else { return Ok(false) };

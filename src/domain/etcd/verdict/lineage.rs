@@ -3,7 +3,7 @@
 //! Members that begin anew on empty directories are behind only for a while, and no look has to fall into that time.
 //! Ids do not tell: kubeadm's first member gets its old ones again. So a cluster of which no voter serves on the data
 //! that it had is held against what raft keeps within one history. One that was restored from a snapshot is
-//! taken as meant, unless it leaves out a majority that still has its data.
+//! taken as meant, unless it leaves out a voter that still has its data: a bumped revision hides how old the snapshot was.
 
 use crate::domain::{
     base::id::MemberName,
@@ -118,8 +118,7 @@ fn sign(
         let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
         let intact =
             left_out.filter(|(name, _)| mark(name).is_some() && mark(name) == row.marks.get(*name));
-        (intact.count() > then.voters().count() / 2)
-            .then_some("it has left out a majority that still has it")
+        (intact.count() > 0).then_some("it has left out a voter that still has it")
     } else if now.cluster_id != then.cluster_id {
         Some("it has another cluster id")
     } else if left_out.count() * 2 >= then.voters().count() {
@@ -181,6 +180,7 @@ mod tests {
             case.observed.as_mut().unwrap().absent.push(id("m1"));
             case
         };
+        let restored = || led(up(9000).mark("new").of_cluster(other), alone);
         for (what, case, said) in [
             ("forced on one that lagged", lagged(100), Some("were away")),
             ("the same after an earlier rebuild", lagged(9000), Some("were away")),
@@ -188,13 +188,9 @@ mod tests {
             ("grown again", regrown, Some("left the others out")),
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
             ("moved", led(up(100).mark("new"), &ALL), None),
-            ("restored", led(up(9000).mark("new").of_cluster(other), alone), None),
-            (
-                "restored beside",
-                led(up(9000).mark("new").of_cluster(other), alone)
-                    .member("m3", stopped().mark("wal-m3")),
-                Some("a majority"),
-            ),
+            ("restored", restored().member("m2", gone(DataState::Empty)), None),
+            ("restored beside one", restored(), Some("still has it")),
+            ("beside two", restored().member("m3", stopped().mark("wal-m3")), Some("still has it")),
             ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
             ("other", led(up(100).no_host().of_cluster(other), alone), Some("another cluster id")),
             ("fewer entries", led(up(101).mark("new"), &ALL), Some("raft log")),

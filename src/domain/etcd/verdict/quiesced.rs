@@ -26,7 +26,9 @@ pub(super) fn is_contradicted(current: &MemberEvidence, before: &MemberEvidence)
     let is_blank = |readings: &MemberEvidence| {
         readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
     };
-    let is_silent = current.peer.value().is_none() && current.metrics.value().is_none();
+    let is_silent = !(current.client.has_answered()
+        || current.peer.has_answered()
+        || current.metrics.has_answered());
     (runs_anew && !(is_blank(before) && is_blank(current) && is_silent))
         || (current.client.value().is_some() && before.client.value().is_none())
 }

@@ -236,6 +236,9 @@ fn a_held_member_without_data_lives_only_once_it_has_a_log() {
     };
     let tried = gone(DataState::Empty).pid(9);
     check(&during(tried.clone()), &lost(&["m1"], true));
+    let mut refuses = tried.clone();
+    refuses.0.peer = unknown(Cause::Tls);
+    assert_ne!(during(refuses).judge().quorum, lost(&["m1"], true));
     check(&during(tried.metrics(id("m2"), 100, false)), &Quorum::LeaderlessAlive);
     check(&during(silent()), &Quorum::LeaderlessAlive);
 }
