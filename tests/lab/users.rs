@@ -186,3 +186,26 @@ fn a_cluster_whose_users_are_known_by_certificate_is_rebuilt_with_them() {
     let quorate = automatic(&etcd).start();
     assert_repaired(&etcd, &quorate, revision);
 }
+
+/// They end however often they are used, also in the middle of a step.
+/// Rows: E16.
+#[test]
+fn a_cluster_whose_tokens_last_for_seconds_is_rebuilt() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&key, "a key of the members").unwrap();
+    let key = key.path().display();
+    let tokens = format!("--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=4s");
+    let etcd = Layout::of(3).arg(&tokens).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let setup = with_password(automatic(&etcd)).set("/watch/timeout", json!("1s"));
+    let quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.stop("m1");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+}

@@ -24,7 +24,6 @@ use crate::{
         dns,
         http::{LATE, tls_error},
         kubernetes::forward,
-        papers,
     },
 };
 
@@ -186,9 +185,12 @@ impl Api {
             }
         };
         let user = User::of(etcd, url);
-        let badge = user.as_ref().map(User::badge).unwrap_or_default();
+        let channel = match &user {
+            Some(user) if signed_in => user.clone().renewing(channel),
+            Some(_) | None => user.as_ref().map(User::badge).unwrap_or_default().over(channel),
+        };
         // never one of the library's own: each of those keeps room for 32 endpoints, 20 kB
-        let client = within(limit, Client::from_channel(badge.over(channel), None)).await?;
+        let client = within(limit, Client::from_channel(channel, None)).await?;
         let mut api = Self { client, limit, user };
         if signed_in {
             api.sign_in().await?;
@@ -203,8 +205,7 @@ impl Api {
         if !user.is_worn() && within(self.limit, user.is_known(&mut self.client)).await? {
             return Ok(());
         }
-        let password = papers::read(user.password_file()).await.map_err(mislaid)?;
-        let password = String::from_utf8_lossy(&password).trim_end_matches(['\r', '\n']).to_owned();
+        let password = user.password().await.map_err(mislaid)?;
         within(self.limit, user.log_in(&mut self.client, password)).await
     }
 

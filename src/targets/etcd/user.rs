@@ -11,11 +11,11 @@ use std::{
     collections::BTreeMap,
     fmt,
     future::Future,
-    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use etcd_client::{Channel, Client, Error, GetOptions};
 use hyper::{Request, header::HeaderValue};
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,10 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tower::{BoxError, ServiceExt as _, util::BoxCloneSyncService};
 
-use crate::domain::inventory::{Auth, Cluster, Etcd};
+use crate::{
+    domain::inventory::{Auth, Cluster, Etcd},
+    targets::papers,
+};
 
 /// The header that etcd reads a token from.
 const TOKEN: &str = "token";
@@ -31,6 +34,9 @@ const TOKEN: &str = "token";
 /// Age from which on a token that names its own end is replaced while that can be done: etcd makes
 /// them for five minutes, however often they are used.
 const WORN: Duration = Duration::from_mins(1);
+
+/// Seconds before its end from which on no call is begun with a token.
+const LAST_SECONDS: i64 = 2;
 
 /// How long a read of a member's own store may take until its token counts as forgotten.
 const AT_ONCE: Duration = Duration::from_secs(1);
@@ -123,6 +129,16 @@ impl Token {
         let parts = self.header.as_bytes().split(|byte| *byte == b'.').count();
         parts == 3 && self.since.elapsed() > WORN
     }
+
+    /// Whether the end that it names is near, by our clock.
+    fn is_ending(&self) -> bool {
+        let end = || {
+            let claims =
+                URL_SAFE_NO_PAD.decode(self.header.to_str().ok()?.split('.').nth(1)?).ok()?;
+            serde_json::from_slice::<serde_json::Value>(&claims).ok()?.get("exp")?.as_i64()
+        };
+        end().is_some_and(|end| end <= jiff::Timestamp::now().as_second() + LAST_SECONDS)
+    }
 }
 
 /// The user of one connection.
@@ -150,9 +166,36 @@ impl User {
         self.badge.clone()
     }
 
-    /// The file that holds the password.
-    pub(crate) fn password_file(&self) -> &Path {
-        &self.auth.password_file
+    /// The password, as its file has it now.
+    pub(crate) async fn password(&self) -> Result<String, String> {
+        let text = papers::read(&self.auth.password_file).await?;
+        Ok(String::from_utf8_lossy(&text).trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    /// A channel that gets a new token before the one it shows ends: a step may last longer than a token.
+    pub(crate) fn renewing(self, channel: tonic::transport::Channel) -> Channel {
+        Channel::Custom(BoxCloneSyncService::new(tower::service_fn(
+            move |request: Request<Body>| {
+                let (user, channel) = (self.clone(), channel.clone());
+                async move {
+                    let is_login = request.uri().path().ends_with("/Authenticate");
+                    if !is_login && user.token().is_some_and(|token| token.is_ending()) {
+                        // without a new one the call itself tells what is wrong
+                        Box::pin(user.renew(channel.clone())).await;
+                    }
+                    // another connection may have renewed it
+                    if let Some(token) = user.token() {
+                        user.badge.show(Some(token.header));
+                    }
+                    channel.oneshot(user.badge.put_on(request)).await.map_err(BoxError::from)
+                }
+            },
+        )))
+    }
+
+    async fn renew(&self, channel: tonic::transport::Channel) -> Option<()> {
+        let mut client = Client::from_channel(Badge::default().over(channel), None).await.ok()?;
+        self.log_in(&mut client, self.password().await.ok()?).await.ok()
     }
 
     fn token(&self) -> Option<Token> {
@@ -243,6 +286,8 @@ impl fmt::Debug for Badge {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::targets::testing::{mk_cluster, no_tools};
 
