@@ -47,3 +47,21 @@ fn a_block_stays_where_its_end_cannot_be_loaded() {
         assert_eq!(bench.look(), (false, true));
     });
 }
+
+/// systemd refuses one while it executes itself anew, as in an upgrade.
+/// Rows: E21.
+#[test]
+fn a_reload_that_is_refused_once_fails_no_step() {
+    Hosts::with(1, "systemd::forgotten::a_reload_that_is_refused_once_fails_no_step", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Debian);
+        let refuses = "#!/bin/sh\n[ \"$1\" = daemon-reload ] && rmdir /run/once && exit 1\nexec /usr/bin/systemctl \"$@\"\n";
+        bench.shell.write_file(1, "/usr/local/sbin/systemctl", refuses);
+        bench.run("chmod +x /usr/local/sbin/systemctl");
+        for (action, is_masked) in [("host.service.mask", true), ("host.service.unmask", false)] {
+            bench.run("mkdir /run/once");
+            bench.act(action);
+            assert_eq!(bench.look(), (true, is_masked));
+        }
+    });
+}

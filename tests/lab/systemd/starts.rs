@@ -97,3 +97,25 @@ fn a_member_that_systemd_ends_for_being_late_is_not_crashing() {
         });
     });
 }
+
+/// Rows: E2.
+#[test]
+fn a_member_that_comes_up_during_a_look_is_not_crashing() {
+    let test = "systemd::starts::a_member_that_comes_up_during_a_look_is_not_crashing";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once || exec sleep 600'\nRestart=always\nRestartSec=1\n");
+        bench.run("systemctl start etcd");
+        eventually(GENEROUS, "it runs again", || {
+            bench.shown("NRestarts") != "0" && bench.shown("MainPID") != "0"
+        });
+        // the first answer is that of a moment ago
+        let between = "#!/bin/sh\nmkdir /run/told 2>/dev/null || exec /usr/bin/systemctl \"$@\"\n/usr/bin/systemctl \"$@\" | \
+            sed -E 's/^(MainPID=).*/\\10/; s/^(ControlGroup=).*/\\1/; s/^(ActiveState=).*/\\1activating/; s/^(SubState=).*/\\1auto-restart/'\n";
+        bench.shell.write_file(1, "/usr/local/sbin/systemctl", between);
+        bench.run("chmod +x /usr/local/sbin/systemctl");
+        assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(false)));
+    });
+}

@@ -4,6 +4,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use super::{
@@ -127,7 +128,7 @@ pub(super) async fn put(
     if !is_new && is_loaded {
         return Ok(false);
     }
-    if let Err(failure) = systemctl(&["daemon-reload"], STATUS).await {
+    if let Err(failure) = reload().await {
         // Else it would take force with whatever reload comes next, when nobody expects it.
         let put_back = move |_: &_| match before {
             Some(before) => write(&path, &before),
@@ -157,7 +158,7 @@ pub(super) async fn take(unit: &Unit, what: DropIn) -> Result<bool, Failure> {
     let at = path.clone();
     let (text, was_there) = blocking(move |_| Ok((fs::read_to_string(&at), remove(&at)?))).await?;
     let changes = was_there || has(&shown, &path);
-    if changes && let Err(failure) = systemctl(&["daemon-reload"], STATUS).await {
+    if changes && let Err(failure) = reload().await {
         // Else the block would end with whatever reload comes next, when nobody expects it.
         if let (DropIn::Block, Ok(text)) = (what, text) {
             blocking(move |_| write(&path, &text)).await?;
@@ -165,6 +166,19 @@ pub(super) async fn take(unit: &Unit, what: DropIn) -> Result<bool, Failure> {
         return Err(failure);
     }
     Ok(changes)
+}
+
+/// Has systemd read its files anew. It refuses for a moment while it executes itself anew, as in an upgrade.
+pub(super) async fn reload() -> Result<(), Failure> {
+    let mut pauses = [200, 1000, 3000].map(Duration::from_millis).into_iter();
+    loop {
+        match (systemctl(&["daemon-reload"], STATUS).await, pauses.next()) {
+            (Err(failure), Some(pause)) if failure.kind != ErrorKind::Timeout => {
+                tokio::time::sleep(pause).await;
+            }
+            (result, _) => return result,
+        }
+    }
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {

@@ -66,7 +66,7 @@ async fn says_by(shown: Shown, limit: Duration) -> Result<Says, Failure> {
 /// Where a start would tell it to be a cluster of its own. A start has systemd read the unit's files anew,
 /// so this does, too.
 pub(super) async fn forces(unit: &Unit) -> Result<Option<String>, Failure> {
-    systemctl(&["daemon-reload"], STATUS).await?;
+    drop_in::reload().await?;
     forces_by(show(unit, STATUS).await?, inherited(STATUS).await?, STATUS).await
 }
 
@@ -98,7 +98,7 @@ async fn forces_by(
 pub(super) async fn repointed(unit: &Unit, member: &Member) -> Result<Option<String>, Failure> {
     let mut shown = show(unit, STATUS).await?;
     if shown.get("NeedDaemonReload") == "yes" {
-        systemctl(&["daemon-reload"], STATUS).await?;
+        drop_in::reload().await?;
         shown = show(unit, STATUS).await?;
     }
     repointed_by(shown, member, STATUS).await
