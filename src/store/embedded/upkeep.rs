@@ -52,7 +52,7 @@ impl Journal {
         let pages = self.conn.prepare_cached("PRAGMA wal_checkpoint(noop)");
         let pages = pages.and_then(|mut pages| pages.query_row([], |row| row.get::<_, i64>(1)));
         let is_old = self.alone_since.is_some_and(|since| since.elapsed() >= COPY_EVERY);
-        if pages.unwrap_or(0) > LOG_PAGES || is_old {
+        if self.broken.is_none() && (pages.unwrap_or(0) > LOG_PAGES || is_old) {
             self.checkpoint("passive");
         }
         self.write_mark();
