@@ -243,6 +243,16 @@ impl FakeTarget {
         self.world().move_away(member, &url, name);
     }
 
+    /// Somebody has put other data under a member, with its ids.
+    #[cfg(test)]
+    pub fn swap_data(&self, member: &str, revision: i64) {
+        let mut world = self.world();
+        let data = world.machines.get_mut(member).and_then(|machine| machine.data.as_mut());
+        if let Some(data) = data {
+            (data.mark, data.revision) = (!data.mark, revision);
+        }
+    }
+
     /// A member's log is not what it was, although nothing runs: it ran, wrote and ended unseen.
     pub fn touch(&self, member: &str) {
         let mut world = self.world();

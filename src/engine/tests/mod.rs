@@ -47,5 +47,6 @@ mod snapshots;
 mod space;
 mod stale;
 mod stops;
+mod unsure;
 mod way_back;
 mod words;

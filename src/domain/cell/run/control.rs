@@ -11,6 +11,7 @@ use crate::domain::{
     cell::{effect::Place, variables::missing},
     rules::{
         action::{ErrorKind, Failure},
+        bindings::Bindings,
         expr::{EvalError, Expr, Template, Value},
         playbook::{
             model::{Arg, StepKind},
@@ -82,7 +83,11 @@ impl Draft {
     }
 
     fn expand_loop(&mut self, run: &Run, at: &At<'_>, items: &Expr) -> Moved {
-        let Some(found) = self.items(run, at, items) else { return false };
+        let wait = (Wait::At(Place::Step(at.path.clone())), at.step.timeout);
+        let Some(found) = self.until_known(run, at, wait, items, |items, names| items.eval(names))
+        else {
+            return false;
+        };
         match found {
             Ok(value) => match in_order(&value, &run.plan) {
                 Ok(items) => {
@@ -101,18 +106,25 @@ impl Draft {
         true
     }
 
-    /// What a loop goes through; `None`: come again. A reading that one look missed is read again, as for `expect`.
-    fn items(&mut self, run: &Run, at: &At<'_>, items: &Expr) -> Option<Result<Value, EvalError>> {
-        let (now, wait) = (self.now, Wait::At(Place::Step(at.path.clone())));
+    /// What an expression comes to; `None`: come again. A reading that one look missed is read again, as for `expect`.
+    pub(super) fn until_known<T>(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        (wait, patience): (Wait, Duration),
+        expr: &Expr,
+        read: impl Fn(&Expr, &Bindings) -> Result<T, EvalError>,
+    ) -> Option<Result<T, EvalError>> {
+        let now = self.now;
         let next = self.cell.driving.waits.get(&wait).map(|waiting| waiting.next);
         if next.is_some_and(|next| !self.is_time(next)) {
             return None;
         }
         let not_before = next.map_or(self.fresh(), |next| next.max(self.fresh()));
-        let found = items.eval(&self.bindings(run, Some(at), items.source(), not_before)?);
+        let found = read(expr, &self.bindings(run, Some(at), expr.source(), not_before)?);
         let waiting = self.cell.driving.waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
-        let may_change = reads_the_cluster(items.source()) || reads_nodes(items.source());
-        if found.is_ok() || !may_change || now.since(waiting.began) >= at.step.timeout {
+        let may_change = reads_the_cluster(expr.source()) || reads_nodes(expr.source());
+        if found.is_ok() || !may_change || now.since(waiting.began) >= patience {
             return Some(found);
         }
         let next = now.after(POLL);

@@ -92,6 +92,8 @@ impl UnderWay {
 pub(super) enum Wait {
     /// A condition at a place.
     At(Place),
+    /// A reading that the `when` of a step needs.
+    When(Path),
     /// `verify`.
     Verify,
     /// What a probe finds at a place.

@@ -32,6 +32,9 @@ use crate::domain::{
     },
 };
 
+/// How long a `when` that is unknown is read again: a host that is away for longer has not just missed a look.
+const WHEN_MAX: Duration = Duration::from_secs(10);
+
 impl Draft {
     /// Begins (or tries again) a step, as far as it can be done now.
     pub(super) fn begin(&mut self, run: &Run, at: &At<'_>, again: bool) -> Moved {
@@ -98,8 +101,8 @@ impl Draft {
     /// `None`: come again.
     pub(super) fn is_wanted(&mut self, run: &Run, at: &At<'_>) -> Option<bool> {
         let Some(when) = &at.step.when else { return Some(true) };
-        let fresh = self.fresh();
-        match self.truth(run, Some(at), when, fresh, &[])? {
+        let (wait, patience) = (Wait::When(at.path.clone()), WHEN_MAX.min(at.step.timeout));
+        match self.until_known(run, at, (wait, patience), when, |when, names| when.truth(names))? {
             Ok(true) => Some(true),
             Ok(false) => {
                 self.record(run.id, RunEvent::StepSkipped { step: at.path.clone() });

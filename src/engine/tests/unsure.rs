@@ -1,0 +1,67 @@
+//! Members that one look misses, and members whose data may not be their own.
+
+use super::{
+    bed::{Bed, Setup, three},
+    by_hand::run_with,
+    rest::small,
+};
+use crate::{domain::inventory::Mode, sim::State};
+
+fn was_called(bed: &Bed, action: &str, member: &str) -> bool {
+    bed.target.calls().contains(&(action.into(), member.into()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_when_that_one_look_cannot_tell_is_read_again() {
+    let steps = r#"
+    - name: away
+      wait: {until: '!hosts["h-m2"].reachable', timeout: 5m, poll: 1s}
+    - name: wanted
+      when: 'etcd.members["m2"].data != "present"'
+      host.service.look: {member: m2}
+"#;
+    let bed = Bed::with(three(), small(steps)).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    bed.until(300, "it has begun", async |bed| !bed.runs().await.is_empty()).await;
+    bed.target.set("m2", State::Unreachable);
+    bed.pass(4).await;
+    bed.target.set("m2", State::Gone);
+    let run = bed.until_rest(900).await;
+    assert!(was_called(&bed, "host.service.look", "m2"), "{:?}", run.steps);
+}
+
+/// Rows: E19.
+#[tokio::test(start_paused = true)]
+async fn a_member_without_data_is_not_passed_over_because_its_host_missed_a_look() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m2", State::Unreachable);
+    run_with(&bed, "etcd-stop-blank-members", &[], &[]).await.unwrap();
+    bed.pass(4).await;
+    bed.target.set("m2", State::Gone);
+    let run = bed.until_rest(900).await;
+    assert!(was_called(&bed, "host.service.look", "m2"), "{:?}", run.steps);
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn a_member_on_other_data_is_not_restarted() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Hung);
+    bed.target.swap_data("m3", 9000);
+    bed.pass(60).await;
+    run_with(&bed, "etcd-restart-member", &[("member", "m3")], &[]).await.unwrap();
+    let steps = format!("{:?}", bed.until_rest(900).await.steps);
+    assert!(steps.contains("m3 is not restarted: "), "{steps}");
+    assert_eq!(bed.target.effects(), []);
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn a_member_on_other_data_is_not_backed_up() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.swap_data("m3", 9000);
+    run_with(&bed, "etcd-backup", &[], &[]).await.unwrap();
+    bed.until_rest(900).await;
+    assert!(was_called(&bed, "etcd.snapshot", "m2") && !was_called(&bed, "etcd.snapshot", "m3"));
+}
