@@ -57,6 +57,11 @@ impl Draft {
                     return Err(conflict(asked, text));
                 }
                 let event = RunEvent::Denied { by: said.by, reason: said.reason };
+                if asked.past_return.is_some() {
+                    let what =
+                        "is denied past its point of no return, and parks: resumed, it asks again";
+                    return Ok(self.append(run, event, what));
+                }
                 let again = self.asks_again(run).map_or(String::new(), |again| {
                     let cluster = self.cell.name();
                     format!(

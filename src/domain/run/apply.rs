@@ -97,6 +97,7 @@ impl Run {
             RunEvent::VerifyFailed { failure } => self.unverified = Some(failure.clone()),
             RunEvent::RunFinished { outcome, failure } => {
                 self.finished = Some((*outcome, failure.clone(), at));
+                self.stop_waiting(at);
                 self.quiesced.clear();
             }
         }
@@ -145,6 +146,7 @@ impl Run {
     }
 
     fn ask(&mut self, step: &Path, ask: &Ask, at: Time) {
+        self.steps.remove(step); // a try that failed before it asked is no answer
         self.ask = Some((step.clone(), ask.clone()));
         (self.approval, self.denied) = (None, None);
         self.asked_at = Some(at);

@@ -404,7 +404,9 @@ fn asks(run: &Run, path: &Path) -> Check {
     require(may_ask, "it does not ask")?;
     let asked = run.ask.as_ref().is_some_and(|(asked, _)| asked == path);
     require(!(asked || run.is_asking()), "a person is asked, or was")?;
-    unbegun(run, path)?;
+    let is_due =
+        |row: &StepRun| !row.started && matches!(row.stage, Stage::Failed { last: false, .. });
+    require(run.steps.get(path).is_none_or(is_due), "it has begun")?;
     in_order(run, path)
 }
 

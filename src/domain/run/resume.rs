@@ -43,6 +43,9 @@ pub fn retry(run: &Run) -> Vec<Path> {
         paths.extend(looks_before(run, path));
         paths.extend(passed_over(run, &path.scope(), Some(path)));
     }
+    // a no parks the run also where its loop passes over failures
+    let refused = run.ask.as_ref().filter(|(path, _)| run.refusal().is_some() && asks(run, path));
+    paths.extend(refused.map(|(path, _)| path.clone()));
     if run.unverified.is_some() {
         paths.extend(passed_over(run, &Path::root(), None));
     }
@@ -79,6 +82,11 @@ fn asks(run: &Run, path: &Path) -> bool {
     run.plan.step(path).is_some_and(|step| matches!(step.kind, StepKind::Approve(_)))
 }
 
+fn has_until(run: &Run, path: &Path) -> bool {
+    let kind = run.plan.step(path).map(|step| &step.kind);
+    matches!(kind, Some(StepKind::Foreach { until: Some(_), .. }))
+}
+
 fn has_asked(run: &Run, path: &Path) -> bool {
     run.ask.as_ref().is_some_and(|(asked, _)| asked == path)
 }
@@ -98,7 +106,7 @@ fn looks_before(run: &Run, failed: &Path) -> Vec<Path> {
     looked.map(|(path, _)| path.clone()).collect()
 }
 
-/// Failures in a scope that the playbook went past (`on_error: continue`), and what only looked
+/// Failures in a scope that the playbook went past (`on_error: continue`), and what only looked or was skipped
 /// after them: it saw its target without what is still to come. Where something was changed after
 /// such a failure it stays as it is, since doing it now would turn the order of the repair round.
 fn passed_over(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
@@ -110,6 +118,9 @@ fn passed_over(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
         .filter(|(unit, _)| unit != scope && unit.is_in(scope))
         .collect();
     units.sort();
+    let is_other = |path: &Path| !units.iter().any(|(unit, _)| path.is_of(unit));
+    let has_changed =
+        |(path, row): (&Path, &StepRun)| !(changed_nothing(row) || run.only_reads(path));
     let mut paths = Vec::new();
     for (unit, leaf) in &units {
         let Some(first) = rows_of(run, unit).map(|(_, row)| row.order).min() else { continue };
@@ -119,14 +130,20 @@ fn passed_over(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
         let whole = unit.of_loop().unwrap_or_else(|| unit.clone());
         let after: Vec<_> = rows_of(run, scope)
             .filter(|(path, row)| row.order > first && !path.is_of(&whole))
-            .filter(|(path, _)| Some(*path) != cause && !units.iter().any(|(u, _)| path.is_of(u)))
+            .filter(|(path, _)| Some(*path) != cause && is_other(path))
             .collect();
-        if after.iter().any(|(path, row)| !(changed_nothing(row) || run.only_reads(path))) {
+        // of a loop with `until` a later item may have done what this one was for
+        let is_overtaken = has_until(run, &whole)
+            && rows_of(run, &whole).any(|(path, row)| row.order > first && is_other(path));
+        if is_overtaken || after.iter().copied().any(has_changed) {
             continue;
         }
         paths.extend(begins_anew(run, unit, leaf));
-        let looked = after.iter().filter(|(path, row)| only_looked(row) && !has_asked(run, path));
-        paths.extend(looked.map(|(path, _)| outermost(path, scope, &whole)));
+        let looked = after.iter().filter(|(path, row)| {
+            (only_looked(row) || row.stage == Stage::Skipped) && !has_asked(run, path)
+        });
+        let looked = looked.map(|(path, _)| outermost(path, scope, &whole));
+        paths.extend(looked.filter(|whole| !rows_of(run, whole).any(has_changed)));
     }
     paths
 }

@@ -35,6 +35,7 @@ mod nodes;
 mod notices;
 mod others;
 mod outcomes;
+mod own;
 mod path;
 mod people;
 mod planes;

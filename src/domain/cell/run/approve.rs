@@ -26,11 +26,12 @@ use crate::domain::{
         action::{Changes, ErrorKind, Failure},
         expr::Value,
         output::Choice,
-        playbook::model::{ActionCall, Destroys, Show, Step, StepKind, needs_no_survivor},
+        playbook::model::{ActionCall, Destroys, OnError, Show, Step, StepKind, needs_no_survivor},
     },
     run::{
         event::{Ask, Gist, RunEvent},
         path::Path,
+        plan::inside,
         state::{Run, Stage},
         todo::At,
     },
@@ -219,6 +220,16 @@ impl Draft {
         true
     }
 
+    /// The same for a question whose step is not reached any more, since another item of its loop has failed.
+    pub(super) fn end_stray_question(&mut self, run: &Run) -> Moved {
+        let open = run.ask.as_ref().filter(|_| run.is_asking() && run.past_return.is_none());
+        let is_late = open.is_some_and(|(_, ask)| self.is_time(ask.until));
+        if is_late {
+            self.cancel(run.id, "nobody answered in time");
+        }
+        is_late
+    }
+
     /// Right before the point of no return: the digest must be the one that was approved, and the
     /// loss no more than was accepted; without an approval the guards are asked again.
     pub(super) fn recheck(&self, run: &Run, look: Option<&Observation>) -> Result<(), Failure> {
@@ -345,7 +356,7 @@ struct Person {
 }
 
 /// Whether a question comes before this action: it changes something of the cluster, nobody has said
-/// yes yet, and no `approve` of the playbook is still to come.
+/// yes yet, and no `approve` of the playbook was passed or is sure to come.
 fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> bool {
     let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
     if !call.traits.changes.is_of_cluster() || run.past_return.is_some() || has_started {
@@ -354,7 +365,7 @@ fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> b
     if run.approval.is_some() {
         return has_asked(run, at); // what was approved is compared with what is there
     }
-    if asks_later(run, &run.plan.steps, &Path::root()) {
+    if run.passed_digest().is_some() || asks_later(run, &at.path) {
         return false;
     }
     Mode::from(run.mode) != Mode::Auto
@@ -362,24 +373,30 @@ fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> b
         || (run.plan.destroys == Destroys::Data && !run.has_changed(Changes::is_of_cluster))
 }
 
-/// Whether an `approve` is, or was, not passed over.
-fn asks_later(run: &Run, steps: &[Step], scope: &Path) -> bool {
-    steps.iter().any(|step| {
-        let path = scope.step(step.name.as_str());
-        let is_skipped = run.steps.get(&path).is_some_and(|row| row.stage == Stage::Skipped);
-        !is_skipped
-            && match &step.kind {
-                StepKind::Approve(_) => true,
-                StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => {
-                    asks_later(run, steps, &path)
-                }
-                StepKind::Action(_)
-                | StepKind::Wait { .. }
-                | StepKind::Expect { .. }
-                | StepKind::RecordLoss { .. }
-                | StepKind::RecordNote(_) => false,
+/// Whether an `approve` is sure to come after this step, in its scope or in one around it.
+fn asks_later(run: &Run, path: &Path) -> bool {
+    let Some(own) = run.plan.step(path) else { return false };
+    let scope = path.scope();
+    let beside = run.plan.step(&scope).and_then(inside).unwrap_or(&run.plan.steps);
+    let mut later = beside.iter().skip_while(|step| step.name != own.name).skip(1);
+    later.any(always_asks) || asks_later(run, &scope)
+}
+
+/// A loop may be empty, and a call that is passed over may fail before its question.
+fn always_asks(step: &Step) -> bool {
+    step.when.is_none()
+        && match &step.kind {
+            StepKind::Approve(_) => true,
+            StepKind::Call { steps, .. } => {
+                step.on_error == OnError::Fail && steps.iter().any(always_asks)
             }
-    })
+            StepKind::Foreach { .. }
+            | StepKind::Action(_)
+            | StepKind::Wait { .. }
+            | StepKind::Expect { .. }
+            | StepKind::RecordLoss { .. }
+            | StepKind::RecordNote(_) => false,
+        }
 }
 
 /// Whether a person was shown what is against the run.

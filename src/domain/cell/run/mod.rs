@@ -121,7 +121,7 @@ impl Draft {
         }
         let checked = self.cell.driving.checked.clone();
         let todos = next::next(run, &checked);
-        todos.into_iter().any(|todo| self.one(run, todo))
+        todos.into_iter().any(|todo| self.one(run, todo)) || self.end_stray_question(run)
     }
 
     fn one(&mut self, run: &Run, todo: Todo<'_>) -> Moved {
