@@ -29,6 +29,11 @@ pub enum CommandError {
     /// The engine has stopped.
     #[error("the engine has stopped")]
     Stopped,
+    /// It stopped while it had the order.
+    #[error(
+        "the engine stopped before it answered: the order may be in force after the next start, look then"
+    )]
+    Unanswered,
     /// The cluster alone is not worked on any more.
     #[error("cluster {cluster} is not worked on any more: {why}")]
     ClusterStopped {

@@ -87,6 +87,6 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         let event = Event::Order(cluster, order, reply);
         self.events.send(event).await.map_err(|_| CommandError::Stopped)?;
-        answer.await.unwrap_or(Err(CommandError::Stopped))
+        answer.await.unwrap_or(Err(CommandError::Unanswered))
     }
 }

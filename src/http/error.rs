@@ -177,6 +177,7 @@ impl From<CommandError> for Refusal {
             },
             CommandError::Store(_)
             | CommandError::Stopped
+            | CommandError::Unanswered
             | CommandError::ClusterStopped { .. } => Self::Unavailable(chain(&error)),
         }
     }

@@ -115,13 +115,14 @@ pub(super) async fn answered(api: &ApiState, mut request: Request, next: Next) -
     let (is_due, status) = (due.is_some(), Some(parts.status.as_u16()));
     let mut entry = statement.fill(Entry { status, ..due.unwrap_or(entry) });
     if let Some(Message(message)) = parts.extensions.get() {
+        let end = if parts.status.is_server_error() { "not confirmed" } else { "refused" };
         tracing::warn!(
             by = entry.by,
             reason = &*shown(entry.reason.as_deref().unwrap_or_default()),
             http.status = entry.status,
             http.path = entry.path,
             http.client = entry.from.map(tracing::field::display),
-            "order refused: {message}"
+            "order {end}: {message}"
         );
         entry.answer.clone_from(message);
     } else {

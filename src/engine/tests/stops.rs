@@ -3,7 +3,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use super::{
-    bed::{Bed, QUORUM, Setup, handed_over, let_pass, three},
+    bed::{Bed, QUORUM, Setup, handed_over, let_pass, said, three},
     gate::Outcome,
     rest::small,
 };
@@ -13,7 +13,7 @@ use crate::{
         inventory::Mode,
         run::{event::Outcome as Ended, state::Stage},
     },
-    engine::Reload,
+    engine::{Reload, commands::Order},
     sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
 };
 
@@ -215,4 +215,15 @@ async fn an_intake_that_breaks_off_ends_the_process() {
     let setup = Setup::new(Mode::Propose);
     let bed = Bed::on(three(), bed.store.restart(), setup, bed.now()).await;
     bed.alert(QUORUM, &[], true).await;
+}
+
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn an_order_whose_sync_failed_is_not_said_to_be_refused() {
+    let bed = Bed::start(three(), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.store.fail_sync_next(true);
+    let pause = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
+    let told = bed.command(pause).await.unwrap_err().to_string();
+    assert!(told.contains("may be in force"), "{told}");
 }
