@@ -313,3 +313,21 @@ fn expire(certs: &Certs, machines: &Machines<'_>) {
         );
     }
 }
+
+/// Its threads are in no other state than those of a member that has nothing to do.
+/// Rows: E10.
+#[test]
+fn a_member_whose_cgroup_is_frozen_is_named() {
+    Hosts::with(3, "leaderless::a_member_whose_cgroup_is_frozen_is_named", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 1);
+        let quorate = diagnosing(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        etcd.stop("m1");
+        // `systemctl freeze` does so only where there is no older tree beside the unified one
+        let freeze = "echo 1 >$(find /sys/fs/cgroup -path '*/etcd.service/cgroup.freeze')";
+        machines.shell().run(2, freeze);
+        assert_says(&asked(&quorate), &["m2 hangs: its cgroup is frozen"]);
+    });
+}

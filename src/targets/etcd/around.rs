@@ -120,12 +120,14 @@ impl Question for LookAround {
         let (hangs, write_ms, ways) = futures::join!(hangs, write_ms(&log), join_all(ways));
         // who waits for a disk waits for its own, mostly: the write that was timed may have been luckier
         let write_ms = write_ms.max((hangs == Some(Hang::Disk)).then_some(HANGS_MS));
-        let hangs = hangs.filter(|hang| *hang == Hang::Signal);
+        let hangs = hangs.filter(|hang| *hang == Hang::Signal).map(|hang| hang.to_string());
+        let is_frozen = matches!(pid, Some(pid) if process::is_frozen(pid).await);
         let (certificate, authority) =
             papers.map_or((None, None), |papers| (papers.certificate, papers.authority));
         let seen = Surroundings {
             runs,
-            hangs: hangs.map(|hang| hang.to_string()),
+            hangs: hangs
+                .or_else(|| is_frozen.then(|| "its cgroup is frozen (`systemctl thaw`)".into())),
             write_ms,
             certificate,
             authority,

@@ -143,6 +143,18 @@ pub(crate) async fn hangs(pid: u32) -> Option<Hang> {
     .await
 }
 
+/// Whether its cgroup is frozen, as by `systemctl freeze`: then its threads only seem to sleep.
+pub(crate) async fn is_frozen(pid: u32) -> bool {
+    let read = move || {
+        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        let group = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
+        let events = |tree| fs::read_to_string(format!("{tree}{group}/cgroup.events")).ok();
+        ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].into_iter().find_map(events)
+    };
+    let events = blocking(move |_| Ok(read())).await.ok().flatten();
+    events.is_some_and(|events| events.contains("frozen 1"))
+}
+
 async fn hangs_by<T: Future<Output = Vec<Thread>>>(look: impl Fn() -> T) -> Option<Hang> {
     let all = look().await;
     if all.iter().any(|thread| thread.state.to_lowercase().starts_with('t')) {
