@@ -65,6 +65,10 @@ spec:
       expect:
         that: '!has(steps.unit.output.unstartable)'
         message: "${params.member} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
+    - name: joinable
+      expect:
+        that: '!has(steps.unit.output.unjoinable)'
+        message: "${params.member} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
     - name: nobodys
       expect:
         that: >-

@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # A member without data that its service starts again and again gives up each time only because another one answers for
 # it. While that one is stopped, two of them form an empty cluster under the old ids, which asks nobody for a password.
-# Called before a survivor is stopped and the others are not fenced yet.
+# Called before a survivor is stopped and the others are not fenced yet. Units stay blocked: the caller lets them go.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -30,16 +30,25 @@ spec:
           - name: tries
             host.service.look: {member: "${m}"}
           - name: between_tries
-            when: 'steps.tries.output.running && !steps.tries.output.hangs'
+            when: '(steps.tries.output.running || steps.tries.output.on_demand) && !steps.tries.output.hangs'
+            on_error: continue    # of one that runs, `blank_stop` has to know it
             wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 300ms}     # not in step with its tries
-          - name: blank_stop
-            when: 'etcd.members[m].quiet && steps.tries.output.running && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+          - name: blank_mask      # a unit that wants it, or a socket, would start it again
+            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.on_demand && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            host.service.mask: {member: "${m}"}
+            undo:                 # one that stays blocked has no data to miss
+              - host.service.unmask: {member: "${m}", whose: ours}
+                when: 'hosts[hosts.of_member(m)].reachable'
+          - name: blank_stop      # also one that was started between the look and the mask
+            when: 'etcd.members[m].quiet && !(!steps.tries.output.running && !has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
+              - host.service.unmask: {member: "${m}", whose: ours}
+                when: 'has(steps.blank_mask.output) && hosts[hosts.of_member(m)].reachable'
               - host.service.start: {member: "${m}"}
                 when: 'etcd.members[m].data == "present"'
           - name: blank_stopped
-            when: 'has(steps.blank_stop.output)'
+            when: 'has(steps.blank_stop.output) && steps.tries.output.running'
             record:
-              note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and stays so until it joins, also where this run is taken back."
+              note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and this run does not start it until it joins, also where it is taken back."

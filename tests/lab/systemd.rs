@@ -295,6 +295,7 @@ fn a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it() {
             m1.data.display(),
             peer = m1.peer
         );
+        let settings = settings + "proxy: 'off'\nmax-wals: 4\nmax-wals: 5\n";
         bench.shell.write_file(1, file, &settings);
         bench.install(&format!(
             "[Service]\nType=notify\nExecStart=/usr/bin/etcd --config-file {file}\n"
@@ -302,6 +303,11 @@ fn a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it() {
         let refused = bench.set_args(ArgsBy::DropIn).unwrap_err();
         let key = "write `args: {config_file: /etc/etcd.yaml}`";
         assert!(refused.message.contains(key), "{refused}");
+        for wrong in [ArgsBy::EnvFile, ArgsBy::ConfigFile] {
+            let refused = bench.set_args(wrong("/etc/passwd".into())).unwrap_err();
+            assert!(refused.message.contains(key), "{refused}");
+        }
+        assert!(bench.act("host.service.look").get("unjoinable").is_some());
         assert!(bench.examined().unwrap().contains(key), "and it is known before the night");
         assert_eq!(bench.left(), "");
 

@@ -260,6 +260,7 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
         ("answers", Value::Bool(machine.process.is_some())),
         ("hangs", Value::Bool(hangs)),
         ("crashing", Value::Bool(false)),
+        ("on_demand", Value::Bool(!machine.masked)),
         ("masked", Value::Bool(machine.masked)),
         ("data", Value::str(data.label())),
     ];
@@ -271,6 +272,9 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn mask(world: &mut World, call: &Call, masked: bool) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
+    if call.text("whose") == Some("ours") && machine.masked_by != Some(call.run) {
+        return Ok(done([], false));
+    }
     if masked && machine.restored_by == Some(call.run) && machine.process.is_some() {
         let failure = refused(ErrorKind::Conflict, "somebody has started it on what was restored");
         return Err(Failure { still_running: true, ..failure });

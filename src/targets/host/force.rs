@@ -6,6 +6,7 @@
 //! since. Only what the process itself was given is read; it is never changed here.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
 };
@@ -33,8 +34,8 @@ pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
     let (proc, argv) = (proc(process), &process.argv);
     let environment = environment(&proc);
     if let Some(file) = config_file(argv, &environment) {
-        let config: serde_yaml::Value =
-            serde_yaml::from_str(&read(&proc, Path::new(file))?).ok()?;
+        let config: BTreeMap<String, serde_yaml::Value> =
+            serde_yaml::from_str(&read_or_own(&proc, file)?).ok()?;
         let said = config.get("peer-transport-security")?.get(setting)?;
         return said.as_str().map(str::to_owned);
     }
@@ -110,6 +111,11 @@ fn read(proc: &Path, file: &Path) -> Option<String> {
     files::read_lossy(&inside(proc, file)).ok()
 }
 
+/// A member that joined runs on with our copy of its configuration, which is gone: all but how it joins is as in its own.
+fn read_or_own(proc: &Path, file: &str) -> Option<String> {
+    read(proc, Path::new(file)).or_else(|| read(proc, Path::new(file.strip_suffix(".quorate")?)))
+}
+
 fn told_to_join(
     argv: &[String],
     environment: &[String],
@@ -117,7 +123,9 @@ fn told_to_join(
 ) -> Option<bool> {
     const STATE: &str = "initial-cluster-state";
     let said = if let Some(file) = config_file(argv, environment) {
-        let config: serde_yaml::Value = serde_yaml::from_str(&read(Path::new(file))?).ok()?;
+        // unlike a `Value`, this takes a key twice, as etcd does
+        let config: BTreeMap<String, serde_yaml::Value> =
+            serde_yaml::from_str(&read(Path::new(file))?).ok()?;
         config.get(STATE).and_then(serde_yaml::Value::as_str).map(str::to_owned)
     } else {
         given(argv, environment, STATE).map(str::to_owned)
@@ -186,6 +194,21 @@ fn is_true(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_that_joined_by_a_copy_has_the_certificates_of_its_own_configuration() {
+        let own = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&own, "a: 1\na: 2\npeer-transport-security: {cert-file: /crt}\n").unwrap();
+        let process = Process {
+            pid: std::process::id(),
+            started_at: None,
+            argv: vec!["etcd".into(), format!("--config-file={}.quorate", own.path().display())],
+            takes_none: false,
+            forces: None,
+            clients: Vec::new(),
+        };
+        assert_eq!(peer_tls(&process, "cert-file").as_deref(), Some("/crt"));
+    }
 
     #[track_caller]
     fn check(argv: &str, environment: &str, expect: Option<&str>) {

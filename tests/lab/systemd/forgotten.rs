@@ -1,6 +1,6 @@
 //! What a run left on a machine that no quorate knows any more.
 
-use quorate::domain::{base::id::RunId, inventory::ArgsBy};
+use quorate::domain::{base::id::RunId, inventory::ArgsBy, rules::expr::Value};
 
 use super::Bench;
 use crate::harness::{Hosts, Machines, Unit};
@@ -18,6 +18,8 @@ fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest
         assert_eq!(bench.left_by(), None, "it is its own");
         let forgotten = bench.run.to_string();
         bench.run = RunId(uuid::Uuid::now_v7());
+        let ours = [("whose", Value::str("ours"))];
+        bench.try_by(ArgsBy::DropIn, "host.service.unmask", &ours).unwrap();
         assert_eq!(bench.left_by().as_ref(), Some(&forgotten));
         let told = bench.examined().unwrap();
         assert!(told.contains(&forgotten) && told.contains("systemctl daemon-reload"), "{told}");
@@ -26,6 +28,7 @@ fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest
         assert!(found.ok && found.text.contains(&forgotten), "{found:?}");
         assert_eq!((bench.left(), bench.shown("MainPID")), (String::new(), pid));
         bench.run("systemctl mask etcd");
+        bench.try_by(ArgsBy::DropIn, "host.service.unmask", &ours).unwrap();
         assert_eq!((bench.look().1, bench.left_by()), (true, None), "that is a person's");
     });
 }

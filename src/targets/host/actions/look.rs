@@ -68,6 +68,8 @@ impl ServiceLook {
                 ("database", Type::Bool),
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
+                ("unjoinable", Type::Str),
+                ("on_demand", Type::Bool),
                 ("repointed", Type::Str),
                 ("failed", Type::Str),
             ]),
@@ -75,7 +77,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked), or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
             )
         })
     }
@@ -166,7 +168,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
     let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
-    let Settings { masked, concealed, restarts, left_by, disabled, failed } =
+    let Settings { masked, concealed, restarts, left_by, disabled, failed, unjoinable } =
         settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
     let is_between = restarts && matches!(found, Found::Changes);
@@ -175,8 +177,10 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let is_settled = matches!(&found, Found::Runs(one) if process::age(one.pid) >= Some(YOUNG));
     let has_log = data.iter().any(|(name, _)| *name == "owner");
     let elsewhere = is_settled && has_log && !answers && !crashing;
+    let on_demand = matches!(member.service, Service::Systemd(_)) && masked == Some(false);
     let fields = seen_up(&found)
-        .chain([("elsewhere", Value::Bool(elsewhere))])
+        .chain([("elsewhere", Value::Bool(elsewhere)), ("on_demand", Value::Bool(on_demand))])
+        .chain(unjoinable.map(|why| ("unjoinable", Value::str(why))))
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])
         .chain(hangs.map(|on| ("hangs_on", Value::str(on.label()))))
         .chain(hangs.map(|on| ("why", Value::str(on.to_string()))))

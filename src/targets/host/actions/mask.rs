@@ -7,18 +7,19 @@
 use crate::{
     domain::{
         etcd::evidence::DataState,
+        inventory::Service,
         rules::{
-            action::{ActionSpec, Changes, Done, Failure, OnResume},
+            action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
             expr::{Type, Value},
         },
     },
     targets::{
-        action::{Action, Doing, On, member},
+        action::{Action, Doing, On, member, optional},
         host::{
             actions::data::restored,
             files::{self, blocking},
             places::Places,
-            service::{self, STATUS, Verb},
+            service::{self, STATUS, Verb, systemd},
         },
     },
 };
@@ -49,7 +50,14 @@ impl Mask {
 
     pub(super) fn take_back() -> Self {
         let spec = ActionSpec {
-            args: vec![member()],
+            args: vec![
+                member(),
+                optional(
+                    "whose",
+                    ArgType::Word(&["any", "ours"]),
+                    "any (default), or ours: only this run's block of a unit of systemd, and no mask of a person.",
+                ),
+            ],
             undo: Some("host.service.mask"),
             ..ActionSpec::new(
                 "host.service.unmask",
@@ -70,6 +78,8 @@ impl Mask {
             let is_free = masked != Some(true);
             was_left = service::left_by(member, on.call.run).await?.is_some();
             (is_free && give_back(on).await?) || service::mask(member, masked, on.call.run).await?
+        } else if on.call.text("whose") == Some("ours") {
+            matches!(&member.service, Service::Systemd(unit) if systemd::unblock_own(unit, on.call.run).await?)
         } else {
             lift(on, masked).await?
         };

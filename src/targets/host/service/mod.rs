@@ -319,6 +319,8 @@ pub(super) struct Settings {
     pub(super) disabled: Option<bool>,
     /// What is to be said where it last ended with an error of its own.
     pub(super) failed: Option<String>,
+    /// Why it could not be given the arguments with which it joins.
+    pub(super) unjoinable: Option<String>,
 }
 
 /// Reads them, for this run.

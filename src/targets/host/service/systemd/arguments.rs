@@ -9,6 +9,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde_json::json;
+
 use super::{
     drop_in::{self, DropIn, own_command},
     next_start,
@@ -72,7 +74,7 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
             started(&command, flags(&command, args)) + &unset(names)
         }
         ArgsBy::EnvFile(file) => {
-            not_read_again(&shown, file).await?;
+            heeds_variables(&shown, file).await?;
             let copy = beside(file);
             let lines = args.iter().map(|(name, value)| assigned(name, value)).collect();
             write(file.clone(), copy.clone(), move |_| Ok(lines)).await?;
@@ -80,10 +82,11 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
             format!("EnvironmentFile={copy}\n{}", unset(excluded(args)))
         }
         ArgsBy::ConfigFile(file) => {
+            let command = command_by(&shown, file).await?;
             let (copy, own) = (beside(file), args.clone());
             write(file.clone(), copy.clone(), move |text| configured(text, &own)).await?;
             let flag = format!("--config-file={}", copy.display());
-            started(&command(&shown).await?, [flag])
+            started(&command, [flag])
         }
     };
     let text = format!(
@@ -100,13 +103,17 @@ pub(super) async fn put(unit: &Unit, args: &Args) -> Result<bool, Failure> {
 pub(super) async fn possible(unit: &Unit, shown: &Shown) -> Result<(), Failure> {
     let file = match &unit.args {
         ArgsBy::DropIn => return not_by_a_file(shown, &command(shown).await?).await,
-        ArgsBy::EnvFile(file) => not_read_again(shown, file).await.map(|()| file.clone())?,
-        ArgsBy::ConfigFile(file) => command(shown).await.map(|_| file.clone())?,
+        ArgsBy::EnvFile(file) => heeds_variables(shown, file).await.map(|()| file.clone())?,
+        ArgsBy::ConfigFile(file) => command_by(shown, file).await.map(|_| file.clone())?,
     };
     let read = move |_: &_| {
         fs::read_to_string(&file).map_err(|error| files::failure("reading", &file, &error))
     };
-    blocking(read).await.map(drop)
+    let text = blocking(read).await?;
+    if matches!(unit.args, ArgsBy::ConfigFile(_)) {
+        configured(&text, &[("initial-cluster".to_owned(), String::new())].into())?;
+    }
+    Ok(())
 }
 
 /// Puts the unit's own back in force; whether it had others.
@@ -143,7 +150,7 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
     let passes_on = |code: &str| ["$@", "$*", "${@", "${*"].iter().any(|all| code.contains(all));
     if SHELLS.contains(&name) || script(&command).await?.is_some_and(|code| !passes_on(&code)) {
         let message = format!(
-            "{id} starts etcd through {name}, which does not pass arguments on: write `args: {{env_file: F}}` in the inventory, where F is the file that holds its variables"
+            "{id} starts etcd through {name}, which does not pass arguments on: write `args: {{env_file: F}}` in the inventory, where F is the file that holds its variables. With a configuration file, have the unit start etcd itself"
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
@@ -173,18 +180,14 @@ fn paths(code: &str) -> impl Iterator<Item = &str> {
     words.filter_map(|word| word.get(word.find('/')?..))
 }
 
-/// Fails where what the unit runs reads the file of variables itself, and so writes over ours.
-async fn not_read_again(shown: &Shown, file: &Path) -> Result<(), Failure> {
+/// Fails where what the unit runs has a configuration file, or reads the file of variables itself, and so writes over ours.
+async fn heeds_variables(shown: &Shown, file: &Path) -> Result<(), Failure> {
     if shown.is_masked() {
         return Ok(()); // nobody can read its command
     }
     let (command, file) = (own_command(shown).await?.concat(), file.to_string_lossy());
-    let mut code = command.clone();
-    let named: Vec<&str> = paths(&command).collect();
-    for path in named {
-        code.extend(["\n".to_owned(), script(path).await?.unwrap_or_default()]);
-    }
-    if paths(&code).all(|path| path != file) {
+    not_by_a_file(shown, &command).await?;
+    if paths(&with_scripts(&command).await?).all(|path| path != file) {
         return Ok(());
     }
     let message = format!(
@@ -194,13 +197,58 @@ async fn not_read_again(shown: &Shown, file: &Path) -> Result<(), Failure> {
     Err(Failure::new(ErrorKind::Invalid, message))
 }
 
-/// Fails where the member has a configuration file: with one it would start as if nothing had been said.
-async fn not_by_a_file(shown: &Shown, command: &str) -> Result<(), Failure> {
+/// The configuration file that a unit names, as it is written there.
+async fn named_file(shown: &Shown, command: &str) -> Result<Option<String>, Failure> {
     let unit = shown.clone();
     let variables = blocking(move |_| Ok(next_start::variables(&unit))).await?;
-    let lines: Vec<_> = variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let mut texts = [command].into_iter().chain(lines.iter().map(String::as_str));
-    let Some(file) = texts.find_map(config_file) else { return Ok(()) };
+    let lines = variables.iter().map(|(name, value)| format!("{name}={value}"));
+    let mut texts = [command.to_owned()].into_iter().chain(lines);
+    if let Some(file) = texts.find_map(|text| config_file(&text).map(str::to_owned)) {
+        return Ok(Some(file));
+    }
+    let code = with_scripts(command).await?;
+    blocking(move |_| Ok(used_by(&code))).await
+}
+
+/// The configuration file that scripts use. Many only provide for one, so it has to be there.
+fn used_by(code: &str) -> Option<String> {
+    let is_yaml =
+        |path: &&str| Path::new(path).extension().is_some_and(|end| end == "yml" || end == "yaml");
+    let mut named = [config_file(code)?].into_iter().chain(paths(code).filter(is_yaml));
+    named.find(|path| path.starts_with('/') && Path::new(path).is_file()).map(str::to_owned)
+}
+
+/// A command, and the scripts that it names.
+async fn with_scripts(command: &str) -> Result<String, Failure> {
+    let mut code = command.to_owned();
+    let named: Vec<&str> = paths(command).collect();
+    for path in named {
+        code.extend(["\n".to_owned(), script(path).await?.unwrap_or_default()]);
+    }
+    Ok(code)
+}
+
+/// The unit's command; fails where that reads another configuration than this: the member would join with other settings.
+async fn command_by(shown: &Shown, file: &Path) -> Result<String, Failure> {
+    let command = command(shown).await?;
+    let Some(own) = named_file(shown, &command).await? else { return Ok(command) };
+    let both = [PathBuf::from(&own), file.to_owned()];
+    // a name with a variable in it is no file
+    let both = blocking(move |_| Ok(both.map(|path| path.canonicalize().ok()))).await?;
+    if matches!(both, [Some(own), Some(named)] if own != named) {
+        let message = format!(
+            "{} reads {own}, not {}: write `args: {{config_file: {own}}}` in the inventory",
+            shown.id(),
+            file.display()
+        );
+        return Err(Failure::new(ErrorKind::Invalid, message));
+    }
+    Ok(command)
+}
+
+/// Fails where the member has a configuration file: with one it would start as if nothing had been said.
+async fn not_by_a_file(shown: &Shown, command: &str) -> Result<(), Failure> {
+    let Some(file) = named_file(shown, command).await? else { return Ok(()) };
     let message = format!(
         "{} has a configuration file, {file}, so etcd ignores arguments and variables: write `args: {{config_file: {file}}}` in the inventory",
         shown.id()
@@ -233,23 +281,40 @@ async fn write(
     .await
 }
 
-/// A configuration of etcd with these settings instead of its own.
+/// A configuration of etcd with these settings instead of its own. All other lines stay as they are: etcd reads YAML 1.1,
+/// where `'off'` is not `off`, and takes a key twice.
 fn configured(text: &str, args: &Args) -> Result<String, Failure> {
-    let wrong = |why: String| {
-        Failure::new(
-            ErrorKind::Invalid,
-            format!("the configuration file of etcd cannot be read: {why}"),
-        )
+    let wrong = |why: serde_yaml::Error| {
+        let message = format!("the configuration file of etcd cannot be read: {why}");
+        Failure::new(ErrorKind::Invalid, message)
     };
-    let mut settings: serde_yaml::Mapping =
-        serde_yaml::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    for name in excluded(args) {
-        settings.remove(name);
+    let keys = |text: &str| {
+        serde_yaml::from_str::<BTreeMap<String, Option<serde::de::IgnoredAny>>>(text).map_err(wrong)
+    };
+    keys(text)?;
+    let is_ours = |key: &str| args.contains_key(key) || excluded(args).any(|name| name == key);
+    let says = |line: &str| {
+        !line.trim().is_empty() && !line.trim().starts_with(['#', '%']) && !line.starts_with("---")
+    };
+    let depth = |line: &str| line.len() - line.trim_start().len();
+    let first = text.lines().find(|line| says(line)).unwrap_or_default();
+    if first.trim_start().starts_with('{') {
+        let mut all: serde_json::Map<_, _> = serde_yaml::from_str(text).map_err(wrong)?;
+        all.retain(|key, _| !is_ours(key));
+        all.extend(args.iter().map(|(name, value)| (name.clone(), json!(value))));
+        return Ok(json!(all).to_string());
     }
-    for (name, value) in args {
-        settings.insert(name.as_str().into(), value.as_str().into());
-    }
-    serde_yaml::to_string(&settings).map_err(|error| wrong(error.to_string()))
+    let (mut is_kept, indent) = (true, &first[..depth(first)]);
+    let own = text.lines().take_while(|line| line.trim_end() != "...").filter(|line| {
+        if says(line) && depth(line) == indent.len() && !line.trim_start().starts_with('-') {
+            is_kept =
+                !is_ours(line.split(':').next().unwrap_or(line).trim_matches([' ', '"', '\'']));
+        }
+        is_kept
+    });
+    let ours = args.iter().map(|(name, value)| format!("{indent}{name}: {}\n", json!(value)));
+    let text: String = own.map(|line| format!("{line}\n")).chain(ours).collect();
+    keys(&text).map(|_| text)
 }
 
 #[cfg(test)]
@@ -268,6 +333,13 @@ mod tests {
         let read: BTreeMap<String, String> = serde_yaml::from_str(&changed).unwrap();
         assert_eq!(read["initial-cluster-state"], "existing");
         assert_eq!((&*read["name"], read.len()), ("m1", 4));
+        let own = "---\nproxy: 'off'\ninitial-cluster: >-\n  a=b,\n  c=d\nx: 1\nx: yes\n...\n";
+        let ours = "initial-cluster: \"a=http://h:1\"\ninitial-cluster-state: \"existing\"\n";
+        assert_eq!(
+            configured(own, &args()).unwrap(),
+            format!("---\nproxy: 'off'\nx: 1\nx: yes\n{ours}")
+        );
+        assert!(configured("{proxy: 'off'}", &args()).unwrap().contains(r#""proxy":"off""#));
         assert_eq!(configured("- a", &args()).unwrap_err().kind, ErrorKind::Invalid);
     }
 
@@ -291,6 +363,16 @@ mod tests {
         let shown = Shown::read("Id=etcd.service\nLoadState=masked\nFragmentPath=/dev/null\n");
         let told = command(&shown).await.unwrap_err();
         assert!(told.message.contains("`systemctl unmask` it"), "{told}");
+    }
+
+    #[test]
+    fn a_script_has_a_configuration_file_only_where_that_is_there() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = format!("{}/etcd.yml", dir.path().display());
+        let code = format!("C={file}\n[ -f $C ] && set -- --config-file $C\n");
+        assert_eq!(used_by(&code), None);
+        fs::write(&file, "").unwrap();
+        assert_eq!(used_by(&code), Some(file));
     }
 
     #[test]

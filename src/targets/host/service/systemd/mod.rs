@@ -267,6 +267,15 @@ async fn unblock(unit: &Unit) -> Result<bool, Failure> {
     drop_in::take(unit, DropIn::Block).await
 }
 
+/// The same where this run has put it, also beneath a mask of a person.
+pub(in crate::targets::host) async fn unblock_own(
+    unit: &Unit,
+    run: RunId,
+) -> Result<bool, Failure> {
+    let by = drop_in::blocked_by(&show(unit, STATUS).await?).await?;
+    Ok(by.is_none_or(|by| by == run.to_string()) && unblock(unit).await?)
+}
+
 async fn block(unit: &Unit, run: RunId) -> Result<(), Failure> {
     drop_in::put(unit, &show(unit, STATUS).await?, DropIn::Block, drop_in::block(run))
         .await
@@ -340,7 +349,9 @@ pub(super) async fn masked(unit: &Unit, limit: Duration) -> Result<bool, Failure
 pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failure> {
     let shown = show(unit, STATUS).await?;
     let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
+    let refused = arguments::possible(unit, &shown).await.err().filter(|_| !shown.is_masked());
     Ok(Settings {
+        unjoinable: refused.map(|failure| failure.message),
         masked: Some(shown.is_masked() || by.is_some()),
         concealed: shown.is_masked(),
         restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())
