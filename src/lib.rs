@@ -86,10 +86,10 @@
 //!   row; `sim/model` wants one of the same name. A new room is named in `targets/catalogue.rs`.
 //!   `quorate explain` and `quorate schema` write `rules/README.md` and `rules/schemas` anew.
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
-//!   implementation of [`domain::cell::fault::FaultDomain`], and a word in
+//!   implementation of [`domain::cell::fault::FaultDomain`] beside that trait, and a word in
 //!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
-//!   choose for it. What holds for one domain alone passes a new one by: a drain in `domain/cell/run/cancel.rs`, and
-//!   in `domain/cell/aim.rs` what a run by hand is about.
+//!   choose for it. What holds for one domain alone passes a new one by: search for `About::`. Such are a drain in
+//!   `domain/cell/run/cancel.rs`, what a run by hand is about in `domain/cell/aim.rs`, and `domain/cell/health.rs`.
 //!   Evidence that no look brings yet is a new input (below) from a method of [`targets::Target`], as
 //!   `domain/cell/nodes.rs` has it, with its model in `sim/target.rs`; expressions know it by
 //!   `domain/rules/{vocabulary,bindings,glossary}.rs`. The reference and the schemas are written anew, as for an action.

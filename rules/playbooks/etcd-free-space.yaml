@@ -36,8 +36,12 @@ spec:
     - name: kept
       etcd.space: {}
     - name: compact_all
-      when: '!has(steps.kept.output.quota) || steps.kept.output.used > steps.kept.output.quota / 10 * 8'
+      when: 'has(steps.kept.output.quota) ? steps.kept.output.used > steps.kept.output.quota / 10 * 8 : "NOSPACE" in etcd.alarms'
       etcd.compact: {}
+    - name: all_compacted
+      when: 'has(steps.compact_all.output)'
+      record:
+        note: "That was not shown to make room, so all history is compacted, also the last ${params.keep} revisions."
     - name: live
       etcd.space: {}
     - name: fits

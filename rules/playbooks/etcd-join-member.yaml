@@ -73,15 +73,17 @@ spec:
         until: >-
           has(etcd.members[params.source].permanence)
           || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
           || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
         timeout: 20m
         poll: 500ms
     - name: stays_down          # or is it only its host that boots? Nothing else is repaired while this run waits
-      when: 'has(etcd.members[params.member].closed) && etcd.members[params.member].closed'
+      when: '[params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed)'
       wait:
         until: >-
           has(etcd.members[params.source].permanence)
           || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
           || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
         for: 30s
         timeout: 20m
@@ -90,6 +92,10 @@ spec:
       expect:
         that: '!has(etcd.members[params.source].permanence)'
         message: "${params.source}, from which ${params.member} gets its data, is gone for good, too: what the other voters hold is the cluster now. Give this run up; the next one starts from the best of them."
+    - name: source_runs
+      expect:
+        that: '!has(etcd.members[params.source].closed) || !etcd.members[params.source].closed'
+        message: "${params.source}, from which ${params.member} gets its data, does not run any more. Start it."
     - name: runs
       expect:
         that: '!etcd.members[params.member].closed'

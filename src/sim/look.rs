@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::world::{Data, Machine, Running, UNMOUNTED, VERSION, World};
+use super::world::{Data, FORK, Machine, Running, UNMOUNTED, VERSION, World};
 use crate::domain::{
     base::{
         id::{EtcdId, HostName, MemberName},
@@ -154,7 +154,7 @@ fn reading<T>(
 fn status(world: &World, data: &Data) -> Status {
     let leader = world.leader(data.cluster_id).map(|(_, id)| id);
     let entry = world.memberships.get(&data.cluster_id).and_then(|members| members.get(&data.id));
-    let index = index(world, data.cluster_id, data.revision);
+    let index = index(world, data.cluster_id, data.revision) + u64::from(data.history == FORK);
     Status {
         member_id: data.id,
         cluster_id: data.cluster_id,

@@ -249,7 +249,7 @@ impl FakeTarget {
         let mut world = self.world();
         let data = world.machines.get_mut(member).and_then(|machine| machine.data.as_mut());
         if let Some(data) = data {
-            (data.mark, data.revision) = (!data.mark, revision);
+            (data.mark, data.history, data.revision) = (!data.mark, world::FORK, revision);
         }
     }
 

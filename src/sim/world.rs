@@ -29,6 +29,9 @@ pub(super) const VERSION: &str = "3.5.16";
 /// The cluster id before any rebuild.
 pub(super) const FIRST_CLUSTER: EtcdId = EtcdId(0x5eed_0000_0000_0001);
 
+/// The history of data that got to its revision by other entries.
+pub(super) const FORK: i64 = -1;
+
 /// The place of data on a volume that is not mounted.
 pub(super) const UNMOUNTED: &str = "/unmounted";
 

@@ -1,7 +1,12 @@
 //! Clusters in which an alarm stood when their majority died: they take writes after the repair, or a
 //! person is told what to do.
 
-use std::{fs, io::Write as _};
+use std::{
+    fs,
+    io::Write as _,
+    thread,
+    time::{Duration, Instant},
+};
 
 use crate::{
     harness::{
@@ -10,7 +15,7 @@ use crate::{
     losses::assert_losses_are_true,
     story::{
         CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_revision, await_run,
-        await_seen, await_verdict, cli, cluster, output, pids, steps,
+        await_seen, await_verdict, cli, cluster, output, pids, step, steps,
     },
 };
 
@@ -177,4 +182,47 @@ fn a_cluster_that_is_full_of_history_takes_writes_again_over_ssh() {
         let quorate = fill(&etcd, automatic(&etcd).on_machines(&etcd, &machines), 5);
         assert_room(&etcd, &quorate);
     });
+}
+
+/// Without metrics nobody tells the quota.
+/// Rows: E15.
+#[test]
+fn history_is_kept_where_nothing_shows_that_it_fills_the_store() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = (0..3).fold(automatic(&etcd), |setup, n| {
+        setup.set(
+            &format!("/clusters/0/etcd/members/{n}/metrics"),
+            format!("http://127.0.0.1:{}", n + 1).into(),
+        )
+    });
+    let quorate = quorate.start();
+    await_revision(&quorate, revision);
+    cli(&quorate, &["run", "etcd-free-space", "--cluster", CLUSTER, "--reason", "to be safe"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(output(&run, "kept")["quota"].is_null(), "{run:#}");
+    assert_eq!(step(&run, "compact_all"), "skipped");
+}
+
+/// Rows: E15, E21.
+#[test]
+fn a_member_that_hangs_in_its_defragmentation_keeps_no_lost_quorum_waiting() {
+    let etcd = Layout::of(3).start();
+    let value = "f".repeat(1_000_000);
+    let revision = (0..30).map(|n| etcd.put("m1", &format!("k{n}"), &value).unwrap()).max();
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision.unwrap());
+    cli(&quorate, &["run", "etcd-free-space", "--cluster", CLUSTER, "--reason", "to be safe"]);
+    let began = Instant::now();
+    let first = loop {
+        if let Some(name) = etcd.names().find(|name| etcd.log(name).contains("starting defrag")) {
+            break name;
+        }
+        assert!(began.elapsed() < GENEROUS, "nobody is defragmented");
+        thread::sleep(Duration::from_millis(5));
+    };
+    etcd.pause(first);
+    etcd.kill9(etcd.names().find(|name| *name != first).unwrap());
+    await_run(&quorate, &["cancelled", "failed"]);
+    etcd.resume(first);
 }

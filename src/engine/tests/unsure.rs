@@ -1,11 +1,16 @@
-//! Members that one look misses, and members whose data may not be their own.
+//! Members that one look misses, that end while a run waits for another, or whose data may not be their own.
+
+use std::time::Duration;
 
 use super::{
     bed::{Bed, Setup, three},
     by_hand::run_with,
     rest::small,
 };
-use crate::{domain::inventory::Mode, sim::State};
+use crate::{
+    domain::inventory::Mode,
+    sim::{Ask, Fault, State, Wrong},
+};
 
 fn was_called(bed: &Bed, action: &str, member: &str) -> bool {
     bed.target.calls().contains(&(action.into(), member.into()))
@@ -60,8 +65,38 @@ async fn a_member_on_other_data_is_not_restarted() {
 #[tokio::test(start_paused = true)]
 async fn a_member_on_other_data_is_not_backed_up() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
-    bed.target.swap_data("m3", 9000);
+    bed.target.swap_data("m3", 50);
+    bed.pass(90).await;
     run_with(&bed, "etcd-backup", &[], &[]).await.unwrap();
     bed.until_rest(900).await;
     assert!(was_called(&bed, "etcd.snapshot", "m2") && !was_called(&bed, "etcd.snapshot", "m3"));
+}
+
+/// A cluster in which this action takes some seconds to answer.
+async fn slow(action: &str) -> Bed {
+    let late = Fault::new(Ask::Act, action, Wrong::Late(Duration::from_secs(5))).from(1);
+    Bed::seen(three().fault(late), Setup::new(Mode::Auto)).await
+}
+
+/// Rows: E15, E21.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_makes_room_ends_with_the_quorum() {
+    let bed = slow("etcd.defragment").await;
+    run_with(&bed, "etcd-free-space", &[], &[]).await.unwrap();
+    bed.until(60, "it is at it", async |bed| was_called(bed, "etcd.defragment", "m2")).await;
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
+    assert_eq!(bed.until_rest(90).await.state(), "cancelled");
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_not_waited_for_once_the_only_voter_has_ended() {
+    let bed = slow("host.service.start").await;
+    bed.lose_majority().await;
+    bed.until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m2")).await;
+    bed.target.set("m2", State::Hung);
+    bed.target.set("m1", State::Stopped);
+    let steps = format!("{:?}", bed.until_rest(300).await.steps);
+    assert!(steps.contains("does not run any more. Start it"), "{steps}");
 }

@@ -106,6 +106,7 @@ impl Draft {
         let why = match (is_open, gives_way, is_back) {
             (true, true, _) => Some(GRAVER.to_owned()),
             (true, false, true) => Some(domain.came_back().to_owned()),
+            _ if may_turn && self.is_upkeep_in_the_way(run) => Some(GRAVER.to_owned()),
             _ if may_turn => self.why_kubernetes_run_ends(run).or_else(|| self.outage_waits(run)),
             _ => None,
         };
@@ -114,6 +115,13 @@ impl Draft {
         if let Some(why) = why.filter(|_| *needless >= 2) {
             self.cancel(id, &why);
         }
+    }
+
+    /// Whether the quorum is gone under a run that only tends the store, whoever began it: that brings none back.
+    fn is_upkeep_in_the_way(&self, run: &Run) -> bool {
+        run.has_changed(|what| what == Changes::Store)
+            && !run.has_changed(|what| what.is_of_cluster() && what != Changes::Store)
+            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
     }
 
     /// A question about one member may stand for an hour, and comes again: no API server is down for that long.

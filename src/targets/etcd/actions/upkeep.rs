@@ -35,6 +35,10 @@ const STILL: Duration = Duration::from_secs(1);
 const CATCHES_UP: Duration = Duration::from_secs(10);
 /// Between two questions whether it has.
 const POLL: Duration = Duration::from_millis(100);
+/// Limit of a question to another member during a defragmentation, and the time between two.
+const ASKED: Duration = Duration::from_secs(2);
+/// Far longer than an election takes.
+const UNLED: Duration = Duration::from_secs(20);
 
 /// `etcd.compact`.
 #[derive(Debug)]
@@ -139,7 +143,13 @@ impl Action for Defragment {
             let mut api = api.map_err(failed)?;
             must_have_caught_up(on, &mut api, &member.name).await?;
             let before = api.status().await.map_err(failed)?.db_size;
-            within(BULK, api.client().defragment()).await.map_err(failed)?;
+            tokio::select! {
+                answer = within(BULK, api.client().defragment()) => answer.map(drop).map_err(failed)?,
+                () = Box::pin(others_lose_their_leader(on, &member.name)) => {
+                    let message = format!("{what}: it does not answer, and the others have lost their leader. It may still be at it");
+                    return Err(Failure::new(ErrorKind::Unavailable, message));
+                }
+            }
             let after = api.status().await.map_err(failed)?.db_size;
             let output = Value::map([("bytes", Value::Int(after))]);
             Ok(Done { output, changed: after < before })
@@ -149,6 +159,24 @@ impl Action for Defragment {
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
         vec![format!("etcdctl --endpoints {} defrag", member.client)]
+    }
+}
+
+/// Ends once the other members, who had a leader, have long had none: nothing repairs that while a step waits.
+async fn others_lose_their_leader(on: On<'_>, member: &MemberName) {
+    let etcd = &on.cluster.etcd;
+    let mut led = None;
+    while led.is_none_or(|at: Instant| at.elapsed() < UNLED) {
+        for other in etcd.members.iter().filter(|other| other.name != *member) {
+            let Ok(mut api) = Api::connect(etcd, &other.client, false, ASKED).await else {
+                continue;
+            };
+            if api.status_as_user().await.is_ok_and(|status| status.leader.is_some()) {
+                led = Some(Instant::now());
+                break;
+            }
+        }
+        tokio::time::sleep(ASKED).await;
     }
 }
 
