@@ -217,7 +217,9 @@ impl Server {
 pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result<()> {
     fs::create_dir_all(dir)?;
     let dir = dir.canonicalize()?;
-    let ports = member::start(&dir).await?;
+    // On threads of its own: behind its handshakes the answer to a webhook would wait in here, and count as the server's time.
+    let (members, at) = (Box::leak(Box::new(tokio::runtime::Runtime::new()?)), dir.clone());
+    let ports = members.spawn(async move { member::start(&at).await }).await??;
     write(&dir, clusters, &ports)?;
     let began = Instant::now();
     let server = Server::start(program, &dir).await?;
