@@ -279,9 +279,7 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
 /// What would keep quorate from answering tonight. That no alert ever arrived is so for every cluster that was always well.
 fn of_quorate(cell: &Cell, silent_since: Option<&Time>, id: &str) -> Vec<Notification> {
     let name = cell.name().as_str();
-    let found = cell.findings().into_iter().flat_map(|(_, found)| found);
-    let mut lacking: Vec<_> =
-        found.filter(|one| !one.ok && one.what != Capability::Alerts).collect();
+    let mut lacking = cell.lacking(|what| what != Capability::Alerts);
     lacking.dedup_by_key(|first| first.what);
     let lacks = lacking.into_iter().map(|first| {
         let (what, command) = (first.what.label(), format!("quorate doctor {name}"));

@@ -43,13 +43,24 @@ impl Cell {
     /// When it was last examined and what was found, with what looks and reloads have shown to be in a repair's way.
     pub fn findings(&self) -> Option<(Time, Vec<Finding>)> {
         let (at, found) = self.sight.examination.last.as_ref()?;
+        Some((*at, found.iter().chain(self.in_the_way()).collect()))
+    }
+
+    /// Those of them that are not good, about such things. Cheap where there are none.
+    pub fn lacking(&self, such: impl Fn(Capability) -> bool) -> Vec<Finding> {
+        let Some((_, found)) = &self.sight.examination.last else { return Vec::new() };
+        let found = found.lacks(&such).then(|| found.iter()).into_iter().flatten();
+        found.chain(self.in_the_way()).filter(|one| !one.ok && such(one.what)).collect()
+    }
+
+    fn in_the_way(&self) -> impl Iterator<Item = Finding> {
         let bad = |what, text: &str| Finding::new(what, self.name(), Err(text.to_owned()));
         let warnings = self.sight.warnings.iter();
         let unfit = warnings.filter(|one| matches!(one.about, Concern::Members | Concern::Vantage));
-        let unfit = unfit.map(|one| bad(Capability::Inventory, &one.text));
+        let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
         let deaf = "no response is loaded, so no alert leads to anything: see `rules` in the configuration";
         let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
-        Some((*at, found.iter().chain(unfit).chain(deaf).collect()))
+        unfit.chain(deaf)
     }
 
     /// The members that take part in the cluster while no run is at work on it: whatever a run left there is left

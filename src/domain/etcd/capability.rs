@@ -1,5 +1,6 @@
 //! Whether a cluster could be repaired tonight: what a repair needs, tried while nothing is wrong.
 
+use miniz_oxide::{deflate::compress_to_vec, inflate::decompress_to_vec};
 use serde::{Deserialize, Serialize};
 
 /// Something that a repair needs: a closed list, the label `what` of `quorate_capability_ok`.
@@ -110,12 +111,12 @@ impl Finding {
     }
 }
 
-/// Findings as a cell keeps them, in one text: a string for each field took a tenth of the memory of 10,000 clusters.
+/// Findings as a cell keeps them, in one packed text: they say much the same of each member, and took a tenth of the memory of 10,000 clusters.
 #[derive(Clone, Debug)]
 pub struct Findings {
     /// What, whether it is good, and the lengths of its two texts.
     rows: Box<[(Capability, bool, [u16; 2])]>,
-    texts: Box<str>,
+    texts: Box<[u8]>,
 }
 
 impl From<&[Finding]> for Findings {
@@ -128,19 +129,25 @@ impl From<&[Finding]> for Findings {
             u16::try_from(length).expect("it was cut to that")
         };
         let rows = found.iter().map(|one| (one.what, one.ok, [&one.of, &one.text].map(&mut add)));
-        Self { rows: rows.collect(), texts: texts.into() }
+        let rows = rows.collect();
+        Self { rows, texts: compress_to_vec(texts.as_bytes(), 6).as_slice().into() }
     }
 }
 
 impl Findings {
+    /// Whether any that is not good is about such a thing; nothing is unpacked for that.
+    pub fn lacks(&self, such: impl Fn(Capability) -> bool) -> bool {
+        self.rows.iter().any(|&(what, ok, _)| !ok && such(what))
+    }
+
     /// In their order.
     pub fn iter(&self) -> impl Iterator<Item = Finding> {
-        let mut rest = &*self.texts;
+        let (texts, mut at) = (decompress_to_vec(&self.texts).expect("it was packed here"), 0);
         self.rows.iter().map(move |&(what, ok, lengths)| {
             let [of, text] = lengths.map(|length| {
-                let text;
-                (text, rest) = rest.split_at(length.into());
-                text.to_owned()
+                let text = &texts[at..][..length.into()];
+                at += text.len();
+                String::from_utf8_lossy(text).into_owned()
             });
             Finding { what, of, ok, text }
         })

@@ -350,7 +350,8 @@ fn doubt<T, S>(reading: &mut Reading<T>, standing: Option<&Standing<S>>, said: &
     silence(reading, Cause::Unearned, format!("{said}, {why}"));
 }
 
-fn silence<T>(reading: &mut Reading<T>, cause: Cause, detail: String) {
+fn silence<T>(reading: &mut Reading<T>, cause: Cause, mut detail: String) {
+    detail.shrink_to_fit();
     reading.answer = Answer::Unknown { cause, detail: detail.into() };
 }
 

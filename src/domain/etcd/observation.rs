@@ -54,6 +54,9 @@ impl Observation {
             let text = format!("; {}, as while {} served: not believed", wrong.said, wrong.member);
             judgement.reason.push_str(&text);
         }
+        // these grew by doubling, and are kept for each cluster
+        judgement.reason.shrink_to_fit();
+        judgement.members.values_mut().for_each(|member| member.why.shrink_to_fit());
         let mut remembered = judgement.remembered(&evidence);
         // on other data a member may have begun anew, and would vouch for its own history from then on
         remembered.marks.retain(|name, mark| {
