@@ -163,6 +163,17 @@ pub trait Variables {
     fn now(&self) -> i64;
 }
 
+/// Whether a condition is a chain of `&&` with this one, as it is written, among its parts.
+pub(super) fn requires(condition: &str, part: &str) -> bool {
+    fn among(node: &ast::Ast, source: &str, part: &str) -> bool {
+        if let ast::Kind::And(left, right) = &node.kind {
+            return among(left, source, part) || among(right, source, part);
+        }
+        source.get(node.span.clone()) == Some(part)
+    }
+    parse::parse(condition).is_ok_and(|root| among(&root, condition, part))
+}
+
 /// A compiled expression. Cloning is cheap.
 #[derive(Clone)]
 pub struct Expr(Arc<Compiled>);

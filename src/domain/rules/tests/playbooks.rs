@@ -170,6 +170,8 @@ fn the_laws_of_a_repair_hold() {
     steps(&guarded("etcd.members[v].quiet"), &[]);
     steps(&guarded("params.n > 2 && etcd.members[v].quiet"), &[]);
     steps(&guarded("etcd.members[v].quiet && size(etcd.voters) > 2"), &[]);
+    steps(&guarded("(params.n > 2 || params.n < 0) && etcd.members[v].quiet"), &[]);
+    steps(&guarded("etcd.members[v].quiet && true || true"), &[("Q209", 13, 70)]);
     let turned = "!(params.n > 2 && etcd.members[v].quiet && params.n > 3)";
     steps(&guarded(turned), &[("Q209", 13, 89)]);
     steps(&guarded("params.n > 2 || etcd.members[v].quiet"), &[("Q209", 13, 70)]);

@@ -7,7 +7,7 @@ use crate::domain::rules::{
     action::{ActionSpec, ErrorKind},
     codes,
     diagnostic::position,
-    expr::{Schema, Type, near},
+    expr::{Schema, Type, near, requires},
     playbook::{
         arguments,
         model::{ActionCall, Arg, Destroys, Entry, OnError, Retry, Step, StepKind},
@@ -412,19 +412,14 @@ fn transpose<T>(read: Option<Option<T>>) -> Option<Option<T>> {
 }
 
 /// Whether the step is skipped for a member that is not proven to serve nobody: the guard is one of conditions that must
-/// all hold. Told by the text, so what could turn it round (`||`, `?`, a bracket before it) does
-/// not count.
+/// all hold.
 fn guarded(when: Option<&Node>, member: &str) -> bool {
     let Some(condition) = when.and_then(Node::as_str) else { return false };
     let Some(variable) = member.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) else {
         return false;
     };
     let guard = format!("etcd.members[{}].quiet", variable.trim());
-    if condition.contains("||") || condition.contains('?') {
-        return false;
-    }
-    let mut before = condition.split("&&").take_while(|part| !part.contains('('));
-    before.any(|part| part.trim() == guard)
+    requires(condition, &guard)
 }
 
 /// Whether one of these entries may call the action for this member, as it is written.
