@@ -176,7 +176,10 @@ impl Draft {
             );
             return Err(OrderError::Conflict { message, run: Some(run) });
         }
-        let message = format!("given up by {}: {}", said.by, said.reason);
+        let mut message = format!("given up by {}: {}", said.by, said.reason);
+        let cause = parked.unwind.as_ref().filter(|unwind| !unwind.is_given_up());
+        message
+            .extend(cause.map(|cause| format!(". It had turned back: {}", cause.failure.message)));
         let failure = Failure::new(ErrorKind::Denied, message);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         if !undo {

@@ -350,6 +350,19 @@ impl Run {
         })
     }
 
+    /// A step with such an action that has changed something, and has neither `undo` nor `finally`.
+    pub fn done_for_good(&self, such: impl Fn(&str) -> bool) -> Option<&Path> {
+        let done = self
+            .steps
+            .iter()
+            .filter(|(_, row)| matches!(row.stage, Stage::Done { changed: true, .. }));
+        done.map(|(path, _)| path).find(|path| {
+            let step =
+                self.plan.step(path).filter(|it| it.undo.is_empty() && it.finally.is_empty());
+            matches!(step.map(|it| &it.kind), Some(StepKind::Action(call)) if such(&call.action))
+        })
+    }
+
     /// The yes that it goes on with. One to an earlier question is none to a later one, which the guards
     /// may have answered.
     pub fn consent(&self) -> Option<&Approval> {

@@ -128,3 +128,32 @@ async fn a_question_whose_step_is_passed_over_comes_to_an_end() {
         assert!(run.finished.is_some() && !run.is_asking(), "{}", run.state());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_turns_back_names_a_change_that_has_no_undo() {
+    for (change, stays) in
+        [("{name: w, CHANGE}", true), ("{name: w, CHANGE, undo: [{CHANGE}]}", false)]
+    {
+        let bed = begun(three().fail(ROOM, 1, ErrorKind::Tool), Mode::Auto, &[change, LAST]).await;
+        let unwind = bed.until_rest(900).await.unwind.clone().unwrap();
+        assert_eq!(unwind.failure.message.contains("step w has done"), stays);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_given_up_on_its_way_back_still_tells_why_it_turned() {
+    let steps = [
+        "{name: w, CHANGE, undo: [{CHANGE}]}",
+        "{name: e, expect: {that: 'false', message: too hot}}",
+    ];
+    let bed = begun(three().fail_from("host.run", 2, ErrorKind::Tool), Mode::Auto, &steps).await;
+    bed.command(Order::Abandon(bed.until_rest(900).await.id, said())).await.unwrap();
+    let told = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(told.contains("given up by") && told.contains("too hot"), "{told}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_of_one_attempt_is_stored_as_it_is_written() {
+    let steps = ["{name: a, LOOK, retry: {attempts: 1, delay: 1s, on: [timeout]}}"];
+    assert_eq!(changes(three(), &steps).await, 0);
+}

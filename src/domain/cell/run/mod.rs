@@ -201,14 +201,18 @@ impl Draft {
 
     /// Begins the way back, and says what that will not reach.
     fn turn_back(&mut self, id: RunId, mut outcome: Outcome, mut failure: Failure) {
-        let stays =
-            |action: &str| self.cell.setup.catalogue.get(action).is_some_and(|row| row.stays);
-        if let Some(step) = self.cell.state.runs.get(&id).and_then(|run| run.may_have_done(stays)) {
+        let (catalogue, run) = (&self.cell.setup.catalogue, self.cell.state.runs.get(&id));
+        let stays = |action: &str| catalogue.get(action).is_some_and(|row| row.stays);
+        // of people's scripts and requests only they can say whether anything stays: it is told, and no more
+        let is_own =
+            |action: &str| catalogue.get(action).is_some_and(|row| row.changes_by.is_some());
+        let staying = run.and_then(|run| run.may_have_done(stays));
+        if let Some(step) = staying.or_else(|| run?.done_for_good(is_own)) {
             let cause = failure.message.trim_end_matches('.');
             failure.message = format!("{cause}. Nothing takes back what step {step} has done");
-            if outcome == Outcome::Undone {
-                outcome = Outcome::Failed;
-            }
+        }
+        if staying.is_some() && outcome == Outcome::Undone {
+            outcome = Outcome::Failed;
         }
         self.record(id, RunEvent::UnwindStarted { outcome, failure, undo: true });
     }

@@ -169,7 +169,7 @@ pub struct Step {
     #[serde(with = "time::duration")]
     pub timeout: Duration,
     /// How often it is tried.
-    #[serde(default, skip_serializing_if = "Retry::is_once")]
+    #[serde(default, skip_serializing_if = "Retry::is_default")]
     pub retry: Retry,
     /// A second name for its output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -219,9 +219,9 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Whether there is one try and no other.
-    pub fn is_once(&self) -> bool {
-        self.attempts <= 1
+    /// Only this may be left out of a record, which must read back equal.
+    fn is_default(&self) -> bool {
+        *self == Self::default()
     }
 
     /// Whether a try that failed like this is the last one; `tries` counts it too.
@@ -308,7 +308,7 @@ pub struct Entry {
     #[serde(with = "time::duration")]
     pub timeout: Duration,
     /// How often it is tried.
-    #[serde(default, skip_serializing_if = "Retry::is_once")]
+    #[serde(default, skip_serializing_if = "Retry::is_default")]
     pub retry: Retry,
 }
 
