@@ -152,9 +152,15 @@ impl<'a> View<'a> {
         let wrong = self.seen().filter_map(|(name, seen)| {
             let host = self.host(name);
             if let Some(why) = &seen.hangs {
-                return Some(format!(
-                    "{name} hangs: {why}. Look at its process and the kernel's log on {host}"
-                ));
+                let text = format!("{name} hangs: {why}. Look at its process and the kernel's log on {host}");
+                return Some(Cause(self.of_one(), text));
+            }
+            if seen.is_blank && seen.runs == Some(false) {
+                let text = format!(
+                    "{name} does not run and has no data. Do not start it so: mount its volume on {host}, or have it \
+                     replaced once the others have a leader"
+                );
+                return Some(Cause(0, text)); // whatever else is wrong is mended sooner
             }
             let text = || {
                 format!(
@@ -162,9 +168,9 @@ impl<'a> View<'a> {
                     self.cluster.name
                 )
             };
-            (seen.runs == Some(false)).then(text)
+            (seen.runs == Some(false)).then(|| Cause(self.of_one(), text()))
         });
-        wrong.map(|text| Cause(self.of_one(), text)).collect()
+        wrong.collect()
     }
 
     fn disks(&self) -> Vec<Cause> {

@@ -14,6 +14,9 @@ use crate::domain::base::{id::MemberName, time::Time};
 pub struct Surroundings {
     /// Whether its process runs; `None` where nobody can tell.
     pub runs: Option<bool>,
+    /// Whether its directory was seen to hold no data.
+    #[serde(default)]
+    pub is_blank: bool,
     /// Why its process does not go on, where it hangs.
     pub hangs: Option<String>,
     /// The longest of some small writes to the disk of its log, in milliseconds.

@@ -37,7 +37,7 @@ use crate::{
         },
         etcd::{
             certificate::Certificate,
-            evidence::Process,
+            evidence::{DataState, Process},
             surroundings::{Closed, Doubt, Surroundings, Way},
         },
         inventory::{Cluster, Member},
@@ -116,8 +116,11 @@ impl Question for LookAround {
         let ways = others.map(|other| tried(other, peers.get(&other.name), &config));
         let pid = process.as_ref().ok().map(|process| process.pid);
         let hangs = async { process::hangs(pid?).await };
-        let log = Places::new(cluster, member, RunId(uuid::Uuid::nil())).wal();
-        let (hangs, write_ms, ways) = futures::join!(hangs, write_ms(&log), join_all(ways));
+        let places = Places::new(cluster, member, RunId(uuid::Uuid::nil()));
+        let log = places.wal();
+        let data = files::looked(&member.data_dir, ANSWER, move |_| files::state(&places));
+        let (data, hangs, write_ms, ways) =
+            futures::join!(data, hangs, write_ms(&log), join_all(ways));
         // who waits for a disk waits for its own, mostly: the write that was timed may have been luckier
         let write_ms = write_ms.max((hangs == Some(Hang::Disk)).then_some(HANGS_MS));
         let hangs = hangs.filter(|hang| *hang == Hang::Signal).map(|hang| hang.to_string());
@@ -126,6 +129,7 @@ impl Question for LookAround {
             papers.map_or((None, None), |papers| (papers.certificate, papers.authority));
         let seen = Surroundings {
             runs,
+            is_blank: data.is_ok_and(|data| data != DataState::Present),
             hangs: hangs
                 .or_else(|| is_frozen.then(|| "its cgroup is frozen (`systemctl thaw`)".into())),
             write_ms,

@@ -23,6 +23,7 @@ fn well() -> Told {
             |whose: &str| Certificate { whose: whose.into(), from: at(-9), until: at(9) };
         let seen = Surroundings {
             runs: Some(true),
+            is_blank: false,
             hangs: None,
             write_ms: Some(3),
             certificate: Some(certificate("/tls/peer.crt")),
@@ -165,4 +166,17 @@ fn members_that_hang_or_wait_for_their_disk_are_heard_by_nobody() {
     let once = |heard: &mut Heard| heard.seen.write_ms = Some(600);
     well().heard("m1", once).heard("m2", once).check(false, &["the disk of m1 takes 600 ms"]);
     well().way(&["m1>m2"], &Way::Open { ms: 1010 }).check(false, &["connections from m1 to m2"]);
+}
+
+#[test]
+fn nobody_is_told_to_start_a_member_without_data() {
+    let told = well()
+        .heard("m1", |heard| (heard.seen.runs, heard.seen.is_blank) = (Some(false), true))
+        .heard("m2", |heard| heard.seen.hangs = Some("it is stopped".into()));
+    let page = told.page();
+    assert!(page.starts_with("no leader can be elected: m2 hangs"), "{page}");
+    assert!(
+        page.contains("m1 does not run and has no data") && !page.contains("Start it"),
+        "{page}"
+    );
 }
