@@ -41,7 +41,7 @@ spec:
     - name: all_compacted
       when: 'has(steps.compact_all.output)'
       record:
-        note: "That was not shown to make room, so all history is compacted, also the last ${params.keep} revisions."
+        note: "The store was still nearly full, or had its alarm and no known quota: all history is compacted, also the last ${params.keep} revisions."
     - name: live
       etcd.space: {}
     - name: fits

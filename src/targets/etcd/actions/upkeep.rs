@@ -142,17 +142,18 @@ impl Action for Defragment {
             let api = Api::connect(&on.cluster.etcd, &member.client, true, RAFT).await;
             let mut api = api.map_err(failed)?;
             must_have_caught_up(on, &mut api, &member.name).await?;
-            let before = api.status().await.map_err(failed)?.db_size;
+            let before = api.status().await.map_err(failed)?;
+            let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
             tokio::select! {
                 answer = within(BULK, api.client().defragment()) => answer.map(drop).map_err(failed)?,
-                () = Box::pin(others_lose_their_leader(on, &member.name)) => {
+                () = Box::pin(others_lose_their_leader(on, &member.name, is_led)) => {
                     let message = format!("{what}: it does not answer, and the others have lost their leader. It may still be at it");
                     return Err(Failure::new(ErrorKind::Unavailable, message));
                 }
             }
             let after = api.status().await.map_err(failed)?.db_size;
             let output = Value::map([("bytes", Value::Int(after))]);
-            Ok(Done { output, changed: after < before })
+            Ok(Done { output, changed: after < before.db_size })
         })
     }
 
@@ -163,9 +164,10 @@ impl Action for Defragment {
 }
 
 /// Ends once the other members, who had a leader, have long had none: nothing repairs that while a step waits.
-async fn others_lose_their_leader(on: On<'_>, member: &MemberName) {
+/// `is_led`: one of them led it just now.
+async fn others_lose_their_leader(on: On<'_>, member: &MemberName, is_led: bool) {
     let etcd = &on.cluster.etcd;
-    let mut led = None;
+    let mut led = is_led.then(Instant::now);
     while led.is_none_or(|at: Instant| at.elapsed() < UNLED) {
         for other in etcd.members.iter().filter(|other| other.name != *member) {
             let Ok(mut api) = Api::connect(etcd, &other.client, false, ASKED).await else {
