@@ -221,3 +221,17 @@ async fn the_last_entries_are_missed_where_somebody_deleted_them() {
     let error = open_embedded(dir.path(), "1.0.0").unwrap_err();
     assert!(matches!(error, StoreError::Shorter { found_seq: 0, known_seq: 1, .. }), "{error}");
 }
+
+#[test]
+fn no_log_is_copied_back_into_a_store_that_is_broken() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut journal = filled(dir.path());
+    let read = || fs::read(dir.path().join(FILE)).unwrap();
+    let before = read();
+    journal.alone_since = Instant::now().checked_sub(COPY_EVERY);
+    for broken in [Some(StoreError::Closed), None] {
+        journal.broken = broken;
+        journal.tidy();
+        assert_eq!(read() == before, journal.broken.is_some());
+    }
+}
