@@ -41,6 +41,9 @@ const INCIDENTS: usize = 300;
 /// Webhooks of which the time is taken.
 const WEBHOOKS: usize = 1_000;
 
+/// Clusters of the server that they are compared with.
+const FEW: usize = 10;
+
 /// Until all clusters were looked at.
 const SEEN_WITHIN: Duration = Duration::from_mins(30);
 
@@ -251,20 +254,35 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     for (what, rate) in ["answering", "refusing", "silent", "whole"].iter().zip(&rates) {
         tell(&format!("{what}_looks_per_s"), *rate);
     }
-    let mut waits = Vec::new();
-    for number in 0..WEBHOOKS {
-        let cluster = name(number * 3 % clusters / 3 * 3);
-        waits.push(server.alert(&cluster, "Other", number).await?);
+    let beside = dir.join("beside");
+    fs::create_dir_all(&beside)?;
+    for file in ["ca.crt", "client.crt", "client.key"] {
+        fs::copy(dir.join(file), beside.join(file))?;
     }
-    waits.sort_unstable();
-    for (what, share) in [("webhook_us", 50), ("webhook_p99_us", 99)] {
-        tell(what, waits[WEBHOOKS * share / 100].as_secs_f64() * 1e6);
-    }
+    write(&beside, FEW, &ports)?;
+    webhooks(&server, clusters, Server::start(program, &beside).await?).await?;
     tell("longest_gap_s", follow(&server, clusters.min(INCIDENTS)).await?.as_secs_f64());
     drop(server);
     let alone = alone(&dir).await?;
     for (what, took) in ["watch", "whole", "refusing", "silent"].iter().zip(alone) {
         tell(&format!("{what}_probes_us"), took * 1e6);
+    }
+    Ok(())
+}
+
+/// Times webhooks, in turn with a server of few clusters: probes and members that fill the machine slow down both.
+async fn webhooks(server: &Server, clusters: usize, small: Server) -> Result<()> {
+    let (mut own, mut beside) = (Vec::new(), Vec::new());
+    for number in 0..WEBHOOKS {
+        let answering = |of: usize| name(number * 3 % of / 3 * 3);
+        own.push(server.alert(&answering(clusters), "Other", number).await?);
+        beside.push(small.alert(&answering(FEW), "Other", number).await?);
+    }
+    for (whose, mut waits) in [("webhook", own), ("beside", beside)] {
+        waits.sort_unstable();
+        for (what, share) in [("us", 50), ("p99_us", 99)] {
+            tell(&format!("{whose}_{what}"), waits[WEBHOOKS * share / 100].as_secs_f64() * 1e6);
+        }
     }
     Ok(())
 }
