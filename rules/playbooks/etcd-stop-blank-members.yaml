@@ -1,7 +1,8 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # A member without data that its service starts again and again gives up each time only because another one answers for
 # it. While that one is stopped, two of them form an empty cluster under the old ids, which asks nobody for a password.
-# Called before a survivor is stopped and the others are not fenced yet. Units stay blocked: the caller lets them go.
+# Called before a survivor is stopped and the others are not fenced yet. Units stay blocked: the caller lets them go,
+# once somebody answers them again.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -37,14 +38,14 @@ spec:
             when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.on_demand && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.mask: {member: "${m}"}
             undo:                 # one that stays blocked has no data to miss
-              - host.service.unmask: {member: "${m}", whose: ours}
+              - host.service.unmask: {member: "${m}", whose: ours, blank: "${has(self.output.blank) ? 'answered' : 'any'}"}
                 when: 'hosts[hosts.of_member(m)].reachable'
           - name: blank_stop      # also one that was started between the look and the mask
-            when: 'etcd.members[m].quiet && !(!steps.tries.output.running && !has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            when: 'etcd.members[m].quiet && (steps.tries.output.running || has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
-              - host.service.unmask: {member: "${m}", whose: ours}
+              - host.service.unmask: {member: "${m}", whose: ours, blank: "${has(steps.blank_mask.output.blank) ? 'answered' : 'any'}"}
                 when: 'has(steps.blank_mask.output) && hosts[hosts.of_member(m)].reachable'
               - host.service.start: {member: "${m}"}
                 when: 'etcd.members[m].data == "present"'

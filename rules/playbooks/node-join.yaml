@@ -64,6 +64,10 @@ spec:
                 && !has(etcd.members[m].taken)
                 && (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
               message: "${m} runs, has data, cannot write any, or was masked by somebody. Nothing was changed. etcd-rejoin-member puts old data aside."
+          - name: joinable
+            expect:
+              that: '!has(steps.unit.output.unjoinable)'
+              message: "${m} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
     - name: kubelet_now

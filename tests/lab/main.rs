@@ -12,6 +12,7 @@ mod ahead;
 mod answers;
 mod approval;
 mod backups;
+mod blank;
 mod breaker;
 mod by_hand;
 mod chain;

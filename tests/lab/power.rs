@@ -1,6 +1,6 @@
 //! Hosts that lose their power, stay away or come back: machines with systemd, reached over ssh.
 
-use std::{collections::BTreeMap, process::Command};
+use std::collections::BTreeMap;
 
 use serde_json::json;
 
@@ -12,7 +12,7 @@ use crate::{
     members,
     story::{
         CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_reason,
-        await_run, await_seen, await_verdict, cli, cluster, identities, runs, step,
+        await_run, await_seen, cli, cluster, identities, runs, step,
     },
     users::{PASSWORD, with_password},
 };
@@ -186,56 +186,5 @@ fn an_old_majority_that_boots_after_a_rebuild_is_ended_and_joins() {
         assert_eq!(identities(&etcd)["m1"], rebuilt, "it goes on as it was");
         assert_rebuilt(&etcd, &quorate, 50);
         assert_new_cluster(&etcd, &before);
-    });
-}
-
-/// A client that keeps crashing has systemd start what it wants, each time: a stop alone holds nobody down.
-/// Rows: E2, E5, E7.
-#[test]
-fn members_that_another_unit_pulls_in_stay_down_while_a_silent_survivor_is_copied() {
-    let test =
-        "power::members_that_another_unit_pulls_in_stay_down_while_a_silent_survivor_is_copied";
-    Hosts::with(3, test, |hosts| {
-        let machines = Machines::boot_all(hosts);
-        let (etcd, shell) =
-            (Layout::of(3).by_systemd(Unit::Debian, &machines).start(), machines.shell());
-        let revision = etcd.put_many("m1", "k", 100);
-        let setup =
-            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("4s"));
-        let slow = |text: &str| {
-            let wait = "- {name: large, wait: {until: 'true', for: 6s, timeout: 1m}}\n          - name: quiet_copy";
-            text.replace("- name: quiet_copy", wait)
-        };
-        let quorate =
-            setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("playbooks", slow).start();
-        await_seen(&quorate, revision);
-        for member in ["m2", "m3"] {
-            etcd.stop(member);
-            etcd.wipe(member);
-        }
-        shell.run(1, "systemctl stop etcd && systemctl start --no-block etcd");
-        await_verdict(&quorate, "lost");
-        eventually(GENEROUS, "it answers its peers", || {
-            let asked = Command::new("curl")
-                .args(["-sfm2", "--noproxy", "*"])
-                .arg(format!("{}/members", etcd.member("m1").peer))
-                .output();
-            asked.unwrap().status.success()
-        });
-        let client = "systemd-run -p Wants=etcd.service -p Restart=always -p RestartSec=3 -p StartLimitIntervalSec=0 false";
-        for n in 1..=3 {
-            shell.run(n, client);
-        }
-        alert(&quorate);
-        eventually(REPAIR, "the run ends", || {
-            let Some(run) = runs(&quorate).pop() else { return false };
-            if run["state"] == "awaiting_approval" {
-                quorate.cli(&["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
-            }
-            assert!(run["failure"].is_null(), "{}", run["failure"]);
-            run["outcome"].is_string()
-        });
-        await_run(&quorate, &["succeeded"]);
-        assert_rebuilt(&etcd, &quorate, 100);
     });
 }

@@ -238,3 +238,28 @@ fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
     let run = await_run(&quorate, &["failed"]);
     assert!(run["failure"].to_string().contains("a link that leads nowhere"), "{run}");
 }
+
+/// Its unit was given a configuration file, with which etcd would not hear that it is to join.
+/// Rows: E7.
+#[test]
+fn a_member_that_could_not_be_told_to_join_is_not_removed() {
+    Hosts::with(
+        3,
+        "unstartable::a_member_that_could_not_be_told_to_join_is_not_removed",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+            etcd.stop("m3");
+            etcd.wipe("m3");
+            let named = "echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd";
+            machines.shell().run(3, &format!("echo 'name: m3' >/etc/etcd.yaml; {named}"));
+            crate::members::alert(&quorate);
+            let said = await_run(&quorate, &["failed"])["failure"].to_string();
+            assert!(
+                said.contains("m3 could not join: etcd.service has a configuration file"),
+                "{said}"
+            );
+            assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+        },
+    );
+}

@@ -66,7 +66,7 @@ const GOLDEN: &[&str] = &[
     "host.service.set_args(member, args) service; Rerun",
     "host.service.start(member, masked?, ended_by?) service; Probe releases",
     "host.service.stop(member) service; Probe quiesces fences",
-    "host.service.unmask(member, whose?) service; Rerun",
+    "host.service.unmask(member, whose?, blank?) service; Rerun",
     "host.static_pod.move_in(host, service) service; Probe",
     "host.static_pod.move_out(host, service) service; Probe",
     "http.request(method, url, query?, headers?, headers_from?, body?, body_from?, changes, expect?) data; Park",

@@ -31,15 +31,24 @@ pub(crate) fn joins(process: &Process) -> Option<bool> {
 
 /// What it was given for a setting of TLS between peers, such as `cert-file`.
 pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
-    let (proc, argv) = (proc(process), &process.argv);
-    let environment = environment(&proc);
-    if let Some(file) = config_file(argv, &environment) {
+    let proc = proc(process);
+    peer_tls_among(&process.argv, &environment(&proc), setting, |file| read_or_own(&proc, file))
+}
+
+/// The same of a start with these.
+pub(super) fn peer_tls_among(
+    argv: &[String],
+    environment: &[String],
+    setting: &str,
+    read: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
+    if let Some(file) = config_file(argv, environment) {
         let config: BTreeMap<String, serde_yaml::Value> =
-            serde_yaml::from_str(&read_or_own(&proc, file)?).ok()?;
+            serde_yaml::from_str(&read(file)?).ok()?;
         let said = config.get("peer-transport-security")?.get(setting)?;
         return said.as_str().map(str::to_owned);
     }
-    self::setting(process, &format!("peer-{setting}"))
+    given(argv, environment, &format!("peer-{setting}")).map(str::to_owned)
 }
 
 /// What it was given for a setting: in its configuration file, else as an argument or as a variable.

@@ -34,7 +34,7 @@ impl Mask {
     pub(super) fn put() -> Self {
         let spec = ActionSpec {
             args: vec![member()],
-            output: Type::record([("put", Type::Bool)]),
+            output: Type::record([("put", Type::Bool), ("blank", Type::Str)]),
             undo: Some("host.service.unmask"),
             quiesces: true,
             fences: true,
@@ -42,7 +42,7 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing.",
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit of systemd without data that another member answers, and so keeps from beginning an empty cluster.",
             )
         };
         Self(spec)
@@ -56,6 +56,11 @@ impl Mask {
                     "whose",
                     ArgType::Word(&["any", "ours"]),
                     "any (default), or ours: only this run's block of a unit of systemd, and no mask of a person.",
+                ),
+                optional(
+                    "blank",
+                    ArgType::Word(&["any", ANSWERED]),
+                    "any (default), or answered: refused for a unit of systemd without data, unless another member answers it within 20 s.",
                 ),
             ],
             undo: Some("host.service.mask"),
@@ -72,6 +77,9 @@ impl Mask {
     async fn run(&self, on: On<'_>, before: &Value) -> Result<Done, Failure> {
         let member = on.member()?;
         let masked = before.get(MASKED).and_then(Value::as_bool);
+        if let (Service::Systemd(unit), Some(ANSWERED)) = (&member.service, on.call.text("blank")) {
+            Box::pin(systemd::blank::await_answer(on, unit)).await?;
+        }
         let mut was_left = false;
         let changed = if self.masks() {
             restored::must_not_run(member, on.places()?).await?;
@@ -84,7 +92,10 @@ impl Mask {
             lift(on, masked).await?
         };
         let put = self.masks().then_some(("put", Value::Bool(changed || was_left)));
-        Ok(Done { output: Value::map(put), changed })
+        let is_answered = self.masks()
+            && matches!(&member.service, Service::Systemd(unit) if Box::pin(systemd::blank::is_answered(on, unit)).await);
+        let blank = is_answered.then(|| ("blank", Value::str(ANSWERED)));
+        Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
     }
 
     fn masks(&self) -> bool {
@@ -142,6 +153,9 @@ async fn was_noted(places: &Places) -> Result<bool, Failure> {
     let path = places.mask_kept();
     blocking(move |_| files::exists(&path)).await
 }
+
+/// Of a member without data: another one answers it.
+const ANSWERED: &str = "answered";
 
 /// Under which name the reading has whether it is masked.
 const MASKED: &str = "masked";

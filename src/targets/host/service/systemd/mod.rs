@@ -8,6 +8,7 @@
 //! became of them is read from the processes ([`shown`]).
 
 mod arguments;
+pub(in crate::targets::host) mod blank;
 mod drop_in;
 mod next_start;
 mod running;

@@ -13,7 +13,10 @@ use std::{
 use regex::{Captures, Regex};
 
 use super::shown::Shown;
-use crate::targets::host::{files, force};
+use crate::{
+    domain::inventory::Tls,
+    targets::host::{files, force},
+};
 
 /// What etcd would be started with.
 pub(super) struct NextStart {
@@ -64,6 +67,20 @@ impl NextStart {
                 self.other_than(flag, dir)?.display(),
                 dir.display()
             ))
+        })
+    }
+
+    /// The files with which it would call its peers.
+    pub(super) fn peer_tls(&self) -> Option<Tls> {
+        let file = |setting| {
+            let read = |file: &str| self.read(Path::new(file));
+            let named = force::peer_tls_among(&self.argv, &self.environment, setting, read)?;
+            Some(self.bound(self.path(Path::new(&named))))
+        };
+        Some(Tls {
+            ca_file: file("trusted-ca-file")?,
+            cert_file: file("client-cert-file").or_else(|| file("cert-file")),
+            key_file: file("client-key-file").or_else(|| file("key-file")),
         })
     }
 
