@@ -157,3 +157,16 @@ async fn a_retry_of_one_attempt_is_stored_as_it_is_written() {
     let steps = ["{name: a, LOOK, retry: {attempts: 1, delay: 1s, on: [timeout]}}"];
     assert_eq!(changes(three(), &steps).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_was_given_up_does_not_wait_again_for_a_host_that_is_away() {
+    let reset = "host.service.reset_args";
+    let target = three().fail_from(reset, 1, ErrorKind::Unavailable);
+    let second = RETURN.replace("x, irreversible: true", "again").replace("m2", "m3");
+    let bed = begun(target, Mode::Auto, &[QUESTION, RETURN, &second]).await;
+    let tries = || bed.target.calls().iter().filter(|(action, _)| action == reset).count();
+    let (run, before) = (bed.until_rest(900).await, tries());
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    assert!(bed.until_rest(900).await.finished.is_some());
+    assert_eq!((before, tries() - before), (15, 2));
+}

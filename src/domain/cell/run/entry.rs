@@ -17,7 +17,7 @@ use crate::domain::{
     },
     run::{
         event::{EntryKey, List, RunEvent},
-        state::{Run, Stage, StepRun},
+        state::{Run, Stage, StepRun, Unwind},
         todo::At,
     },
 };
@@ -26,6 +26,8 @@ use crate::domain::{
 /// whoever gives up leaves a member stopped: the way back often leads into the outage that the run turned back
 /// for. Each try waits for its host by itself.
 const TRIES_UNREACHED: u32 = 15;
+/// The same once the run was given up: that host was waited for already, and the next repair waits for this run.
+const TRIES_GIVEN_UP: u32 = 2;
 
 impl Draft {
     /// One entry, as far as it can be done now: `when`, arguments, what stands there, effect.
@@ -175,7 +177,9 @@ impl Draft {
         let is_away = if unstarted { failure.may_pass() } else { was_refused };
         let is_unreached = is_away && !entry.call.traits.stateless;
         let is_last = entry.retry.is_last(tries, &failure);
-        let last = is_last && !(is_unreached && tries < TRIES_UNREACHED);
+        let is_given_up = found.unwind.as_ref().is_some_and(Unwind::is_given_up);
+        let most = if is_given_up { TRIES_GIVEN_UP } else { TRIES_UNREACHED };
+        let last = is_last && !(is_unreached && tries < most);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };
         self.record(run, event);
     }
