@@ -1,5 +1,7 @@
 //! Members that systemd runs, each on a machine of its own, by quorate's own hands.
 
+mod jobs;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate::{

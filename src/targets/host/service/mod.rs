@@ -439,10 +439,18 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
 /// Fails unless the member's process is gone and stays so, by its manager and by the lock that etcd holds on
 /// its database.
 pub(crate) async fn must_be_gone(member: &Member) -> Result<(), Failure> {
-    let how = match found(member, STATUS).await? {
-        Found::Down => return must_be_unused(member).await,
-        Found::Changes => "is about to be started or ended".to_owned(),
-        Found::Runs(process) => format!("still runs (process {})", process.pid),
+    /// A start that another unit orders is under way for a moment, also where our block refuses it.
+    const REFUSED_WITHIN: Duration = Duration::from_secs(3);
+    let (began, is_unit) = (Instant::now(), matches!(member.service, Service::Systemd(_)));
+    let how = loop {
+        match found(member, STATUS).await? {
+            Found::Down => return must_be_unused(member).await,
+            Found::Changes if is_unit && began.elapsed() < REFUSED_WITHIN => {
+                tokio::time::sleep(REFUSED_WITHIN / 30).await;
+            }
+            Found::Changes => break "is about to be started or ended".to_owned(),
+            Found::Runs(process) => break format!("still runs (process {})", process.pid),
+        }
     };
     let message = format!("{} {how}: its data is not touched", member.name);
     Err(Failure::new(ErrorKind::Conflict, message))
