@@ -89,6 +89,16 @@ impl Draft {
             self.cancel(id, MAJORITY);
             return;
         }
+        // its service would have started it by now, had this run not stopped that
+        let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
+        if let Some(name) = back.filter(|_| gives_back(run) && run.is_asking()) {
+            self.cancel(
+                id,
+                &format!("the data of {name} is there again: all members are given back"),
+            );
+            return;
+        }
         if may_turn && run.plan.is_routine() {
             if self.cell.is_needed_for_repairs(self.now) {
                 self.cancel(id, "a repair needs the cluster: a schedule runs this again later");

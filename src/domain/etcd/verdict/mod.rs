@@ -142,6 +142,9 @@ pub struct MemberState {
     /// may never start it, or only for moments: it is a survivor whether it runs or not.
     #[serde(skip)]
     pub stranded: bool,
+    /// Whether its data is there again, which was gone when a run quiesced it.
+    #[serde(skip)]
+    pub data_back: bool,
     /// Why it will not come back; only where it is dead.
     pub permanence: Option<Permanence>,
     /// Whether a run stopped, masked or moved it: then these are its readings from before.

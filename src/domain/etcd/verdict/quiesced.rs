@@ -5,8 +5,14 @@
 
 use crate::domain::{
     base::id::EtcdId,
-    etcd::evidence::{DataState, ListedMember, MemberEvidence},
+    etcd::{
+        evidence::{DataState, ListedMember, MemberEvidence},
+        reading::Cause,
+    },
 };
+
+/// How long a start without data lasts at most until it gives up. Its peer port shakes hands all that time.
+const TRY_MS: u64 = 5_000;
 
 /// Whether a quiesced member contradicts the run that quiesced it: its process runs, and it is not the one
 /// that ran before; or it answers, and it did not before.
@@ -26,8 +32,11 @@ pub(super) fn is_contradicted(current: &MemberEvidence, before: &MemberEvidence)
     let is_blank = |readings: &MemberEvidence| {
         readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
     };
+    let started = current.process.value().and_then(|process| process.as_ref()?.started_at);
+    let is_a_try = started.is_some_and(|at| at.0.abs_diff(current.process.at.0) < TRY_MS);
+    let only_listens = is_a_try && current.peer.cause() == Some(Cause::Tls);
     let is_silent = !(current.client.has_answered()
-        || current.peer.has_answered()
+        || (current.peer.has_answered() && !only_listens)
         || current.metrics.has_answered());
     (runs_anew && !(is_blank(before) && is_blank(current) && is_silent))
         || (current.client.value().is_some() && before.client.value().is_none())

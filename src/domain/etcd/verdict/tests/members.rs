@@ -238,7 +238,10 @@ fn a_held_member_without_data_lives_only_once_it_has_a_log() {
     check(&during(tried.clone()), &lost(&["m1"], true));
     let mut refuses = tried.clone();
     refuses.0.peer = unknown(Cause::Tls);
-    assert_ne!(during(refuses).judge().quorum, lost(&["m1"], true));
+    assert_ne!(during(refuses.clone()).judge().quorum, lost(&["m1"], true));
+    let Answer::Known(process) = &mut refuses.0.process.answer else { panic!("it is read") };
+    Option::as_mut(process).unwrap().started_at = Some(refuses.0.process.at);
+    check(&during(refuses), &lost(&["m1"], true));
     check(&during(tried.metrics(id("m2"), 100, false)), &Quorum::LeaderlessAlive);
     check(&during(silent()), &Quorum::LeaderlessAlive);
 }
