@@ -71,17 +71,17 @@ spec:
     - name: caught_up           # a learner fed by a snapshot may be silent for 7 s
       wait:
         until: >-
-          has(etcd.members[params.source].permanence)
+          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
           || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
           || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
           || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
         timeout: 20m
         poll: 500ms
     - name: stays_down          # or is it only its host that boots? Nothing else is repaired while this run waits
-      when: '[params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed)'
+      when: '[params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed) || (has(etcd.verdict) && etcd.verdict == "lost")'
       wait:
         until: >-
-          has(etcd.members[params.source].permanence)
+          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
           || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
           || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
           || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
@@ -94,8 +94,11 @@ spec:
         message: "${params.source}, from which ${params.member} gets its data, is gone for good, too: what the other voters hold is the cluster now. Give this run up; the next one starts from the best of them."
     - name: source_runs
       expect:
-        that: '!has(etcd.members[params.source].closed) || !etcd.members[params.source].closed'
-        message: "${params.source}, from which ${params.member} gets its data, does not run any more. Start it."
+        that: '(!has(etcd.members[params.source].closed) || !etcd.members[params.source].closed) && etcd.verdict != "lost"'
+        message: >-
+          ${etcd.members[params.source].closed
+          ? params.source + ", from which " + params.member + " gets its data, does not run any more. Start it."
+          : "The quorum was lost while " + params.member + " joined. Start the voters that are down, or give this run up."}
     - name: runs
       expect:
         that: '!etcd.members[params.member].closed'

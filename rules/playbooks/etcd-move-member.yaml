@@ -103,8 +103,8 @@ spec:
             host.file.free_space: {member: "${m}"}
           - name: room_enough
             expect:
-              that: 'steps.room.output.enough'
-              message: "${m} lacks room for a snapshot (etcd.backups.min_free)."
+              that: 'steps.room.output.backups_enough'
+              message: "${m} lacks room for a snapshot in etcd.backups.dir (etcd.backups.min_free)."
           - name: save
             etcd.snapshot: {member: "${m}"}
             timeout: 10m

@@ -17,39 +17,59 @@ spec:
       wait:
         until: >-
           etcd.voters.all(m, etcd.members[m].serving || etcd.members[m].host == ""
-            || (has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
-            || (has(etcd.members[m].data) && hosts[etcd.members[m].host].reachable))
+            || ((has(etcd.members[m].data) || has(etcd.members[m].permanence)) && hosts[etcd.members[m].host].reachable))
         timeout: 10s
         poll: 500ms
     - name: each
       foreach:
-        in: >-
-          etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data != "present"
-            && !etcd.members[m].serving && hosts[hosts.of_member(m)].reachable)
+        in: >-                  # of a volume that is not mounted no data is known, and etcd starts on the bare folder
+          etcd.voters.filter(m, !(has(etcd.members[m].data) && etcd.members[m].data == "present")
+            && !etcd.members[m].serving && etcd.members[m].host != "" && hosts[hosts.of_member(m)].reachable)
         as: m
         do:
           - name: tries
             host.service.look: {member: "${m}"}
           - name: between_tries
-            when: '(steps.tries.output.running || steps.tries.output.on_demand) && !steps.tries.output.hangs'
+            when: '(steps.tries.output.running || steps.tries.output.maskable) && !steps.tries.output.hangs'
             on_error: continue    # of one that runs, `blank_stop` has to know it
             wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 300ms}     # not in step with its tries
-          - name: blank_mask      # a unit that wants it, or a socket, would start it again
-            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.on_demand && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+          - name: blank_mask      # a unit that wants it, a socket or its supervisor would start it again
+            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.mask: {member: "${m}"}
             undo:                 # one that stays blocked has no data to miss
-              - host.service.unmask: {member: "${m}", whose: ours, blank: "${has(self.output.blank) ? 'answered' : 'any'}"}
+              - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(self.output.blank) ? self.output.blank : 'any'}"}
                 when: 'hosts[hosts.of_member(m)].reachable'
           - name: blank_stop      # also one that was started between the look and the mask
             when: 'etcd.members[m].quiet && (steps.tries.output.running || has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
-              - host.service.unmask: {member: "${m}", whose: ours, blank: "${has(steps.blank_mask.output.blank) ? 'answered' : 'any'}"}
+              - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(steps.blank_mask.output.blank) ? steps.blank_mask.output.blank : 'any'}"}
                 when: 'has(steps.blank_mask.output) && hosts[hosts.of_member(m)].reachable'
               - host.service.start: {member: "${m}"}
-                when: 'etcd.members[m].data == "present"'
+                when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
           - name: blank_stopped
             when: 'has(steps.blank_stop.output) && steps.tries.output.running'
             record:
               note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and this run does not start it until it joins, also where it is taken back."
+          - name: stays_down
+            when: '(steps.tries.output.running || steps.tries.output.maskable) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            expect:
+              that: 'has(steps.blank_stop.output) && (!steps.tries.output.maskable || has(steps.blank_mask.output))'
+              message: "${m} has no data and could be started, and it was not shown to serve nobody. Stop and mask it. No survivor was stopped."
+    - name: none_missed         # unless no survivor runs, so that none is stopped
+      when: '!etcd.voters.all(v, has(etcd.members[v].alive) && !etcd.members[v].alive)'
+      foreach:
+        in: 'etcd.voters.filter(m, !(m in steps.each.output) && !etcd.members[m].serving && etcd.members[m].host != "")'
+        as: m
+        do:
+          - name: harmless      # a port that refuses is that of a machine that is on
+            expect:
+              that: >-
+                (has(etcd.members[m].data) && etcd.members[m].data == "present") || (has(etcd.members[m].alive) && etcd.members[m].alive)
+                || (!hosts[hosts.of_member(m)].reachable && !etcd.members[m].closed
+                  && has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
+              message: >-
+                The host of ${m} did not answer, and without data ${m} could begin an empty cluster while a survivor is
+                stopped: none was. The next attempt asks again. If that host is lost: power it off, then `quorate attest`. If it is
+                off and something else refuses in its place, stop the survivor yourself.

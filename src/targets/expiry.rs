@@ -140,7 +140,11 @@ impl ServerCertVerifier for Shown {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        let mut all =
+            ring::default_provider().signature_verification_algorithms.supported_schemes();
+        // the keys that etcd makes for itself (`--peer-auto-tls`)
+        all.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        all
     }
 }
 

@@ -21,6 +21,7 @@ mod kubernetes;
 pub mod notice;
 pub mod notify;
 pub(crate) mod papers;
+mod peer;
 pub(crate) mod progress;
 mod prometheus;
 pub mod questions;

@@ -6,32 +6,53 @@ use crate::{
     harness::{
         Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually, eventually_some,
     },
-    story::{REPAIR, alert, assert_rebuilt, automatic, await_seen, await_verdict, cli, runs},
+    members::patient,
+    story::{
+        CLUSTER, REPAIR, alert, assert_rebuilt, automatic, await_run, await_seen, await_verdict,
+        cli, output, runs, step,
+    },
 };
 
+const LOST: [(u8, &str); 2] = [(2, "m2"), (3, "m3")];
+const WIPE: &str = "rm -r $data/member";
+
+/// Restarted without a quorum, it answers its peers alone.
+fn silence_survivor(machines: &Machines<'_>, quorate: &Quorate) {
+    let shell = machines.shell();
+    shell.run(1, "systemctl stop etcd && systemctl start --no-block etcd");
+    await_verdict(quorate, "lost");
+    eventually(GENEROUS, "it answers its peers", || {
+        let own = "journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID etcd)";
+        shell.run(1, own).contains("serving peer traffic")
+    });
+}
+
 /// A client that keeps crashing has systemd start what it wants, each time: a stop alone holds nobody down.
-fn pulled_in(machines: &Machines<'_>, layout: Layout) -> (Etcd, Quorate) {
+/// `lose` is the command that takes a data directory away.
+fn pulled_in(machines: &Machines<'_>, layout: Layout, lose: &str) -> (Etcd, Quorate) {
     let (etcd, shell) = (layout.by_systemd(Unit::Debian, machines).start(), machines.shell());
+    for (n, name) in LOST {
+        etcd.stop(name);
+        let data = etcd.member(name).data.display();
+        shell.run(n, &format!("mv {data}/member /srv/ && mount -t tmpfs -o uid=etcd,mode=700 disk {data} && mv /srv/member {data}/"));
+        etcd.start(name);
+        etcd.wait_leader();
+    }
     let revision = etcd.put_many("m1", "k", 100);
     let setup = automatic(&etcd).on_machines(&etcd, machines).set("/watch/timeout", json!("4s"));
     let slow = |text: &str| {
         let wait = "- {name: large, wait: {until: 'true', for: 6s, timeout: 1m}}\n          - name: quiet_copy";
         text.replace("- name: quiet_copy", wait)
-            .replace("attempts: 3, delay: 1s, on: [refused", "attempts: 1, on: [refused")
+            .replace("attempts: 15, delay: 1s, on: [refused", "attempts: 1, on: [refused")
     };
     let quorate =
         setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("playbooks", slow).start();
     await_seen(&quorate, revision);
-    for member in ["m2", "m3"] {
-        etcd.stop(member);
-        etcd.wipe(member);
+    for (n, name) in LOST {
+        etcd.stop(name);
+        shell.run(n, &format!("data={}; {lose}", etcd.member(name).data.display()));
     }
-    shell.run(1, "systemctl stop etcd && systemctl start --no-block etcd");
-    await_verdict(&quorate, "lost");
-    eventually(GENEROUS, "it answers its peers", || {
-        let own = "journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID etcd)";
-        shell.run(1, own).contains("serving peer traffic")
-    });
+    silence_survivor(machines, &quorate);
     let client = "systemd-run -p Wants=etcd.service -p Restart=always -p RestartSec=3 -p StartLimitIntervalSec=0 false";
     for n in 1..=3 {
         shell.run(n, client);
@@ -55,10 +76,12 @@ fn at_rest(quorate: &Quorate) -> Value {
 fn they_stay_down_while_a_silent_survivor_is_copied() {
     Hosts::with(3, "blank::they_stay_down_while_a_silent_survivor_is_copied", |hosts| {
         let machines = Machines::boot_all(hosts);
-        let (etcd, quorate) = pulled_in(&machines, Layout::of(3).with_tls());
+        let (etcd, quorate) = pulled_in(&machines, Layout::of(3).with_tls(), WIPE);
         alert(&quorate);
         let run = at_rest(&quorate);
         assert_eq!(run["state"], "succeeded", "{run:#}");
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "answered");
         assert_rebuilt(&etcd, &quorate, 100);
     });
 }
@@ -69,20 +92,155 @@ fn they_stay_down_while_a_silent_survivor_is_copied() {
 fn they_stay_blocked_until_the_survivor_is_back() {
     Hosts::with(3, "blank::they_stay_blocked_until_the_survivor_is_back", |hosts| {
         let machines = Machines::boot_all(hosts);
-        let ((etcd, quorate), shell) = (pulled_in(&machines, Layout::of(3)), machines.shell());
+        let ((etcd, quorate), shell) =
+            (pulled_in(&machines, Layout::of(3), WIPE), machines.shell());
         let is_blocked = |n| shell.run(n, "systemctl cat etcd").contains("AssertPathExists=!/");
         shell.run(1, "echo ETCD_LISTEN_PEER_URLS=http://127.0.0.1:12380 >>/etc/default/etcd");
         alert(&quorate);
         let run = at_rest(&quorate);
         assert!(is_blocked(2) && is_blocked(3), "{run:#}");
-        assert!(run["parked"].to_string().contains("stays blocked: it has no data"), "{run:#}");
+        assert!(run["parked"].to_string().contains("was not unblocked: it has no data"), "{run:#}");
 
         shell.run(1, "sed -i /:12380/d /etc/default/etcd; systemctl restart --no-block etcd");
         cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "it is mended"]);
         assert_eq!(at_rest(&quorate)["outcome"], "undone");
-        for (n, name) in [(2, "m2"), (3, "m3")] {
+        for (n, name) in LOST {
             assert!(!is_blocked(n));
             shell.run(n, &format!("test ! -e {}/member/wal", etcd.member(name).data.display()));
         }
     });
+}
+
+/// Its volume is mounted late, and the run has ended the tries of its service.
+/// Rows: E5, E19.
+#[test]
+fn one_whose_data_is_back_during_the_question_is_started() {
+    Hosts::with(3, "blank::one_whose_data_is_back_during_the_question_is_started", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, shell) =
+            (Layout::of(3).by_systemd(Unit::Tarball, &machines).start(), machines.shell());
+        let quorate = patient(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/mode", json!("propose"))
+            .start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 100));
+        let data = etcd.member("m2").data.display();
+        shell.run(2, &format!("systemctl stop etcd && mv {data}/member /srv/"));
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        silence_survivor(&machines, &quorate);
+        shell.run(2, "systemctl start --no-block etcd");
+        alert(&quorate);
+        await_run(&quorate, &["awaiting_approval"]);
+        shell.run(2, &format!("rm -rf {data}/member && mv /srv/member {data}/"));
+        eventually(GENEROUS, "there is a quorum", || etcd.put("m1", "back", "again").is_ok());
+        assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+    });
+}
+
+/// Nothing is known of their data, and etcd starts on the folder below.
+fn without_disks(machines: &Machines<'_>) -> (Etcd, Quorate) {
+    let (etcd, quorate) = pulled_in(machines, Layout::of(3), "umount -l $data");
+    for (_, name) in LOST {
+        let word = ["attest", CLUSTER, name, "--gone", "--reason", "its disk has died"];
+        eventually(GENEROUS, "the word is taken between two tries", || {
+            quorate.cli(&word).code == 0
+        });
+    }
+    (etcd, quorate)
+}
+
+/// Rows: E2, E7, E21.
+#[test]
+fn those_whose_disks_have_died_stay_down_too() {
+    Hosts::with(3, "blank::those_whose_disks_have_died_stay_down_too", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = without_disks(&machines);
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval", "succeeded"]);
+        assert_eq!(step(&run, "blank.each[m3].blank_mask"), "done");
+        let run = at_rest(&quorate);
+        assert_eq!(run["state"], "succeeded", "{run:#}");
+        assert_rebuilt(&etcd, &quorate, 100);
+    });
+}
+
+/// Rows: E7, E19.
+#[test]
+fn no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked() {
+    let test = "blank::no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (_etcd, quorate) = without_disks(&machines);
+        for (n, _) in LOST {
+            drop(
+                machines
+                    .shell()
+                    .ask(n, "systemctl stop ssh; pkill -KILL -x quorate; pkill -KILL sshd"),
+            );
+        }
+        alert(&quorate);
+        let run = at_rest(&quorate);
+        assert!(run["failure"].to_string().contains("could begin an empty cluster"), "{run:#}");
+        assert!(!quorate.log().contains("quiet_stop"));
+    });
+}
+
+/// What `m2` heard of the survivor, and whether it is blocked during the question, after this change of settings.
+fn heard(machines: &Machines<'_>, on: &[u8], change: &str) -> (Value, bool) {
+    let etcd = Layout::of(3).with_tls().by_systemd(Unit::Debian, machines).start();
+    let setup = patient(&etcd).on_machines(&etcd, machines);
+    let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for (_, name) in LOST {
+        etcd.stop(name);
+        etcd.wipe(name);
+    }
+    for n in on {
+        machines
+            .shell()
+            .run(*n, &format!("sed -i -e '{change}' -e /^ETCD_PEER_/d /etc/default/etcd"));
+    }
+    silence_survivor(machines, &quorate);
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert!(!run["ask"].to_string().contains("masked by somebody, or"), "{run:#}");
+    let is_blocked = machines.shell().run(2, "systemctl cat etcd").contains("AssertPathExists=!/");
+    (output(&run, "blank.each[m2].blank_mask")["blank"].clone(), is_blocked)
+}
+
+/// Rows: E7, E16.
+#[test]
+fn a_survivor_with_a_key_of_its_own_making_is_heard() {
+    Hosts::with(3, "blank::a_survivor_with_a_key_of_its_own_making_is_heard", |hosts| {
+        let found = heard(&Machines::boot_all(hosts), &[1, 2, 3], "1i ETCD_PEER_AUTO_TLS=true");
+        assert_eq!(found, (json!("answered"), false));
+    });
+}
+
+/// Rows: E7, E16.
+#[test]
+fn one_whose_unit_shows_no_certificate_stays_blocked() {
+    Hosts::with(3, "blank::one_whose_unit_shows_no_certificate_stays_blocked", |hosts| {
+        assert_eq!(heard(&Machines::boot_all(hosts), &[2], ""), (json!("refused"), true));
+    });
+}
+
+/// Between two tries of a supervisor they look as if they were down.
+/// Rows: E2, E7.
+#[test]
+fn those_that_commands_manage_are_masked_for_the_copy_alone() {
+    let etcd = Layout::of(3).start();
+    let is_masked = json!(["/usr/bin/test", "-e", etcd.dir().join("${member}/masked")]);
+    let setup = patient(&etcd).set("/clusters/0/etcd/service/command/is_masked", is_masked);
+    let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.stop("m1");
+    etcd.start("m1");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(output(&run, "blank.each[m2].blank_mask")["put"], true);
+    assert!(!etcd.dir().join("m2/masked").exists());
 }

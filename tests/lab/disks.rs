@@ -12,8 +12,8 @@ use crate::{
     harness::{Disk, GENEROUS, Hosts, Layout, Machines, Unit, eventually},
     members::{alert, await_joined, patient, remove},
     story::{
-        CLUSTER, assert_rebuilt, attest, await_reached, await_run, await_seen, await_verdict, cli,
-        held_at, runs, step,
+        CLUSTER, REPAIR, assert_rebuilt, attest, await_reached, await_run, await_seen,
+        await_verdict, cli, held_at, runs, step,
     },
 };
 
@@ -67,6 +67,15 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         shell.run(3, &format!("mount -o remount,rw,size=8m {data}"));
         eventually(GENEROUS, "it is too small", || {
             runs(&quorate).iter().any(|run| run["failure"].to_string().contains("8 MB free"))
+        });
+        for n in 0..20 {
+            etcd.put("m1", &format!("large{n}"), &"x".repeat(1_000_000)).unwrap();
+        }
+        shell.run(3, &format!("mount -o remount,size=135m {data}"));
+        eventually(REPAIR, "it is too small for this database", || {
+            runs(&quorate)
+                .iter()
+                .any(|run| run["failure"].to_string().contains("MB free, and it needs"))
         });
         shell.run(3, &format!("mount -o remount,size=400m {data}"));
         await_joined(&etcd, &quorate);

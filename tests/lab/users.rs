@@ -129,7 +129,7 @@ fn locked_out(setup: impl Fn(&Etcd) -> Setup) -> (Etcd, Quorate) {
     await_seen(&quorate, revision);
     etcd.destroy("m2");
     etcd.destroy("m3");
-    etcd.wait_leaderless("m1");
+    await_verdict(&quorate, "lost");
     quorate.kill9();
     quorate.start();
     alert(&quorate);

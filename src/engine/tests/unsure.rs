@@ -100,3 +100,25 @@ async fn a_learner_is_not_waited_for_once_the_only_voter_has_ended() {
     let steps = format!("{:?}", bed.until_rest(300).await.steps);
     assert!(steps.contains("does not run any more. Start it"), "{steps}");
 }
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn members_without_data_do_not_count_as_stopped_while_a_host_is_silent() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m2", State::Unreachable);
+    run_with(&bed, "etcd-stop-blank-members", &[], &[]).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("The host of m2 did not answer"), "{end}");
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_not_waited_for_once_the_quorum_has_gone_beside_its_source() {
+    let bed = slow("host.service.start").await;
+    bed.lose_majority().await;
+    bed.until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m3")).await;
+    bed.target.set("m3", State::Hung);
+    bed.target.set("m2", State::Stopped);
+    let steps = format!("{:?}", bed.until_rest(300).await.steps);
+    assert!(steps.contains("The quorum was lost while m3 joined"), "{steps}");
+}

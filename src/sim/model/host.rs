@@ -44,6 +44,7 @@ pub(super) fn free_space() -> Done {
         ("data_bytes", Value::Int(1 << 26)),
         ("data_free_bytes", Value::Int(1 << 40)),
         ("enough", Value::Bool(true)),
+        ("backups_enough", Value::Bool(true)),
     ];
     done(fields, false)
 }
@@ -260,6 +261,7 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
         ("answers", Value::Bool(machine.process.is_some())),
         ("hangs", Value::Bool(hangs)),
         ("crashing", Value::Bool(false)),
+        ("maskable", Value::Bool(!machine.masked)),
         ("on_demand", Value::Bool(!machine.masked)),
         ("masked", Value::Bool(machine.masked)),
         ("data", Value::str(data.label())),

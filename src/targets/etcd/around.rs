@@ -19,7 +19,7 @@ use rustix::fs::{Mode, OFlags};
 use rustls::{AlertDescription, CertificateError, ClientConfig, pki_types::ServerName};
 use serde::{Deserialize, Serialize};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite},
     net::{TcpStream, lookup_host},
     time::timeout,
 };
@@ -45,7 +45,6 @@ use crate::{
     },
     targets::{
         certificate::Validity,
-        expiry::Shown,
         host::{
             files::{self, failure},
             force,
@@ -57,6 +56,7 @@ use crate::{
         },
         http::tls_error,
         papers,
+        peer::{ANSWER, ask, members},
     },
 };
 
@@ -66,16 +66,12 @@ const STATUS: Duration = Duration::from_secs(5);
 const RESOLVE: Duration = Duration::from_secs(2);
 /// How long a connection may take: the kernel needs three seconds to say that nobody has an address.
 const CONNECT: Duration = Duration::from_secs(4);
-/// How long each answer on it may take.
-const ANSWER: Duration = Duration::from_secs(3);
 /// How long a refusal may take after the handshake: one way there and back.
 const AFTER_HANDSHAKE: Duration = Duration::from_secs(1);
 /// How long the writes may take in all; what is slower hangs.
 const WRITES: Duration = Duration::from_secs(3);
 /// How long a thread that hangs on a disk has waited, at least.
 const HANGS_MS: u64 = 3_000;
-/// Most that is read of an answer.
-const ANSWER_MAX: u64 = 16 * 1024;
 
 /// What is around a member.
 #[derive(Debug, Serialize, Deserialize)]
@@ -227,24 +223,6 @@ async fn peers(
     called.filter(|(name, _)| *name != member.name).collect()
 }
 
-/// What a member on this host tells of its cluster, whatever its certificate is for.
-async fn members(url: &str, config: Option<&ClientConfig>) -> Option<Vec<u8>> {
-    let url = reqwest::Url::parse(url).ok()?;
-    let host = url.host_str()?.trim_matches(['[', ']']);
-    let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
-    let answer = if url.scheme() == "https" {
-        let mut config = config?.clone();
-        config.dangerous().set_certificate_verifier(Arc::new(Shown::default()));
-        let name = ServerName::try_from(host.to_owned()).ok()?;
-        let shaken = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.ok()?;
-        ask(shaken, "/members").await.0
-    } else {
-        ask(tcp, "/members").await.0
-    };
-    let body = answer.windows(4).position(|end| end == b"\r\n\r\n")?;
-    Some(answer[body + 4..].to_vec())
-}
-
 async fn tried(
     other: &Member,
     told: Option<&String>,
@@ -383,16 +361,4 @@ async fn version(stream: impl AsyncRead + AsyncWrite + Unpin) -> Heard {
         _ if in_time => Heard::Farewell,
         _ => Heard::Nothing,
     }
-}
-
-/// Asks for a page; all that came, and whether it ended in time.
-async fn ask(mut stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> (Vec<u8>, bool) {
-    let mut answer = Vec::new();
-    let question = format!("GET {path} HTTP/1.0\r\nConnection: close\r\n\r\n");
-    let asked = timeout(ANSWER, async {
-        stream.write_all(question.as_bytes()).await?;
-        (&mut stream).take(ANSWER_MAX).read_to_end(&mut answer).await
-    });
-    let in_time = asked.await.is_ok();
-    (answer, in_time)
 }

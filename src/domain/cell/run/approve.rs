@@ -437,8 +437,10 @@ pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
 /// What a rebuild does to members that somebody wants off.
 fn unmasked(run: &Run, look: &Observation) -> Option<String> {
     let members = look.evidence.members.iter();
-    let masked: Vec<&str> =
-        members.filter(|(_, one)| one.masked).map(|(name, _)| name.as_str()).collect();
+    let masked: Vec<&str> = members
+        .filter(|(name, one)| run.quiesced.get(*name).unwrap_or(one).masked)
+        .map(|(name, _)| name.as_str())
+        .collect();
     let rebuilds = run.plan.destroys == Destroys::Data;
     (rebuilds && !masked.is_empty()).then(|| {
         format!(

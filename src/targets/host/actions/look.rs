@@ -70,6 +70,7 @@ impl ServiceLook {
                 ("unstartable", Type::Str),
                 ("unjoinable", Type::Str),
                 ("on_demand", Type::Bool),
+                ("maskable", Type::Bool),
                 ("repointed", Type::Str),
                 ("failed", Type::Str),
             ]),
@@ -77,7 +78,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked), or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
             )
         })
     }
@@ -178,7 +179,10 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let has_log = data.iter().any(|(name, _)| *name == "owner");
     let elsewhere = is_settled && has_log && !answers && !crashing;
     let on_demand = matches!(member.service, Service::Systemd(_)) && masked == Some(false);
+    let maskable =
+        on_demand || (matches!(member.service, Service::Command(_)) && masked == Some(false));
     let fields = seen_up(&found)
+        .chain([("maskable", Value::Bool(maskable))])
         .chain([("elsewhere", Value::Bool(elsewhere)), ("on_demand", Value::Bool(on_demand))])
         .chain(unjoinable.map(|why| ("unjoinable", Value::str(why))))
         .chain([("answers", Value::Bool(answers)), ("hangs", Value::Bool(hangs.is_some()))])

@@ -19,7 +19,13 @@ use crate::{
             actions::data::restored,
             files::{self, blocking},
             places::Places,
-            service::{self, STATUS, Verb, systemd},
+            service::{
+                self, STATUS, Verb,
+                systemd::{
+                    self,
+                    blank::{self, Peer},
+                },
+            },
         },
     },
 };
@@ -42,7 +48,7 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit of systemd without data that another member answers, and so keeps from beginning an empty cluster.",
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit of systemd without data that another member answers, and so keeps from beginning an empty cluster; `refused` where that one wants a certificate that the unit does not show.",
             )
         };
         Self(spec)
@@ -59,8 +65,8 @@ impl Mask {
                 ),
                 optional(
                     "blank",
-                    ArgType::Word(&["any", ANSWERED]),
-                    "any (default), or answered: refused for a unit of systemd without data, unless another member answers it within 20 s.",
+                    ArgType::Word(&["any", HEARD[0].0, HEARD[1].0]),
+                    "any (default), or what its host.service.mask gave: a unit of systemd without data stays blocked unless that is so again within 20 s.",
                 ),
             ],
             undo: Some("host.service.mask"),
@@ -77,8 +83,9 @@ impl Mask {
     async fn run(&self, on: On<'_>, before: &Value) -> Result<Done, Failure> {
         let member = on.member()?;
         let masked = before.get(MASKED).and_then(Value::as_bool);
-        if let (Service::Systemd(unit), Some(ANSWERED)) = (&member.service, on.call.text("blank")) {
-            Box::pin(systemd::blank::await_answer(on, unit)).await?;
+        let wanted = HEARD.into_iter().find(|(word, _)| on.call.text("blank") == Some(word));
+        if let (Service::Systemd(unit), Some((_, peer))) = (&member.service, wanted) {
+            Box::pin(blank::await_answer(on, unit, peer)).await?;
         }
         let mut was_left = false;
         let changed = if self.masks() {
@@ -92,9 +99,12 @@ impl Mask {
             lift(on, masked).await?
         };
         let put = self.masks().then_some(("put", Value::Bool(changed || was_left)));
-        let is_answered = self.masks()
-            && matches!(&member.service, Service::Systemd(unit) if Box::pin(systemd::blank::is_answered(on, unit)).await);
-        let blank = is_answered.then(|| ("blank", Value::str(ANSWERED)));
+        let heard = match &member.service {
+            Service::Systemd(unit) if self.masks() => Box::pin(blank::heard(on, unit)).await,
+            _ => Peer::Closed,
+        };
+        let heard = HEARD.into_iter().find(|(_, peer)| *peer == heard);
+        let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
         Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
     }
 
@@ -154,8 +164,8 @@ async fn was_noted(places: &Places) -> Result<bool, Failure> {
     blocking(move |_| files::exists(&path)).await
 }
 
-/// Of a member without data: another one answers it.
-const ANSWERED: &str = "answered";
+/// What a member without data gets from another one.
+const HEARD: [(&str, Peer); 2] = [("answered", Peer::Answers), ("refused", Peer::Refuses)];
 
 /// Under which name the reading has whether it is masked.
 const MASKED: &str = "masked";

@@ -29,13 +29,14 @@ impl FreeSpace {
                 ("data_bytes", Type::Int),
                 ("data_free_bytes", Type::Int),
                 ("enough", Type::Bool),
+                ("backups_enough", Type::Bool),
             ]),
             size_in: Some("data_bytes"),
             ..ActionSpec::new(
                 "host.file.free_space",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data.",
+                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups).",
             )
         })
     }
@@ -64,17 +65,19 @@ impl Action for FreeSpace {
 /// two counts.
 fn free_space(places: &Places, backups: &Path, factor: f64) -> Result<Done, Failure> {
     let beside = files::free(&places.data_dir)?;
-    let free = files::free(backups)?.min(beside);
+    let for_backups = files::free(backups)?;
+    let free = for_backups.min(beside);
     let wal = places.wal_dir.as_deref().map_or(Ok(0), files::size)?;
     let data = files::size(&places.data_dir)?.saturating_add(wal);
     #[expect(clippy::cast_precision_loss, reason = "a comparison of sizes needs no last byte")]
-    let enough = free as f64 >= data as f64 * factor;
+    let enough = |free: u64| Value::Bool(free as f64 >= data as f64 * factor);
     let int = |bytes: u64| Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX));
     let output = Value::map([
         ("free_bytes", int(free)),
         ("data_bytes", int(data)),
         ("data_free_bytes", int(beside)),
-        ("enough", Value::Bool(enough)),
+        ("enough", enough(free)),
+        ("backups_enough", enough(for_backups)),
     ]);
     Ok(Done { output, changed: false })
 }

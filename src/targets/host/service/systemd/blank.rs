@@ -1,8 +1,8 @@
 //! What keeps a member without data from beginning an empty cluster.
 //!
 //! At its start it asks the others for their members, and gives up only where one of them answers within a second. An
-//! open port is not enough: etcd listens before it has read its database. So the same is asked here, from its host and
-//! with its own certificate.
+//! open port is not enough: etcd listens, and shakes hands, before it has read its database. So the same is asked here,
+//! from its host and with its own certificate.
 
 use std::time::Duration;
 
@@ -15,15 +15,14 @@ use tokio::{
 use super::{drop_in, next_start::NextStart, shown::show};
 use crate::{
     domain::{
-        etcd::{evidence::DataState, reading::Cause},
-        inventory::{Tls, Unit},
+        etcd::evidence::DataState,
+        inventory::Unit,
         rules::action::{ErrorKind, Failure},
     },
     targets::{
         action::On,
         host::{files, service::STATUS},
-        http::{self, Trust},
-        knock,
+        http, papers, peer,
     },
 };
 
@@ -34,21 +33,44 @@ const COMES_UP: Duration = Duration::from_secs(20);
 /// Between two questions.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// Whether it has no data, and another member answers it.
-pub(in crate::targets::host) async fn is_answered(on: On<'_>, unit: &Unit) -> bool {
-    is_blank(on).await.unwrap_or(false) && another_answers(on, unit).await.unwrap_or(false)
+/// What stands at a peer URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::targets::host) enum Peer {
+    Closed,
+    Silent,
+    /// It wants a certificate that the unit does not show, as behind a script: whether it would answer is not known.
+    Refuses,
+    Answers,
+}
+
+/// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard; one that
+/// hangs must not set it, for it would never answer.
+pub(in crate::targets::host) async fn heard(on: On<'_>, unit: &Unit) -> Peer {
+    let began = Instant::now();
+    while is_blank(on).await.unwrap_or(true) && began.elapsed() < COMES_UP / 2 {
+        match best(on, unit).await {
+            Err(_) => return Peer::Answers,
+            Ok(Peer::Silent) => {}
+            Ok(peer) => return peer,
+        }
+    }
+    Peer::Closed
 }
 
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
-pub(in crate::targets::host) async fn await_answer(on: On<'_>, unit: &Unit) -> Result<(), Failure> {
+pub(in crate::targets::host) async fn await_answer(
+    on: On<'_>,
+    unit: &Unit,
+    at_least: Peer,
+) -> Result<(), Failure> {
     let began = Instant::now();
     while drop_in::blocks(&show(unit, STATUS).await?).await?
         && is_blank(on).await?
-        && !another_answers(on, unit).await?
+        && best(on, unit).await? < at_least
     {
         if began.elapsed() >= COMES_UP {
             let message = format!(
-                "{} stays blocked: it has no data, and no other member answers at its peer URL any more, so a start \
+                "{} was not unblocked: it has no data, and no other member answered at its peer URL any more, so a start \
                  could begin an empty cluster. Bring up a member that has its data",
                 on.member()?.name
             );
@@ -65,26 +87,85 @@ async fn is_blank(on: On<'_>) -> Result<bool, Failure> {
     Ok(state.await? != DataState::Present)
 }
 
-async fn another_answers(on: On<'_>, unit: &Unit) -> Result<bool, Failure> {
+/// The most that any other member does.
+async fn best(on: On<'_>, unit: &Unit) -> Result<Peer, Failure> {
     let (member, shown) = (on.member()?, show(unit, STATUS).await?);
-    let own = move |_: &_| Ok(NextStart::of(shown, "").peer_tls());
+    let own = move |_: &_| Ok(NextStart::of(shown, "").peer_identity());
     let own = files::looked(&member.data_dir, STATUS, own).await?;
     let others = on.cluster.etcd.members.iter().filter(|other| other.name != member.name);
-    let asked: FuturesUnordered<_> =
-        others.map(|other| lists_members(own.as_ref(), &other.peer)).collect();
-    Ok(asked.any(std::future::ready).await)
+    let mut asked: FuturesUnordered<_> =
+        others.map(|other| ask(own.as_ref(), &other.peer)).collect();
+    let mut best = Peer::Closed;
+    while best != Peer::Answers
+        && let Some(peer) = asked.next().await
+    {
+        best = best.max(peer);
+    }
+    Ok(best)
 }
 
-/// Where the unit's files let nobody in, as with `--peer-auto-tls`, a port that speaks TLS has to do.
-async fn lists_members(own: Option<&Tls>, url: &str) -> bool {
-    if !matches!(timeout(ANSWER, TcpStream::connect(http::authority(url))).await, Ok(Ok(_))) {
-        return false;
+async fn ask(own: Option<&(Vec<u8>, Vec<u8>)>, url: &str) -> Peer {
+    let own = own.and_then(|own| papers::config(None, Some(own)).ok());
+    let may_be_refused = own.is_none() && url.starts_with("https://");
+    let config = own.or_else(|| papers::config(None, None).ok());
+    if !matches!(timeout(ANSWER * 2, TcpStream::connect(http::authority(url))).await, Ok(Ok(_))) {
+        return Peer::Closed;
     }
-    let trust = own.filter(|_| url.starts_with("https://")).map_or(Trust::Nobody, Trust::Files);
-    let at = format!("{url}/members");
-    let asked = async { http::get(&http::client(trust, ANSWER).await?, &at, &[]).await };
-    match knock::or_refusal(own, url, ANSWER, asked).await {
-        Ok(body) => String::from_utf8_lossy(&body).contains("peerURLs"),
-        Err(silence) => silence.cause == Cause::Tls,
+    match timeout(ANSWER, peer::members(url, config.as_ref())).await {
+        Ok(Some(told)) if String::from_utf8_lossy(&told).contains("peerURLs") => Peer::Answers,
+        Ok(None) if may_be_refused => Peer::Refuses,
+        Ok(_) => Peer::Closed,
+        Err(_) => Peer::Silent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+
+    /// A peer with a certificate of its own making, which says this to each question, and closes no connection.
+    async fn peer(says: Option<&'static str>) -> String {
+        let own = rcgen::generate_simple_self_signed(["peer".to_owned()]).unwrap();
+        let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
+        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+        let config = config.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            let mut open = Vec::new();
+            while let Ok((tcp, _)) = listener.accept().await {
+                let Ok(mut stream) = acceptor.accept(tcp).await else { continue };
+                stream.read_u8().await.ok();
+                let Some(says) = says else { return std::future::pending().await };
+                stream.write_all(says.as_bytes()).await.ok();
+                open.push(stream);
+            }
+        });
+        url
+    }
+
+    /// Rows: E7.
+    #[tokio::test]
+    async fn a_handshake_is_no_answer() {
+        assert_eq!(ask(None, &peer(None).await).await, Peer::Silent);
+        assert_eq!(ask(None, "https://127.0.0.1:1").await, Peer::Closed);
+        let url = peer(Some("HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]")).await;
+        let answered = async {
+            while ask(None, &url).await != Peer::Answers {
+                sleep(AGAIN).await;
+            }
+        };
+        timeout(COMES_UP, answered).await.unwrap();
     }
 }

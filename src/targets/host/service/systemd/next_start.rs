@@ -13,10 +13,7 @@ use std::{
 use regex::{Captures, Regex};
 
 use super::shown::Shown;
-use crate::{
-    domain::inventory::Tls,
-    targets::host::{files, force},
-};
+use crate::targets::host::{files, force};
 
 /// What etcd would be started with.
 pub(super) struct NextStart {
@@ -70,18 +67,15 @@ impl NextStart {
         })
     }
 
-    /// The files with which it would call its peers.
-    pub(super) fn peer_tls(&self) -> Option<Tls> {
+    /// The certificate and the key with which it would call its peers.
+    pub(super) fn peer_identity(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let file = |setting| {
             let read = |file: &str| self.read(Path::new(file));
             let named = force::peer_tls_among(&self.argv, &self.environment, setting, read)?;
-            Some(self.bound(self.path(Path::new(&named))))
+            self.read(&self.bound(self.path(Path::new(&named)))).map(String::into_bytes)
         };
-        Some(Tls {
-            ca_file: file("trusted-ca-file")?,
-            cert_file: file("client-cert-file").or_else(|| file("cert-file")),
-            key_file: file("client-key-file").or_else(|| file("key-file")),
-        })
+        let certificate = file("client-cert-file").or_else(|| file("cert-file"));
+        certificate.zip(file("client-key-file").or_else(|| file("key-file")))
     }
 
     /// The directory that this setting names, unless it is this one.
