@@ -241,6 +241,9 @@ fn those_that_commands_manage_are_masked_for_the_copy_alone() {
     etcd.start("m1");
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
-    assert_eq!(output(&run, "blank.each[m2].blank_mask")["put"], true);
+    assert_eq!(
+        output(&run, "blank.each[m2].blank_mask"),
+        json!({"put": true, "blank": "answered"})
+    );
     assert!(!etcd.dir().join("m2/masked").exists());
 }

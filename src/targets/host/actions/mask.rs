@@ -21,10 +21,8 @@ use crate::{
             places::Places,
             service::{
                 self, STATUS, Verb,
-                systemd::{
-                    self,
-                    blank::{self, Peer},
-                },
+                blank::{self, Peer},
+                systemd,
             },
         },
     },
@@ -48,7 +46,7 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit of systemd without data that another member answers, and so keeps from beginning an empty cluster; `refused` where that one wants a certificate that the unit does not show.",
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show.",
             )
         };
         Self(spec)
@@ -66,7 +64,7 @@ impl Mask {
                 optional(
                     "blank",
                     ArgType::Word(&["any", HEARD[0].0, HEARD[1].0]),
-                    "any (default), or what its host.service.mask gave: a unit of systemd without data stays blocked unless that is so again within 20 s.",
+                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless that is so again within 20 s.",
                 ),
             ],
             undo: Some("host.service.mask"),
@@ -84,8 +82,8 @@ impl Mask {
         let member = on.member()?;
         let masked = before.get(MASKED).and_then(Value::as_bool);
         let wanted = HEARD.into_iter().find(|(word, _)| on.call.text("blank") == Some(word));
-        if let (Service::Systemd(unit), Some((_, peer))) = (&member.service, wanted) {
-            Box::pin(blank::await_answer(on, unit, peer)).await?;
+        if let Some((_, peer)) = wanted {
+            Box::pin(blank::await_answer(on, peer)).await?;
         }
         let mut was_left = false;
         let changed = if self.masks() {
@@ -100,7 +98,9 @@ impl Mask {
         };
         let put = self.masks().then_some(("put", Value::Bool(changed || was_left)));
         let heard = match &member.service {
-            Service::Systemd(unit) if self.masks() => Box::pin(blank::heard(on, unit)).await,
+            Service::Systemd(_) | Service::Command(_) if self.masks() && masked.is_some() => {
+                Box::pin(blank::heard(on)).await
+            }
             _ => Peer::Closed,
         };
         let heard = HEARD.into_iter().find(|(_, peer)| *peer == heard);

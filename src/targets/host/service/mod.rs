@@ -3,6 +3,7 @@
 //!
 //! Nobody outside knows which manager it is, and nobody here what a run does with it.
 
+pub(super) mod blank;
 mod command;
 mod holder;
 mod static_pod;

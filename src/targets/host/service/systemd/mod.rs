@@ -8,7 +8,6 @@
 //! became of them is read from the processes ([`shown`]).
 
 mod arguments;
-pub(in crate::targets::host) mod blank;
 mod drop_in;
 mod next_start;
 mod running;
@@ -115,6 +114,21 @@ async fn repointed_by(
         Ok(NextStart::of(shown, "").repointed(&dir, log.as_deref()))
     })
     .await
+}
+
+/// The certificate and the key with which it would call its peers, where its settings show them.
+pub(super) async fn peer_identity(
+    unit: &Unit,
+    member: &Member,
+) -> Result<Option<(Vec<u8>, Vec<u8>)>, Failure> {
+    let shown = show(unit, STATUS).await?;
+    files::looked(&member.data_dir, STATUS, move |_| Ok(NextStart::of(shown, "").peer_identity()))
+        .await
+}
+
+/// Whether our block stands, whatever a person has put beside it.
+pub(super) async fn is_blocked(unit: &Unit) -> Result<bool, Failure> {
+    blocks(&show(unit, STATUS).await?).await
 }
 
 /// All processes in it: a stop tells each of them to end.

@@ -12,18 +12,14 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{drop_in, next_start::NextStart, shown::show};
+use super::{STATUS, masked, systemd};
 use crate::{
     domain::{
         etcd::evidence::DataState,
-        inventory::Unit,
+        inventory::Service,
         rules::action::{ErrorKind, Failure},
     },
-    targets::{
-        action::On,
-        host::{files, service::STATUS},
-        http, papers, peer,
-    },
+    targets::{action::On, host::files, http, papers, peer},
 };
 
 /// How long etcd waits for each of the others.
@@ -38,17 +34,17 @@ const AGAIN: Duration = Duration::from_millis(250);
 pub(in crate::targets::host) enum Peer {
     Closed,
     Silent,
-    /// It wants a certificate that the unit does not show, as behind a script: whether it would answer is not known.
+    /// It wants a certificate that its service does not show, as behind a script: whether it would answer is not known.
     Refuses,
     Answers,
 }
 
 /// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard; one that
 /// hangs must not set it, for it would never answer.
-pub(in crate::targets::host) async fn heard(on: On<'_>, unit: &Unit) -> Peer {
+pub(in crate::targets::host) async fn heard(on: On<'_>) -> Peer {
     let began = Instant::now();
     while is_blank(on).await.unwrap_or(true) && began.elapsed() < COMES_UP / 2 {
-        match best(on, unit).await {
+        match best(on).await {
             Err(_) => return Peer::Answers,
             Ok(Peer::Silent) => {}
             Ok(peer) => return peer,
@@ -60,13 +56,12 @@ pub(in crate::targets::host) async fn heard(on: On<'_>, unit: &Unit) -> Peer {
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
 pub(in crate::targets::host) async fn await_answer(
     on: On<'_>,
-    unit: &Unit,
     at_least: Peer,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    while drop_in::blocks(&show(unit, STATUS).await?).await?
+    while is_blocked(&on.member()?.service).await?
         && is_blank(on).await?
-        && best(on, unit).await? < at_least
+        && best(on).await? < at_least
     {
         if began.elapsed() >= COMES_UP {
             let message = format!(
@@ -81,6 +76,14 @@ pub(in crate::targets::host) async fn await_answer(
     Ok(())
 }
 
+async fn is_blocked(service: &Service) -> Result<bool, Failure> {
+    match service {
+        Service::Systemd(unit) => systemd::is_blocked(unit).await,
+        Service::Command(_) => Ok(masked(service, STATUS).await? == Some(true)),
+        Service::StaticPod(_) | Service::StatefulSet(_) => Ok(false),
+    }
+}
+
 async fn is_blank(on: On<'_>) -> Result<bool, Failure> {
     let places = on.places()?;
     let state = files::looked(&on.member()?.data_dir, STATUS, move |_| files::state(&places));
@@ -88,10 +91,12 @@ async fn is_blank(on: On<'_>) -> Result<bool, Failure> {
 }
 
 /// The most that any other member does.
-async fn best(on: On<'_>, unit: &Unit) -> Result<Peer, Failure> {
-    let (member, shown) = (on.member()?, show(unit, STATUS).await?);
-    let own = move |_: &_| Ok(NextStart::of(shown, "").peer_identity());
-    let own = files::looked(&member.data_dir, STATUS, own).await?;
+async fn best(on: On<'_>) -> Result<Peer, Failure> {
+    let member = on.member()?;
+    let own = match &member.service {
+        Service::Systemd(unit) => systemd::peer_identity(unit, member).await?,
+        _ => None,
+    };
     let others = on.cluster.etcd.members.iter().filter(|other| other.name != member.name);
     let mut asked: FuturesUnordered<_> =
         others.map(|other| ask(own.as_ref(), &other.peer)).collect();
