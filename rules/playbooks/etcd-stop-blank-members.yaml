@@ -71,5 +71,6 @@ spec:
                   && has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
               message: >-
                 The host of ${m} did not answer, and without data ${m} could begin an empty cluster while a survivor is
-                stopped: none was. The next attempt asks again. If that host is lost: power it off, then `quorate attest`. If it is
-                off and something else refuses in its place, stop the survivor yourself.
+                stopped. No survivor was stopped; the next attempt asks again. If that host is lost: power it off, then
+                `quorate attest`. Do not stop a survivor yourself until you have seen that every member without data is
+                masked or its machine is off.
