@@ -60,7 +60,9 @@ fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
             findings.as_array().into_iter().flatten().map(|one| one["text"].to_string());
         texts.any(|text| text.contains("m3") && text.contains(&finding))
     });
-    assert!(quorate.log().contains("an old member is back with its old data"));
+    eventually(GENEROUS, "the log tells it", || {
+        quorate.log().contains("an old member is back with its old data")
+    });
 
     // Rejected, and nothing harmed: ids, keys and writes.
     eventually(GENEROUS, "the new members refuse the old one", || {

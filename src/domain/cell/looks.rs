@@ -386,11 +386,13 @@ impl Draft {
         let foreign = answers.filter(|(_, found)| *found != ours);
         let foreign = foreign.map(|(name, found)| (name.clone(), found)).collect();
         let before = std::mem::replace(&mut self.cell.sight.foreign, foreign);
-        // only beside a cluster that a run built, and that leads, is it known that another one is the old one
+        // only beside a successor that leads may the old one be stopped: during an election that is told later
         let leads = evidence.voters.as_ref().is_some_and(|set| set.cluster_id == ours);
-        let is_old = leads && self.cell.state.runs.values().any(|run| run.built == Some(ours));
-        for (member, found) in &self.cell.sight.foreign {
-            if before.get(member) != Some(found) {
+        let Sight { foreign, told_old, .. } = &mut self.cell.sight;
+        told_old.retain(|member| foreign.contains_key(member));
+        for (member, found) in &*foreign {
+            let is_old = leads && observed.replaced == Some(*found);
+            if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
                 self.notes.push(Note::Foreign { member, found, ours, is_old });
             }

@@ -180,6 +180,8 @@ pub struct Sight {
     pub tools: Option<Result<Toolset, String>>,
     /// Members that answer under a cluster id that is not the cluster's.
     pub foreign: BTreeMap<MemberName, EtcdId>,
+    /// Those of them of whom it was told that they are of the cluster from before.
+    told_old: BTreeSet<MemberName>,
     /// The voters that do not follow the leader.
     away: BTreeMap<MemberName, Away>,
     /// What the last full look found wrong, though it changes no verdict.
@@ -253,6 +255,7 @@ impl Cell {
             scraped: None,
             tools: None,
             foreign: BTreeMap::new(),
+            told_old: BTreeSet::new(),
             away: BTreeMap::new(),
             warnings: Box::default(),
             ways: Arc::default(),

@@ -145,6 +145,26 @@ fn a_cluster_that_was_restored_by_hand_is_never_called_an_old_one_and_is_believe
     restored_by_hand(&restored.reads(set), "another member (000000000000000c) answers", true);
 }
 
+/// Rows: E4, E6.
+#[test]
+fn an_old_member_that_is_back_during_an_election_is_called_old_once_that_is_over() {
+    let (old, mut cell) = (EtcdId(0xbeef), seen());
+    Arc::make_mut(cell.sight.observed.as_mut().unwrap()).replaced = Some(old);
+    let with = |cluster| evidence().member("m3", up(40).with_id(EtcdId(13)).of_cluster(cluster));
+    let election = with(old).members(&ALL[..2], &up(100));
+    let led = |of| with(of).members(&ALL[..2], &up(100).leader("m1")).reads(voters(&ALL, 100));
+    let told = [&election, &led(old), &election, &led(old), &led(EtcdId(0xfeed))].map(|case| {
+        let notes;
+        (cell, notes) = look(&cell, case, NOW);
+        notes.iter().find_map(is_old)
+    });
+    assert_eq!(told, [Some(false), Some(true), None, None, Some(false)]);
+}
+
+fn is_old(note: &Note) -> Option<bool> {
+    if let Note::Foreign { is_old, .. } = note { Some(*is_old) } else { None }
+}
+
 /// With the token of the old cluster it has that one's ids, too.
 /// Rows: E4, E7.
 #[test]
@@ -155,9 +175,7 @@ fn so_is_one_that_was_restored_under_the_old_ids() {
 
 fn restored_by_hand(restored: &Case, answered: &str, is_foreign: bool) {
     let (mut cell, notes) = look(&seen(), restored, NOW);
-    let foreign = notes.iter().filter_map(|note| {
-        if let Note::Foreign { is_old, .. } = note { Some(*is_old) } else { None }
-    });
+    let foreign = notes.iter().filter_map(is_old);
     assert_eq!(foreign.collect::<Vec<_>>(), if is_foreign { vec![false; 3] } else { vec![] });
     let judgement = cell.look().unwrap().judgement.clone();
     assert!(!judgement.voters_current);
