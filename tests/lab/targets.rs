@@ -295,6 +295,7 @@ fn a_change_of_membership_is_made_once_however_often_it_is_asked_for() {
     bench.etcd.put_many("m1", "k", 10);
     let id = format!("{:016x}", bench.etcd.status("m3").unwrap().id);
     bench.etcd.destroy("m3");
+    eventually(GENEROUS, "another one leads", || bench.etcd.put("m1", "led", "v").is_ok());
     let by_id = |action: &str, id: &Value| bench.try_(action, &[("id", id.clone())]);
     let again = |action: &str, id: &Value| {
         let first = eventually_some(GENEROUS, action, || match by_id(action, id) {
