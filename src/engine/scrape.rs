@@ -74,11 +74,11 @@ fn scrape_watched(cell: &Cell, scrape: &mut Scrape) {
         scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
     }
     scrape_nodes(cell, scrape);
-    if let Some((_, found)) = cell.findings() {
+    if let Some(found) = cell.outcomes() {
         for what in Capability::ALL {
-            let mut tried = found.iter().filter(|one| one.what == what).peekable();
+            let mut tried = found.iter().filter(|(of, _)| *of == what).peekable();
             if tried.peek().is_some() {
-                let ok = tried.all(|one| one.ok);
+                let ok = tried.all(|(_, ok)| *ok);
                 scrape.capability_ok.push((name.clone(), what.label(), ok));
             }
         }

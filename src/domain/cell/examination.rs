@@ -46,6 +46,12 @@ impl Cell {
         Some((*at, found.iter().chain(self.in_the_way()).collect()))
     }
 
+    /// The same without the words.
+    pub fn outcomes(&self) -> Option<Vec<(Capability, bool)>> {
+        let (_, found) = self.sight.examination.last.as_ref()?;
+        Some(found.outcomes().chain(self.in_the_way().map(|one| (one.what, one.ok))).collect())
+    }
+
     /// Those of them that are not good, about such things. Cheap where there are none.
     pub fn lacking(&self, such: impl Fn(Capability) -> bool) -> Vec<Finding> {
         let Some((_, found)) = &self.sight.examination.last else { return Vec::new() };

@@ -140,6 +140,11 @@ impl Findings {
         self.rows.iter().any(|&(what, ok, _)| !ok && such(what))
     }
 
+    /// What was tried, and whether it is good; nothing is unpacked for that either.
+    pub fn outcomes(&self) -> impl Iterator<Item = (Capability, bool)> {
+        self.rows.iter().map(|&(what, ok, _)| (what, ok))
+    }
+
     /// In their order.
     pub fn iter(&self) -> impl Iterator<Item = Finding> {
         let (texts, mut at) = (decompress_to_vec(&self.texts).expect("it was packed here"), 0);
