@@ -80,6 +80,17 @@ spec:
           (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
           && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
         message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins again."
+    - name: database
+      etcd.space: {}
+      retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
+      on_error: continue    # beside an old cluster that leads it is not known which one is meant
+    - name: its_room
+      host.file.free_space: {member: "${params.member}"}
+    - name: its_room_enough # beside two files of its log; else it is sent the database again and again
+      when: 'has(steps.database.output)'
+      expect:
+        that: 'steps.its_room.output.data_free_bytes > steps.database.output.bytes + 128000000'
+        message: "${params.member} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.database.output.bytes / 1000000 + 129} MB. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
     - name: still_free

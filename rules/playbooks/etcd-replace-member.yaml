@@ -109,12 +109,17 @@ spec:
             etcd.snapshot: {member: "${m}"}
             timeout: 10m
             retry: {attempts: 2, delay: 1s, on: [timeout, unavailable, moved]}
-          - name: its_room
-            host.file.free_space: {member: "${params.member}"}
-          - name: its_room_enough     # beside two files of its log; else it is sent the database again and again
-            expect:
-              that: 'steps.its_room.output.data_free_bytes > steps.save.output.bytes + 128000000'
-              message: "${params.member} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.save.output.bytes / 1000000 + 129} MB. Nothing was changed."
+          - name: joining
+            foreach:
+              in: '([params.member] + params.also).filter(j, j in steps.units.output)'
+              as: j
+              do:
+                - name: its_room
+                  host.file.free_space: {member: "${j}"}
+                - name: its_room_enough     # beside two files of its log; else it is sent the database again and again
+                  expect:
+                    that: 'steps.its_room.output.data_free_bytes > steps.save.output.bytes + 128000000'
+                    message: "${j} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.save.output.bytes / 1000000 + 129} MB. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
 

@@ -117,3 +117,17 @@ fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it(
         assert_rebuilt(&etcd, &quorate, 50);
     });
 }
+
+/// Rows: E15.
+#[test]
+fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
+    let etcd = Layout::of(3).start();
+    let larger = |text: &str| text.replace("+ 128000000'", "+ 1000000000000000'");
+    let quorate = patient(&etcd).edit_rules("playbooks", larger).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    remove(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("MB free, and it needs"), "{run:#}");
+    assert_eq!(etcd.member_list("m1").unwrap().len(), 2);
+}
