@@ -20,6 +20,15 @@ spec:
             || ((has(etcd.members[m].data) || has(etcd.members[m].permanence)) && hosts[etcd.members[m].host].reachable))
         timeout: 10s
         poll: 500ms
+    - name: survivors           # one that still reads its database is as silent as one that hangs
+      on_error: continue
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: survivor
+            host.service.look: {member: "${m}"}
     - name: each
       foreach:
         in: >-                  # of a volume that is not mounted no data is known, and etcd starts on the bare folder
@@ -35,7 +44,9 @@ spec:
             wait: {until: 'has(etcd.members[m].quiet)', timeout: 30s, poll: 300ms}     # not in step with its tries
           - name: blank_mask      # a unit that wants it, a socket or its supervisor would start it again
             when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
-            host.service.mask: {member: "${m}"}
+            host.service.mask:
+              member: "${m}"
+              silent: "${size(steps.survivors.failed) > 0 || steps.survivors.output.exists(v, steps.survivors.output[v].survivor.running && !steps.survivors.output[v].survivor.hangs) ? 'loads' : 'hangs'}"
             undo:                 # one that stays blocked has no data to miss
               - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(self.output.blank) ? self.output.blank : 'any'}"}
                 when: 'hosts[hosts.of_member(m)].reachable'

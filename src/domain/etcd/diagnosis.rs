@@ -157,8 +157,8 @@ impl<'a> View<'a> {
             }
             if seen.is_blank && seen.runs == Some(false) {
                 let text = format!(
-                    "{name} does not run and has no data. Do not start it so: mount its volume on {host}, or have it \
-                     replaced once the others have a leader"
+                    "{name} does not run and has no data. Do not start it without its data: mount its volume on {host}, or \
+                     have it replaced once the others have a leader"
                 );
                 return Some(Cause(0, text)); // whatever else is wrong is mended sooner
             }

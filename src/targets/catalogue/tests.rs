@@ -60,7 +60,7 @@ const GOLDEN: &[&str] = &[
     "host.service.halt(host, service) service; Rerun",
     "host.service.kill(member) service; Rerun quiesces fences",
     "host.service.look(member) nothing; Rerun",
-    "host.service.mask(member) service; Rerun quiesces fences",
+    "host.service.mask(member, silent?) service; Rerun quiesces fences",
     "host.service.reset_args(member) service; Rerun",
     "host.service.restart(host, service) service; Probe",
     "host.service.set_args(member, args) service; Rerun",

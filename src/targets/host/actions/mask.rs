@@ -37,7 +37,14 @@ pub(super) struct Mask(ActionSpec);
 impl Mask {
     pub(super) fn put() -> Self {
         let spec = ActionSpec {
-            args: vec![member()],
+            args: vec![
+                member(),
+                optional(
+                    "silent",
+                    ArgType::Word(&["hangs", "loads"]),
+                    "What another member does that listens and does not answer: it hangs (default), or still loads.",
+                ),
+            ],
             output: Type::record([("put", Type::Bool), ("blank", Type::Str)]),
             undo: Some("host.service.unmask"),
             quiesces: true,
@@ -46,7 +53,7 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show.",
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show; `unlisted` where its answer does not name this member; `silent` where it still loads.",
             )
         };
         Self(spec)
@@ -63,8 +70,8 @@ impl Mask {
                 ),
                 optional(
                     "blank",
-                    ArgType::Word(&["any", HEARD[0].0, HEARD[1].0]),
-                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless that is so again within 20 s.",
+                    ArgType::Word(&["any", HEARD[0].0, HEARD[1].0, HEARD[2].0, HEARD[3].0]),
+                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless that is so again, or the silence ends, within 20 s.",
                 ),
             ],
             undo: Some("host.service.mask"),
@@ -103,7 +110,9 @@ impl Mask {
             }
             _ => Peer::Closed,
         };
-        let heard = HEARD.into_iter().find(|(_, peer)| *peer == heard);
+        // one that hangs would be waited for for ever
+        let counts = heard != Peer::Silent || on.call.text("silent") == Some("loads");
+        let heard = HEARD.into_iter().find(|(_, peer)| counts && *peer == heard);
         let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
         Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
     }
@@ -165,7 +174,12 @@ async fn was_noted(places: &Places) -> Result<bool, Failure> {
 }
 
 /// What a member without data gets from another one.
-const HEARD: [(&str, Peer); 2] = [("answered", Peer::Answers), ("refused", Peer::Refuses)];
+const HEARD: [(&str, Peer); 4] = [
+    ("answered", Peer::Answers),
+    ("unlisted", Peer::Unlisted),
+    ("refused", Peer::Refuses),
+    ("silent", Peer::Silent),
+];
 
 /// Under which name the reading has whether it is masked.
 const MASKED: &str = "masked";

@@ -16,7 +16,7 @@ use super::{STATUS, masked, systemd};
 use crate::{
     domain::{
         etcd::evidence::DataState,
-        inventory::Service,
+        inventory::{Member, Service},
         rules::action::{ErrorKind, Failure},
     },
     targets::{action::On, host::files, http, papers, peer},
@@ -36,17 +36,18 @@ pub(in crate::targets::host) enum Peer {
     Silent,
     /// It wants a certificate that its service does not show, as behind a script: whether it would answer is not known.
     Refuses,
+    /// It answers, and lists no member of this name or peer URL that has run: it may be of another cluster.
+    Unlisted,
     Answers,
 }
 
-/// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard; one that
-/// hangs must not set it, for it would never answer.
+/// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard.
 pub(in crate::targets::host) async fn heard(on: On<'_>) -> Peer {
     let began = Instant::now();
-    while is_blank(on).await.unwrap_or(true) && began.elapsed() < COMES_UP / 2 {
+    while is_blank(on).await.unwrap_or(true) {
         match best(on).await {
-            Err(_) => return Peer::Answers,
-            Ok(Peer::Silent) => {}
+            Err(_) => return Peer::Unlisted,
+            Ok(Peer::Silent) if began.elapsed() < COMES_UP / 2 => {}
             Ok(peer) => return peer,
         }
     }
@@ -54,10 +55,9 @@ pub(in crate::targets::host) async fn heard(on: On<'_>) -> Peer {
 }
 
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
-pub(in crate::targets::host) async fn await_answer(
-    on: On<'_>,
-    at_least: Peer,
-) -> Result<(), Failure> {
+pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(), Failure> {
+    // one that was still loading has to come to its end
+    let at_least = if heard == Peer::Silent { Peer::Refuses } else { heard };
     let began = Instant::now();
     while is_blocked(&on.member()?.service).await?
         && is_blank(on).await?
@@ -99,7 +99,7 @@ async fn best(on: On<'_>) -> Result<Peer, Failure> {
     };
     let others = on.cluster.etcd.members.iter().filter(|other| other.name != member.name);
     let mut asked: FuturesUnordered<_> =
-        others.map(|other| ask(own.as_ref(), &other.peer)).collect();
+        others.map(|other| ask(member, own.as_ref(), &other.peer)).collect();
     let mut best = Peer::Closed;
     while best != Peer::Answers
         && let Some(peer) = asked.next().await
@@ -109,7 +109,7 @@ async fn best(on: On<'_>) -> Result<Peer, Failure> {
     Ok(best)
 }
 
-async fn ask(own: Option<&(Vec<u8>, Vec<u8>)>, url: &str) -> Peer {
+async fn ask(member: &Member, own: Option<&(Vec<u8>, Vec<u8>)>, url: &str) -> Peer {
     let own = own.and_then(|own| papers::config(None, Some(own)).ok());
     let may_be_refused = own.is_none() && url.starts_with("https://");
     let config = own.or_else(|| papers::config(None, None).ok());
@@ -117,11 +117,21 @@ async fn ask(own: Option<&(Vec<u8>, Vec<u8>)>, url: &str) -> Peer {
         return Peer::Closed;
     }
     match timeout(ANSWER, peer::members(url, config.as_ref())).await {
-        Ok(Some(told)) if String::from_utf8_lossy(&told).contains("peerURLs") => Peer::Answers,
+        Ok(Some(told)) if lists(&told, member) => Peer::Answers,
+        Ok(Some(told)) if String::from_utf8_lossy(&told).contains("peerURLs") => Peer::Unlisted,
         Ok(None) if may_be_refused => Peer::Refuses,
         Ok(_) => Peer::Closed,
         Err(_) => Peer::Silent,
     }
+}
+
+/// By its client URLs etcd knows that a member has run.
+fn lists(told: &[u8], member: &Member) -> bool {
+    let all: Vec<serde_json::Value> = serde_json::from_slice(told).unwrap_or_default();
+    all.iter().filter(|one| one["clientURLs"][0].is_string()).any(|one| {
+        let mut urls = one["peerURLs"].as_array().into_iter().flatten();
+        one["name"] == member.name.as_str() || urls.any(|url| *url == member.peer)
+    })
 }
 
 #[cfg(test)]
@@ -136,6 +146,10 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
+    use crate::{
+        domain::{inventory::sample, rules::expr::Value},
+        targets::testing::{act_on, mk_call, mk_cluster, no_tools},
+    };
 
     /// A peer with a certificate of its own making, which says this to each question, and closes no connection.
     async fn peer(says: Option<&'static str>) -> String {
@@ -163,14 +177,53 @@ mod tests {
     /// Rows: E7.
     #[tokio::test]
     async fn a_handshake_is_no_answer() {
-        assert_eq!(ask(None, &peer(None).await).await, Peer::Silent);
-        assert_eq!(ask(None, "https://127.0.0.1:1").await, Peer::Closed);
+        let member = sample::member("m1");
+        assert_eq!(ask(&member, None, &peer(None).await).await, Peer::Silent);
+        assert_eq!(ask(&member, None, "https://127.0.0.1:1").await, Peer::Closed);
         let url = peer(Some("HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]")).await;
         let answered = async {
-            while ask(None, &url).await != Peer::Answers {
+            while ask(&member, None, &url).await != Peer::Unlisted {
                 sleep(AGAIN).await;
             }
         };
         timeout(COMES_UP, answered).await.unwrap();
+    }
+
+    /// Rows: E7.
+    #[test]
+    fn only_a_list_with_the_member_in_it_holds_it_back() {
+        let member = sample::member("m1");
+        let check = |name: &str, peer: &str, clients: &[&str]| {
+            let one =
+                serde_json::json!([{"name": name, "peerURLs": [peer], "clientURLs": clients}]);
+            lists(one.to_string().as_bytes(), &member)
+        };
+        assert!(check("m1", "other", &["url"]) && check("other", &member.peer, &["url"]));
+        assert!(!check("other", "other", &["url"]) && !check("m1", &member.peer, &[]));
+    }
+
+    /// Rows: E7.
+    #[tokio::test]
+    async fn a_survivor_that_still_loads_is_waited_for_and_one_that_hangs_is_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let survivor = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let ports = [1, 1, 1, 1, survivor.local_addr().unwrap().port(), 1];
+        let mut cluster = mk_cluster(dir.path(), &ports, no_tools());
+        let Service::Command(commands) = &mut cluster.etcd.members[0].service else { panic!() };
+        commands.is_masked = Some(vec!["/bin/true".into()]);
+        let act = async |action, name, word: &'static str| {
+            let call = mk_call(action, &[("member", Value::str("m1")), (name, Value::str(word))]);
+            let done = act_on(&cluster, &call, &Value::map([("masked", Value::Bool(true))])).await;
+            done.map(|done| done.output.get("blank").cloned()).map_err(|failure| failure.kind)
+        };
+        let found = tokio::join!(
+            act("host.service.mask", "silent", "loads"),
+            act("host.service.mask", "silent", "hangs"),
+            act("host.service.unmask", "blank", "silent"),
+        );
+        assert_eq!(
+            found,
+            (Ok(Some(Value::str("silent"))), Ok(None), Err(ErrorKind::RefusedByGuard))
+        );
     }
 }
