@@ -2,12 +2,18 @@
 
 use std::{fs, process::Command};
 
-use crate::harness::{
-    AGENT, GENEROUS, Hosts, Layout, Machines, PROGRAM, Shell, TestDir, Unit, eventually, repository,
+use serde_json::Value;
+
+use crate::{
+    harness::{
+        AGENT, Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Shell, TestDir, Unit, eventually,
+        repository,
+    },
+    story::REPAIR,
 };
 
 /// The example with the addresses of these machines, and without what they do not have.
-fn configuration(etcd: &crate::harness::Etcd, hosts: &Hosts) -> String {
+fn configuration(etcd: &Etcd, hosts: &Hosts) -> String {
     let example = fs::read_to_string(repository("deploy/examples/quorate.yaml")).unwrap();
     let absent = ["prometheus:", "alertmanager:", "tls:"];
     let is_there = |line: &&str| !absent.iter().any(|key| line.trim_start().starts_with(key));
@@ -32,11 +38,12 @@ fn configuration(etcd: &crate::harness::Etcd, hosts: &Hosts) -> String {
 /// Builds a package, and installs it where the harness shows its own program.
 fn install(shell: &Shell, n: u8, args: &[&str]) {
     let (mut command, dir) = (Command::new(repository("deploy/package")), TestDir::new("package"));
+    command.env("DPKG_DEB_COMPRESSOR_LEVEL", "1"); // a debug build is large
     let built = command.args(args).arg("--out").arg(dir.path()).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     let package = String::from_utf8(built.stdout).unwrap();
     shell.write_file(n, "/srv/quorate.deb", fs::read(package.trim()).unwrap());
-    shell.run(n, "umount /usr/bin/quorate && dpkg --install /srv/quorate.deb");
+    shell.run(n, "umount /usr/bin/quorate && dpkg --path-include='*' --install /srv/quorate.deb");
 }
 
 /// Install, write the configuration, start, ask the doctor: that is all there is to a Monday.
@@ -50,6 +57,11 @@ fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
         install(shell, 1, &["--program", PROGRAM]);
         install(shell, 2, &["--agent", "--program", AGENT]);
         assert!(shell.ask(2, "quorate serve --help").is_err(), "a host has no server");
+        shell.run(
+            2,
+            "install -m 440 /usr/share/doc/quorate-agent/examples/sudoers /etc/sudoers.d/quorate",
+        );
+        assert!(shell.ask_as("quorate", 2, "sudo -n true").is_err());
         let known = shell.config().with_file_name("known_hosts");
         shell.write_file(1, "/etc/quorate/known_hosts", fs::read(known).unwrap());
         shell.write_file(1, "/etc/quorate/quorate.yaml", configuration(&etcd, hosts));
@@ -86,7 +98,43 @@ fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
             "bash -c '. /usr/share/bash-completion/completions/quorate && complete -p quorate'",
         );
         assert!(said.contains("quorate"), "{said}");
+        rebuilds_from_a_member_on_its_own_machine(shell, &etcd);
         shell.run(1, "dpkg --purge quorate && ! systemctl is-active quorate");
         shell.run(2, "dpkg --purge quorate-agent");
     });
+}
+
+/// With the drop-in for that; the survivor is silent, so it is stopped, copied and read from within the unit.
+fn rebuilds_from_a_member_on_its_own_machine(shell: &Shell, etcd: &Etcd) {
+    let local = "'/h1: /s/{.*/{transport: local}/; s/mode: observe/mode: propose/'";
+    shell.run(1, &format!("sed -i {local} /etc/quorate/quorate.yaml"));
+    shell.run(1, "install -D -t /etc/systemd/system/quorate.service.d /usr/share/doc/quorate/local-members.conf");
+    etcd.put_many("m1", "k", 10);
+    shell.run(1, "touch /dev/a-disk && systemctl daemon-reload && systemctl restart quorate");
+    shell.run(1, "nsenter -m -t $(systemctl show -P MainPID quorate) test -e /dev/a-disk");
+    let ask = |verb: &str| {
+        shell.ask(1, &format!("quorate {verb} 2>&1")).inspect_err(|why| eprintln!("{why}"))
+    };
+    eventually(GENEROUS, "the doctor finds nothing to do", || ask("doctor").is_ok());
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        etcd.wipe(name);
+    }
+    shell.run(1, "systemctl stop etcd && systemctl start --no-block etcd");
+    eventually(GENEROUS, "a rebuild begins", || {
+        ask("run etcd-rebuild-hosts --cluster prod --reason lost").is_ok()
+    });
+    eventually(REPAIR, "it is rebuilt", || {
+        let runs: Value = serde_json::from_str(&ask("runs -o json").unwrap()).unwrap();
+        let run = &runs["items"][0];
+        if run["state"] == "awaiting_approval" {
+            ask(&format!("approve {} --reason lost", run["id"])).ok();
+        }
+        assert!(
+            run.is_object() && run["state"] != "failed" && run["state"] != "parked",
+            "{runs:#}"
+        );
+        run["state"] == "succeeded"
+    });
+    assert_eq!(etcd.count_keys("m3", "k"), Some(10));
 }
