@@ -110,6 +110,8 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
         let denied = run(&quorate, "own-tell", "x", "failed");
         let why = denied["steps"][0]["failure"]["message"].to_string();
         assert!(why.contains("does not allow /srv/tell: add it to `programs`"), "{why}");
+        let labels = [("action", "host.run"), ("outcome", "denied")];
+        assert_eq!(quorate.metric("quorate_step_duration_seconds_count", &labels), Some(1.0));
     });
 }
 

@@ -76,8 +76,7 @@ impl Performer {
                 let result =
                     answered(target.as_ref(), &call, &what, (timeout, &cut), begin_by.is_some())
                         .await;
-                if let Answered::Acted(result) = &result {
-                    let outcome = if result.is_ok() { "done" } else { "failed" };
+                if let Some(outcome) = outcome(&result) {
                     metrics.step(&call.action, outcome, clock.elapsed());
                 }
                 result
@@ -88,6 +87,19 @@ impl Performer {
                 tracing::debug!("the engine has stopped");
             }
         });
+    }
+}
+
+/// How a call is counted. A host that does not allow it says so at the reading before the act.
+fn outcome(answer: &Answered) -> Option<&'static str> {
+    match answer {
+        Answered::Before(Err(failure)) | Answered::Acted(Err(failure))
+            if failure.kind == ErrorKind::Denied =>
+        {
+            Some("denied")
+        }
+        Answered::Acted(result) => Some(if result.is_ok() { "done" } else { "failed" }),
+        Answered::Before(_) | Answered::Unbegun(_) | Answered::Probed(_) => None,
     }
 }
 
