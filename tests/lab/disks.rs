@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     abandoned::etcdctl,
+    doctor::await_bad,
     harness::{Disk, GENEROUS, Hosts, Layout, Machines, Unit, eventually},
     members::{alert, await_joined, patient, remove},
     story::{
@@ -47,6 +48,9 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         eventually(GENEROUS, "h3 was examined", || {
             shell.ask(3, "ls /var/backups/etcd/.locks/lab/m3").is_ok()
         });
+        shell.run(2, "mount -t tmpfs -o size=1m small /var/backups/etcd");
+        await_bad(&quorate, &["m2", "make room"]);
+        shell.run(2, "umount -l /var/backups/etcd");
         shell.run(3, "mount --bind -o ro /var/backups/etcd /var/backups/etcd");
         cli(&quorate, &["run", "stop", "--cluster", CLUSTER, "--reason", "its disk is changed"]);
         await_run(&quorate, &["succeeded"]);

@@ -3,9 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::{
+    abandoned::etcdctl,
     harness::{GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
     restart::libfaketime,
     story::{CLUSTER, automatic, await_verdict, try_route},
+    users::{PASSWORD, with_password},
 };
 
 /// A newcomer follows its lines and ends with a cluster that can be repaired.
@@ -49,12 +51,44 @@ fn what_a_repair_would_miss_is_told_with_what_to_do_until_it_is_there() {
 
 /// Waits until a line that is bad holds all these words.
 #[track_caller]
-fn await_bad(quorate: &Quorate, words: &[&str]) {
+pub(crate) fn await_bad(quorate: &Quorate, words: &[&str]) {
     eventually(GENEROUS, &format!("the doctor says {words:?}"), || {
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
         eprintln!("{told}");
         told.lines().any(|line| ["BAD"].iter().chain(words).all(|word| line.contains(word)))
     });
+}
+
+/// Rows: E15, E16.
+#[test]
+fn certificates_that_end_a_backup_folder_and_monitoring_out_of_reach_are_told() {
+    let soon = jiff::Zoned::now().date() + jiff::Span::new().days(3);
+    let etcd = Layout::of(1).with_tls_until(soon).start();
+    let nobody = json!({"url": "http://127.0.0.1:1"});
+    let quorate = automatic(&etcd)
+        .set("/clusters/0/prometheus", nobody.clone())
+        .set("/clusters/0/alertmanager", nobody)
+        .set("/clusters/0/etcd/backups/dir", json!("/proc/backups"))
+        .start();
+    await_bad(&quorate, &["certificates", "renew it"]);
+    await_bad(&quorate, &["m1", "/proc/backups"]);
+    await_bad(&quorate, &["prometheus", "127.0.0.1:1"]);
+    await_bad(&quorate, &["alertmanager", "127.0.0.1:1"]);
+}
+
+/// Rows: E16.
+#[test]
+fn a_user_who_may_only_read_is_told() {
+    let etcd = Layout::of(1).start();
+    let add = format!("user add reader:{PASSWORD}");
+    let reads = "role grant-permission reads read --prefix ";
+    for command in [&add, "role add reads", reads, "user grant-role reader reads"] {
+        etcdctl(&etcd, &command.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    etcd.demand_users(PASSWORD, "client");
+    let setup = with_password(automatic(&etcd));
+    let quorate = setup.set("/clusters/0/etcd/auth/username", json!("reader")).start();
+    await_bad(&quorate, &["rights", "give quorate's user the role root"]);
 }
 
 /// Rows: E10.
