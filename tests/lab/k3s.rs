@@ -103,6 +103,7 @@ fn lose_two(shell: &Shell) {
     for n in [1, 3] {
         shell.run(n, &format!("systemctl stop k3s && rm -r {SERVER}/db/etcd/*"));
     }
+    shell.run(3, "systemctl start --no-block k3s"); // as its unit would: it waits for somebody to join
     shell.run(2, "systemctl stop k3s && systemctl start --no-block k3s");
 }
 
