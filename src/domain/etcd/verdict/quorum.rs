@@ -371,7 +371,8 @@ impl Table<'_> {
 
     fn who(&self, leader: Leader) -> String {
         let is_it = |seen: &MemberObservation| leader.id.is_some() && seen.state.id == leader.id;
-        let who = self.seen.iter().find(|(_, seen)| is_it(seen));
+        // the members may have been asked before an election, and the voters read after it
+        let who = self.seen.iter().find(|(_, seen)| is_it(seen) && seen.state.alive != Some(false));
         who.map_or("a leader".into(), |(name, _)| format!("leader {name}"))
     }
 

@@ -347,3 +347,10 @@ fn labels_are_the_closed_list() {
     assert_eq!(words.join(" "), "forming single healthy degraded leaderless_alive lost unknown");
     assert!(all.iter().all(|quorum| quorum.to_string() == quorum.label()));
 }
+
+/// Rows: B9.
+#[test]
+fn a_leader_that_ended_during_the_look_is_not_said_to_have_a_quorum() {
+    let reason = healthy().member("m1", stopped()).judge().reason;
+    assert!(reason.starts_with("a leader has a quorum, down: m1"), "{reason}");
+}
