@@ -146,6 +146,8 @@ pub(crate) fn await_run(quorate: &Quorate, states: &[&str]) -> Value {
     let (playbook, why) =
         (&run["playbook"], run.pointer("/parked/why").unwrap_or(&run["failure"]["message"]));
     assert!(states.contains(&state), "{playbook} is {state}: {why}\n{run:#}\n{}", quorate.log());
+    let runs_on = steps(&run).iter().any(|(_, state)| state == "running");
+    assert!(run["outcome"].is_null() || !runs_on, "it has ended, and a step has not: {run:#}");
     run
 }
 

@@ -283,7 +283,7 @@ impl Walk<'_> {
             if !self.run.steps.contains_key(&path) && has_begun {
                 let inside = self.out[place + 1..].iter();
                 let words: Vec<_> = inside.map(|step| step.state.as_str()).collect();
-                self.out[place].state = loop_state(&words).into();
+                self.out[place].state = loop_state(&words, self.run.finished.is_some()).into();
             }
         }
     }
@@ -330,12 +330,12 @@ fn answered(run: &Run) -> &'static str {
 }
 
 /// What the steps inside make of a loop that has no record of its own end.
-fn loop_state(inner: &[&str]) -> &'static str {
+fn loop_state(inner: &[&str], has_ended: bool) -> &'static str {
     let any = |word: &str| inner.contains(&word);
     if any("failed") {
         "failed"
     } else if any("running") || any("pending") || any("in_doubt") {
-        "running"
+        if has_ended { "failed" } else { "running" }
     } else {
         "done"
     }
