@@ -200,6 +200,12 @@ spec:
             when: 'has(steps.found.output.data) && steps.found.output.data == "present"'
             record:
               note: "${m} had data again when it was to join; it is kept in ${steps.empty_data.output.path}. Unless an earlier try to join left it, it was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
+          - name: its_room
+            host.file.free_space: {member: "${m}"}
+          - name: its_room_enough     # else it is sent the database again and again, and the next one waits
+            expect:
+              that: 'steps.its_room.output.data_free_bytes > steps.find.output[chosen.member].backup.bytes + 128000000'
+              message: "${m} was not added: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs room for the database and 128 MB. Make room, then resume."
           - name: join
             call:
               playbook: etcd-join-member

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -13,8 +14,8 @@ use crate::{
     harness::{Disk, GENEROUS, Hosts, Layout, Machines, Unit, eventually},
     members::{alert, await_joined, patient, remove},
     story::{
-        CLUSTER, REPAIR, assert_rebuilt, attest, await_reached, await_run, await_seen,
-        await_verdict, cli, held_at, runs, step,
+        self, CLUSTER, REPAIR, assert_rebuilt, attest, automatic, await_reached, await_run,
+        await_seen, await_verdict, cli, held_at, runs, step,
     },
 };
 
@@ -50,7 +51,11 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         });
         shell.run(2, "mount -t tmpfs -o size=1m small /var/backups/etcd");
         await_bad(&quorate, &["m2", "make room"]);
-        shell.run(2, "umount -l /var/backups/etcd");
+        let units = "/etc/systemd/system/etcd.service.d";
+        let fill = format!("mount -t tmpfs -o size=4k full {units} && echo >{units}/all");
+        shell.run(2, &format!("mkdir -p {units} && {fill}"));
+        await_bad(&quorate, &["m2", "No space left", "could not be kept from being started"]);
+        shell.run(2, &format!("umount -l /var/backups/etcd {units}"));
         shell.run(3, "mount --bind -o ro /var/backups/etcd /var/backups/etcd");
         cli(&quorate, &["run", "stop", "--cluster", CLUSTER, "--reason", "its disk is changed"]);
         await_run(&quorate, &["succeeded"]);
@@ -134,4 +139,40 @@ fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
     let run = await_run(&quorate, &["failed"]);
     assert!(run["failure"].to_string().contains("MB free, and it needs"), "{run:#}");
     assert_eq!(etcd.member_list("m1").unwrap().len(), 2);
+}
+
+/// Rows: E15.
+#[test]
+fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some() {
+    let test =
+        "disks::a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let quorate = automatic(&etcd).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        etcd.destroy("m2");
+        etcd.destroy("m3");
+        let data = &etcd.member("m2").data;
+        fs::create_dir_all(data).unwrap();
+        let run = |program, args: &[&str]| {
+            assert!(Command::new(program).args(args).arg(data).status().unwrap().success());
+        };
+        run("mount", &["-ttmpfs", "-osize=100m,mode=700", "small"]);
+        await_verdict(&quorate, "lost");
+        attest(&quorate, &["m2"]);
+        story::alert(&quorate);
+        let mut rests = await_run(&quorate, &["awaiting_approval", "parked"]);
+        let id = rests["id"].as_str().unwrap().to_owned();
+        if rests["state"] != "parked" {
+            cli(&quorate, &["approve", &id, "--reason", "go on"]);
+            rests = await_run(&quorate, &["parked"]);
+        }
+        assert!(rests["parked"].to_string().contains("m2 was not added: its disk"), "{rests:#}");
+        assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+        run("mount", &["-oremount,size=400m"]);
+        cli(&quorate, &["resume", &id, "--reason", "it has room"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&etcd, &quorate, 5);
+        run("umount", &["--lazy"]);
+    });
 }

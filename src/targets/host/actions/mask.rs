@@ -53,7 +53,7 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show; `unlisted` where its answer does not name this member; `silent` where it still loads.",
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show; `unlisted` where its answer does not name this member; `silent` where it still loads; `closed` where none listens.",
             )
         };
         Self(spec)
@@ -70,8 +70,10 @@ impl Mask {
                 ),
                 optional(
                     "blank",
-                    ArgType::Word(&["any", HEARD[0].0, HEARD[1].0, HEARD[2].0, HEARD[3].0]),
-                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless that is so again, or the silence ends, within 20 s.",
+                    ArgType::Word(&[
+                        "any", HEARD[0].0, HEARD[1].0, HEARD[2].0, HEARD[3].0, HEARD[4].0,
+                    ]),
+                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless within 20 s it hears as much again, and more than the silence of one that loads.",
                 ),
             ],
             undo: Some("host.service.mask"),
@@ -108,11 +110,11 @@ impl Mask {
             Service::Systemd(_) | Service::Command(_) if self.masks() && masked.is_some() => {
                 Box::pin(blank::heard(on)).await
             }
-            _ => Peer::Closed,
+            _ => None,
         };
         // one that hangs would be waited for for ever
-        let counts = heard != Peer::Silent || on.call.text("silent") == Some("loads");
-        let heard = HEARD.into_iter().find(|(_, peer)| counts && *peer == heard);
+        let counts = heard != Some(Peer::Silent) || on.call.text("silent") == Some("loads");
+        let heard = HEARD.into_iter().find(|(_, peer)| counts && Some(*peer) == heard);
         let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
         Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
     }
@@ -174,11 +176,12 @@ async fn was_noted(places: &Places) -> Result<bool, Failure> {
 }
 
 /// What a member without data gets from another one.
-const HEARD: [(&str, Peer); 4] = [
+const HEARD: [(&str, Peer); 5] = [
     ("answered", Peer::Answers),
     ("unlisted", Peer::Unlisted),
     ("refused", Peer::Refuses),
     ("silent", Peer::Silent),
+    ("closed", Peer::Closed),
 ];
 
 /// Under which name the reading has whether it is masked.

@@ -42,26 +42,26 @@ pub(in crate::targets::host) enum Peer {
 }
 
 /// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard.
-pub(in crate::targets::host) async fn heard(on: On<'_>) -> Peer {
+pub(in crate::targets::host) async fn heard(on: On<'_>) -> Option<Peer> {
     let began = Instant::now();
     while is_blank(on).await.unwrap_or(true) {
         match best(on).await {
-            Err(_) => return Peer::Unlisted,
+            Err(_) => return Some(Peer::Unlisted),
             Ok(Peer::Silent) if began.elapsed() < COMES_UP / 2 => {}
-            Ok(peer) => return peer,
+            Ok(peer) => return Some(peer),
         }
     }
-    Peer::Closed
+    None
 }
 
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
 pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(), Failure> {
-    // one that was still loading has to come to its end
-    let at_least = if heard == Peer::Silent { Peer::Refuses } else { heard };
+    // one that loads has to come to its end, also where it was started only since
+    let is_less = |now: Peer| now < heard || now == Peer::Silent;
     let began = Instant::now();
     while is_blocked(&on.member()?.service).await?
         && is_blank(on).await?
-        && best(on).await? < at_least
+        && is_less(best(on).await?)
     {
         if began.elapsed() >= COMES_UP {
             let message = format!(
@@ -216,14 +216,15 @@ mod tests {
             let done = act_on(&cluster, &call, &Value::map([("masked", Value::Bool(true))])).await;
             done.map(|done| done.output.get("blank").cloned()).map_err(|failure| failure.kind)
         };
-        let found = tokio::join!(
+        let (loads, hangs, still, since) = tokio::join!(
             act("host.service.mask", "silent", "loads"),
             act("host.service.mask", "silent", "hangs"),
             act("host.service.unmask", "blank", "silent"),
+            act("host.service.unmask", "blank", "closed"),
         );
-        assert_eq!(
-            found,
-            (Ok(Some(Value::str("silent"))), Ok(None), Err(ErrorKind::RefusedByGuard))
-        );
+        assert_eq!([loads, hangs], [Ok(Some(Value::str("silent"))), Ok(None)]);
+        assert_eq!([still.err(), since.err()], [Some(ErrorKind::RefusedByGuard); 2]);
+        drop(survivor);
+        assert_eq!(act("host.service.unmask", "blank", "closed").await, Ok(None));
     }
 }

@@ -377,6 +377,12 @@ pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failur
     })
 }
 
+fn takes_files(folder: &Path) -> rustix::io::Result<()> {
+    rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)?;
+    let disk = rustix::fs::statvfs(folder)?;
+    if disk.f_blocks > 0 && disk.f_bavail == 0 { Err(rustix::io::Errno::NOSPC) } else { Ok(()) }
+}
+
 /// Fails where a repair could not manage it. It is asked while no run is at work: what a run would have taken
 /// away, somebody has to. It returns what else is to be known, in words that may follow a sentence.
 pub(super) async fn fits(unit: &Unit, member: &Member, limit: Duration) -> Result<String, Failure> {
@@ -406,7 +412,7 @@ pub(super) async fn fits(unit: &Unit, member: &Member, limit: Duration) -> Resul
     {
         format!("{id} has {key}=yes, so systemd would refuse a repair: take that out")
     } else if let Some(folder) = left[0].ancestors().skip(1).find(|folder| folder.exists())
-        && let Err(error) = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)
+        && let Err(error) = takes_files(folder)
     {
         format!(
             "{} cannot be written ({error}), so {id} could not be kept from being started",
