@@ -8,6 +8,8 @@ SECTIONS {
         *(.text.*clap* .text.*annotate_snippets* .text.*gimli* .text.*addr2line*)
         *(.text.*webpki* .text.*rustls* .text.*_ZN4ring*)
         *(.text.*4sort* .text.*aho_corasick* .text.*libyaml* .text.*serde_yaml* .text.*_ZN3url* .text.*idna*)
+        *(.text.*regex* .text.*4etcd6client* .text.*etcd..client* .text.*4etcd7scratch* .text.*4etcd6around*)
+        *(.text.*4host4node* .text.*host..node* .text.*9diagnosis* .text.*..diagnosis..*)
         *libring-*:*(.text .text.*)
     }
 } INSERT AFTER .text;
