@@ -46,7 +46,7 @@ spec:
             when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.mask:
               member: "${m}"
-              silent: "${size(steps.survivors.failed) > 0 || steps.survivors.output.exists(v, steps.survivors.output[v].survivor.running && !steps.survivors.output[v].survivor.hangs) ? 'loads' : 'hangs'}"
+              silent: "${size(steps.survivors.failed) > 0 || !steps.survivors.output.exists(v, steps.survivors.output[v].survivor.hangs) || steps.survivors.output.exists(v, steps.survivors.output[v].survivor.running && !steps.survivors.output[v].survivor.hangs) ? 'loads' : 'hangs'}"
             undo:                 # one that stays blocked has no data to miss
               - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(self.output.blank) ? self.output.blank : 'any'}"}
                 when: 'hosts[hosts.of_member(m)].reachable'
