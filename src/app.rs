@@ -94,6 +94,8 @@ impl Parts {
 struct Threads<'t> {
     cells: &'t runtime::Handle,
     effects: &'t runtime::Handle,
+    /// Looks at clusters of which nothing is urgent.
+    routine: &'t runtime::Handle,
 }
 
 /// A started server.
@@ -115,7 +117,7 @@ impl App {
     /// Replays the journal, listens, and logs `ready`.
     pub async fn start(parts: Parts) -> anyhow::Result<Self> {
         let here = runtime::Handle::current();
-        Self::start_with(parts, Threads { cells: &here, effects: &here }).await
+        Self::start_with(parts, Threads { cells: &here, effects: &here, routine: &here }).await
     }
 
     /// The same, with cells and their effects on these threads. Webhooks, intake and API stay on the caller's.
@@ -137,7 +139,7 @@ impl App {
         let api_settings = api_settings(&config, address.port())?;
         log_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
-        engine.perform_on(threads.effects.clone());
+        engine.perform_on(threads.effects.clone(), threads.routine.clone());
         let working = threads.cells.spawn(engine.run(work.clone()));
         let bytes = Box::new(move || bytes.bytes());
         let (reload, asked) = mpsc::channel(WAITING_MAX);
@@ -244,21 +246,26 @@ pub fn survive_hangups() -> std::io::Result<()> {
 /// Serves until SIGTERM or SIGINT; SIGHUP reloads.
 ///
 /// Effects have threads of their own: thousands of looks keep theirs busy with handshakes, and in one queue with
-/// those a webhook or a decision would wait for its turn several times.
+/// those a webhook or a decision would wait for its turn several times. Routine looks get half of the processors,
+/// for a large inventory would take all there are.
 pub fn serve(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<()> {
+    let threads = |name, count| {
+        runtime::Builder::new_multi_thread()
+            .worker_threads(count)
+            .thread_name(name)
+            .enable_all()
+            .build()
+    };
+    let all = std::thread::available_parallelism().map_or(1, usize::from);
+    let (intake, cells) = (threads("intake", all)?, threads("cells", 1)?);
+    let (effects, routine) = (threads("effects", all)?, threads("routine", all.div_ceil(2))?);
     let threads =
-        |name| runtime::Builder::new_multi_thread().thread_name(name).enable_all().build();
-    let (intake, effects) = (threads("intake")?, threads("effects")?);
-    let cells = runtime::Builder::new_multi_thread()
-        .worker_threads(1)
-        .thread_name("cells")
-        .enable_all()
-        .build()?;
-    let threads = Threads { cells: cells.handle(), effects: effects.handle() };
+        Threads { cells: cells.handle(), effects: effects.handle(), routine: routine.handle() };
     let result = intake.block_on(until_stopped(origin, config, rules, threads));
     // nobody waits for a thread that waits for a disk
     cells.shutdown_background();
     effects.shutdown_background();
+    routine.shutdown_background();
     intake.shutdown_background();
     result
 }

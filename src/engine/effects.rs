@@ -19,7 +19,7 @@ use super::{
     clock::Clock,
     cuts::Cuts,
     event::Event,
-    lanes::{Lanes, Last},
+    lanes::{Lanes, Last, apart},
     leash::Leash,
 };
 use crate::{
@@ -59,8 +59,10 @@ pub(super) struct Performer {
     events: mpsc::Sender<Event>,
     clock: Clock,
     metrics: Arc<Metrics>,
-    /// Where all of it runs.
+    /// Where all of it runs, save looks without a hurry.
     pub(super) threads: runtime::Handle,
+    /// Where those run.
+    pub(super) routine: runtime::Handle,
     tasks: TaskTracker,
     calls: TaskTracker,
     cancel: CancellationToken,
@@ -98,6 +100,7 @@ impl Performer {
             clock,
             metrics,
             threads: runtime::Handle::current(),
+            routine: runtime::Handle::current(),
             tasks: TaskTracker::new(),
             calls: TaskTracker::new(),
             looks: cancel.child_token(),
@@ -177,7 +180,7 @@ impl Performer {
         let limit = cell.inventory().probe_timeout * 4 + LOOK_BEYOND;
         match effect {
             Effect::Look(wanted) => {
-                self.look(name, target, wanted, (limit, last), leash);
+                self.look(cell, target, wanted, (limit, last), leash);
             }
             Effect::LookAtNodes(wanted) => self.look_at_nodes(name, target, wanted, limit, leash),
             Effect::RunLook(pace) => self.run_look(name, target, pace, limit, leash),
@@ -194,8 +197,13 @@ impl Performer {
             Effect::Examine(at_rest) => {
                 self.show(None, cell, &target, leash); // the last time may have come to nothing
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
+                let routine = self.routine_of(cell);
                 let work = async move {
-                    let examine = || tokio::time::timeout(limit, target.examine(at_rest.clone()));
+                    let examine = || {
+                        let (target, at_rest) = (target.clone(), at_rest.clone());
+                        let found = async move { target.examine(at_rest).await };
+                        tokio::time::timeout(limit, apart(&routine, &hurry, found))
+                    };
                     let found = lanes.pass(last, &hurry, examine).await;
                     Input::Examined(found.unwrap_or_default())
                 };
@@ -245,9 +253,15 @@ impl Performer {
         });
     }
 
+    /// Where a cluster is looked at while nothing is urgent. A client of Kubernetes keeps a task on whichever
+    /// threads made it, and the requests of a repair pass through that too.
+    fn routine_of(&self, cell: &Cell) -> runtime::Handle {
+        if cell.inventory().kubernetes.is_some() { &self.threads } else { &self.routine }.clone()
+    }
+
     fn look(
         &self,
-        name: &ClusterName,
+        cell: &Cell,
         target: Arc<dyn Target>,
         wanted: LookWanted,
         (limit, last): (Duration, Last),
@@ -255,32 +269,20 @@ impl Performer {
     ) {
         let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
         let (clock, metrics) = (self.clock.clone(), self.metrics.clone());
+        let routine = self.routine_of(cell);
         let work = async move {
-            let look = || async {
-                let began = clock.now();
-                let now = || clock.now();
-                let depth = if wanted.is_shallow { Depth::Shallow } else { Depth::Full };
-                let scraped = async {
-                    let (from, until) = wanted.outage?;
-                    target.revision_max(from, until).await
-                };
-                let tools = async { if wanted.tools { Some(target.tools().await) } else { None } };
-                // Side by side: each may wait for somebody silent, and looks that are too far apart confirm nothing.
-                let (evidence, prometheus_max, tools) =
-                    join3(target.assess(depth, &now), scraped, tools).await;
-                super::narrate::count_readings(&metrics, &evidence);
-                let is_shallow = wanted.is_shallow;
-                Looked { began, evidence, is_shallow, prometheus_max, tools }
-            };
             // the limit counts from the place on: a queue of silent clusters is no failed look
-            let look = || tokio::time::timeout(limit, look());
+            let look = || {
+                let looked = observe(target.clone(), wanted, clock.clone(), metrics.clone());
+                tokio::time::timeout(limit, apart(&routine, &hurry, looked))
+            };
             match lanes.pass(last, &hurry, look).await {
                 Ok(looked) => Input::Looked(Box::new(looked)),
                 Err(_) => Input::LookFailed(format!("no look within {}", format_duration(limit))),
             }
         };
         let cancel = leash.looks.clone();
-        self.spawn(name, cancel, Duration::MAX, work, Input::LookFailed);
+        self.spawn(cell.name(), cancel, Duration::MAX, work, Input::LookFailed);
     }
 
     fn run_look(
@@ -389,4 +391,25 @@ impl Performer {
 /// Looks and calls that may be under way at once; none would be no limit but an end.
 fn sizes(settings: &Settings) -> (usize, usize) {
     (settings.looks_concurrent.max(1), settings.runs_concurrent.max(1))
+}
+
+async fn observe(
+    target: Arc<dyn Target>,
+    wanted: LookWanted,
+    clock: Clock,
+    metrics: Arc<Metrics>,
+) -> Looked {
+    let began = clock.now();
+    let now = || clock.now();
+    let depth = if wanted.is_shallow { Depth::Shallow } else { Depth::Full };
+    let scraped = async {
+        let (from, until) = wanted.outage?;
+        target.revision_max(from, until).await
+    };
+    let tools = async { if wanted.tools { Some(target.tools().await) } else { None } };
+    // Side by side: each may wait for somebody silent, and looks that are too far apart confirm nothing.
+    let (evidence, prometheus_max, tools) = join3(target.assess(depth, &now), scraped, tools).await;
+    super::narrate::count_readings(&metrics, &evidence);
+    let is_shallow = wanted.is_shallow;
+    Looked { began, evidence, is_shallow, prometheus_max, tools }
 }

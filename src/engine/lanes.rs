@@ -9,13 +9,17 @@
 //! Where no place to wait is free, as after a cut that silenced thousands at once, it is given up, and
 //! begins anew when one is: it would keep a place from who works, or memory that nobody bounded.
 
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, panic::resume_unwind, sync::Arc, time::Duration};
 
 use tokio::{
+    runtime::Handle,
     sync::{Semaphore, SemaphorePermit},
+    task::JoinError,
     time::timeout,
 };
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use crate::targets::lasting;
 
 /// A system that answers at all has done so by then.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
@@ -124,6 +128,26 @@ impl Lanes {
     }
 }
 
+/// Looks on the `routine` threads, unless there is a hurry. Dropped, it ends there too.
+pub(super) fn apart<L: Future<Output: Send> + Send + 'static>(
+    routine: &Handle,
+    hurry: &CancellationToken,
+    look: L,
+) -> impl Future<Output = L::Output> {
+    let look = Box::pin(look);
+    async move {
+        if hurry.is_cancelled() {
+            return look.await;
+        }
+        let look = AbortOnDropHandle::new(routine.spawn(lasting::here(look)));
+        match look.await.map_err(JoinError::try_into_panic) {
+            Ok(seen) => seen,
+            Err(Ok(panic)) => resume_unwind(panic),
+            Err(Err(_)) => pending().await, // those threads have ended, and the process does
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -185,6 +209,18 @@ mod tests {
         let queue = join_all((0..20).map(|_| lanes.pass(Last::Silent, &calm, silence)));
         let slow = took(lanes.pass(Last::Well, &calm, || sleep(PATIENCE * 2)));
         assert_eq!(tokio::join!(queue, slow).1, PATIENCE * 2);
+    }
+
+    #[tokio::test]
+    async fn only_a_look_without_a_hurry_runs_on_the_routine_threads() {
+        let (routine, hurry) = (tokio::runtime::Runtime::new().unwrap(), CancellationToken::new());
+        let thread = || async { std::thread::current().id() };
+        let calm = apart(routine.handle(), &hurry, thread()).await;
+        hurry.cancel();
+        let urgent = apart(routine.handle(), &hurry, thread()).await;
+        routine.shutdown_background();
+        assert_ne!(calm, thread().await);
+        assert_eq!(urgent, thread().await);
     }
 
     struct Counted<'c>(&'c AtomicUsize);

@@ -146,9 +146,9 @@ impl Engine {
         Ok((engine, handle))
     }
 
-    /// Has effects performed on these threads from now on.
-    pub fn perform_on(&mut self, threads: tokio::runtime::Handle) {
-        self.performer.threads = threads;
+    /// Has effects performed on these threads from now on, and looks without a hurry on `routine`.
+    pub fn perform_on(&mut self, threads: tokio::runtime::Handle, routine: tokio::runtime::Handle) {
+        (self.performer.threads, self.performer.routine) = (threads, routine);
     }
 
     /// Takes a cell in; it is stepped as soon as the loop runs.

@@ -18,6 +18,7 @@ mod host;
 pub(crate) mod http;
 mod knock;
 mod kubernetes;
+pub(crate) mod lasting;
 pub mod notice;
 pub mod notify;
 pub(crate) mod papers;

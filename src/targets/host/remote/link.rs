@@ -158,7 +158,7 @@ impl Link {
 }
 
 fn attempt(way: Transport) -> Attempt {
-    let connects = tokio::spawn(async move {
+    let connects = crate::targets::lasting::threads().spawn(async move {
         let mut holds = AGAIN;
         let connected = match &way {
             Transport::Agent(command) | Transport::Pod(command) => {
@@ -194,6 +194,15 @@ mod tests {
             remote::frame::{MAGIC, SILENCE},
         },
     };
+
+    /// The threads of the look that asked are too busy to do anything more.
+    #[tokio::test]
+    async fn a_connection_does_not_live_on_the_threads_of_a_routine_look() {
+        let asks = crate::targets::lasting::here(async { Some(attempt(Transport::Local)) });
+        let routine = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let begun = std::thread::spawn(move || routine.block_on(asks)).join().unwrap();
+        assert_eq!(begun.unwrap().await.1.err().unwrap().message, "it is this machine");
+    }
 
     async fn asked(script: &str, limit: Duration) -> Unanswered {
         let command = ["/bin/sh", "-c", script].map(str::to_owned);
