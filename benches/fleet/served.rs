@@ -19,6 +19,7 @@ use quorate::{
     targets::{Depth, Target, catalogue::catalogue, cluster::target},
 };
 use reqwest::Client;
+use rustix::process::{Pid, Signal, kill_process, nice};
 use serde_json::{Value, json};
 
 use super::{
@@ -39,7 +40,13 @@ const FOLLOWED: Duration = Duration::from_secs(45);
 const INCIDENTS: usize = 300;
 
 /// Webhooks of which the time is taken.
-const WEBHOOKS: usize = 1_000;
+const WEBHOOKS: usize = 3_000;
+
+/// So many of them in one turn.
+const TURN: usize = 100;
+
+/// Until the members are at rest once the server is halted, and until it has caught up afterwards.
+const SETTLES: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 
 /// Clusters of the server that they are compared with.
 const FEW: usize = 10;
@@ -179,7 +186,7 @@ impl Server {
             // it may have ended since
             let Ok(name) = fs::read_to_string(format!("/proc/{at}/comm")) else { continue };
             has_cells |= name.trim() == "cells";
-            if !["effects", "child"].contains(&name.trim()) {
+            if !["effects", "routine", "child"].contains(&name.trim()) {
                 threads.extend(processor_of(&at).map(|(own, _)| (at, own)));
             }
         }
@@ -221,7 +228,10 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     fs::create_dir_all(dir)?;
     let dir = dir.canonicalize()?;
     // On threads of its own: behind its handshakes the answer to a webhook would wait in here, and count as the server's time.
-    let (members, at) = (Box::leak(Box::new(tokio::runtime::Runtime::new()?)), dir.clone());
+    // They stand for other machines, so they get what the server leaves of this one.
+    let mut members = tokio::runtime::Builder::new_multi_thread();
+    members.on_thread_start(|| assert!(nice(19).is_ok())).enable_all();
+    let (members, at) = (Box::leak(Box::new(members.build()?)), dir.clone());
     let ports = members.spawn(async move { member::start(&at).await }).await??;
     write(&dir, clusters, &ports)?;
     let began = Instant::now();
@@ -254,6 +264,7 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     for (what, rate) in ["answering", "refusing", "silent", "whole"].iter().zip(&rates) {
         tell(&format!("{what}_looks_per_s"), *rate);
     }
+    tell("look_us", (now.0 - spent.0) / took / rates[..3].iter().sum::<f64>() * 1e6);
     let beside = dir.join("beside");
     fs::create_dir_all(&beside)?;
     for file in ["ca.crt", "client.crt", "client.key"] {
@@ -270,13 +281,23 @@ pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result
     Ok(())
 }
 
-/// Times webhooks, in turn with a server of few clusters: probes and members that fill the machine slow down both.
+/// Times webhooks in turn with a server of few clusters, for a machine's speed changes from minute to minute. That one
+/// has the machine to itself: the large one is halted meanwhile.
 async fn webhooks(server: &Server, clusters: usize, small: Server) -> Result<()> {
     let (mut own, mut beside) = (Vec::new(), Vec::new());
-    for number in 0..WEBHOOKS {
-        let answering = |of: usize| name(number * 3 % of / 3 * 3);
-        own.push(server.alert(&answering(clusters), "Other", number).await?);
-        beside.push(small.alert(&answering(FEW), "Other", number).await?);
+    let answering = |number: usize, of: usize| name(number * 3 % of / 3 * 3);
+    let pid = Pid::from_child(&server.child);
+    for first in (0..WEBHOOKS).step_by(TURN) {
+        for number in first..first + TURN {
+            own.push(server.alert(&answering(number, clusters), "Other", number).await?);
+        }
+        kill_process(pid, Signal::STOP)?;
+        tokio::time::sleep(SETTLES[0]).await;
+        for number in first..first + TURN {
+            beside.push(small.alert(&answering(number, FEW), "Other", number).await?);
+        }
+        kill_process(pid, Signal::CONT)?;
+        tokio::time::sleep(SETTLES[1]).await;
     }
     for (whose, mut waits) in [("webhook", own), ("beside", beside)] {
         waits.sort_unstable();
