@@ -103,20 +103,23 @@ impl Draft {
         let foreign = &self.cell.sight.foreign;
         let set = self.cell.look().and_then(|look| look.evidence.voters.as_ref());
         let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
+        let replaced = self.cell.sight.observed.as_ref().and_then(|observed| observed.replaced);
+        let are_old = foreign.values().all(|id| Some(*id) == replaced);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted(follow_up.cluster_id)).collect();
         let found = (!foreign.is_empty()).then(|| {
             let (names, ours) = (foreign.join(", "), follow_up.cluster_id);
-            if leads {
+            if leads && are_old {
                 format!(
                     "old members are back with their old data: {names}; the rebuilt cluster {ours} is not \
                      harmed; stop them, then move their data aside and keep it, for it may hold what counts \
                      as lost"
                 )
             } else {
+                let doubt = if leads { "not all are of the one that it replaced" } else { "that one has no leader" };
                 format!(
-                    "members answer that are not of the rebuilt cluster {ours}: {names}; and that one has no \
-                     leader: find out which one people work with before anything is stopped"
+                    "members answer that are not of the rebuilt cluster {ours}: {names}; and {doubt}: \
+                     find out which one people work with before anything is stopped"
                 )
             }
         });

@@ -127,7 +127,8 @@ impl Draft {
         let run = self.cell.state.open_run().filter(|run| run.is_active() && !is_given_up(run));
         let Some(run) = run.cloned() else { return };
         let why = format!(
-            "the entry of cluster {} names other members, hosts or places than when the run acted: put \
+            "the entry of cluster {} names other members, hosts or places than when the run acted, or \
+             another way to a host, as by another key: put \
              it back as it was, or make sure that what the run did lies where the new one says, then \
              `quorate resume {id} --reason …` or `quorate abandon {id} --reason …`",
             self.cell.name(),

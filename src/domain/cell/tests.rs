@@ -9,7 +9,10 @@ use super::{
     order::{Order, OrderError, Reply, Terms},
 };
 use crate::domain::{
-    base::{id::EtcdId, time::Time},
+    base::{
+        id::{EtcdId, RunId},
+        time::Time,
+    },
     etcd::{
         evidence::VoterSet,
         loss::Kept,
@@ -19,7 +22,10 @@ use crate::domain::{
         },
     },
     inventory::{Cluster, sample},
-    journal::{cluster::ClusterState, record::Attribution},
+    journal::{
+        cluster::ClusterState,
+        record::{Attribution, FollowUp, FollowUpKind},
+    },
     rules::{
         Rules,
         action::{Call, Catalogue},
@@ -159,6 +165,24 @@ fn an_old_member_that_is_back_during_an_election_is_called_old_once_that_is_over
         notes.iter().find_map(is_old)
     });
     assert_eq!(told, [Some(false), Some(true), None, None, Some(false)]);
+}
+
+/// Rows: E4, E6.
+#[test]
+fn nobody_is_told_to_stop_a_third_cluster_after_a_rebuild() {
+    let (old, mut cell) = (EtcdId(0xbeef), seen());
+    Arc::make_mut(cell.sight.observed.as_mut().unwrap()).replaced = Some(old);
+    let (run, kind) = (RunId(uuid::Uuid::nil()), FollowUpKind::OldMembers);
+    let cluster_id = voters(&ALL, 100).cluster_id;
+    cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
+    for (of, said) in
+        [(old, "stop them"), (EtcdId(0xfeed), "not all are of the one that it replaced")]
+    {
+        let ours = evidence().members(&ALL[..2], &up(100).leader("m1")).reads(voters(&ALL, 100));
+        let case = ours.member("m3", up(40).with_id(EtcdId(13)).of_cluster(of));
+        let text = &look(&cell, &case, NOW).0.state.findings[&(run, kind)].text;
+        assert!(text.contains(said), "{text}");
+    }
 }
 
 fn is_old(note: &Note) -> Option<bool> {
