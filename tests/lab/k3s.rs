@@ -46,6 +46,9 @@ fn start(machines: &Machines<'_>, programs: &[PathBuf]) -> Etcd {
         if n > 1 {
             config["server"] = json!(format!("https://{}:6443", hosts.address(1)));
         }
+        if n == 3 {
+            config["log"] = json!("/var/log/k3s.log"); // with it the server is a child of the unit's process
+        }
         shell.write_file(n, "/etc/rancher/k3s/config.yaml", config.to_string());
         shell.write_file(n, "/etc/systemd/system/k3s.service", UNIT);
         shell.write_file(n, &format!("{SERVER}/db/etcd/name"), &member.name);
@@ -139,6 +142,9 @@ fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
         assert_eq!(step(&run, "save[m2].quiet_copy"), "done");
         assert_whole(shell, etcd, quorate);
         assert_new_cluster(etcd, &before);
+        let moved = format!("mv {SERVER}/db/etcd/member {SERVER}/db/etcd/moved");
+        let holds = format!("ls -l /proc/$({HOOK} m3 status)/fd | grep moved/snap/db");
+        shell.run(3, &format!("{moved} && {holds}"));
     });
 }
 
