@@ -110,11 +110,11 @@ spec:
             timeout: 10m
             retry: {attempts: 2, delay: 1s, on: [timeout, unavailable, moved]}
           - name: its_room
-            host.file.free_space: {member: "${params.member}"}
-          - name: its_room_enough     # beside two files of its log; else it is sent the database again and again
+            host.file.free_space: {member: "${params.member}", database: "${steps.save.output.bytes}"}
+          - name: its_room_enough
             expect:
-              that: 'steps.its_room.output.data_free_bytes > steps.save.output.bytes + 128000000'
-              message: "${params.member} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.save.output.bytes / 1000000 + 129} MB. Nothing was changed."
+              that: '!has(steps.its_room.output.lacks)'
+              message: "${params.member} could not join: ${steps.its_room.output.lacks}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
     - name: still_free

@@ -85,12 +85,11 @@ spec:
       retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
       on_error: continue    # beside an old cluster that leads it is not known which one is meant
     - name: its_room
-      host.file.free_space: {member: "${params.member}"}
-    - name: its_room_enough # beside two files of its log; else it is sent the database again and again
-      when: 'has(steps.database.output)'
+      host.file.free_space: {member: "${params.member}", database: "${has(steps.database.output) ? steps.database.output.bytes : 0}"}
+    - name: its_room_enough
       expect:
-        that: 'steps.its_room.output.data_free_bytes > steps.database.output.bytes + 128000000'
-        message: "${params.member} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.database.output.bytes / 1000000 + 129} MB. Nothing was changed."
+        that: '!has(steps.its_room.output.lacks)'
+        message: "${params.member} could not join: ${steps.its_room.output.lacks}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
     - name: still_free

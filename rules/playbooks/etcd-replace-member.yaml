@@ -115,11 +115,11 @@ spec:
               as: j
               do:
                 - name: its_room
-                  host.file.free_space: {member: "${j}"}
-                - name: its_room_enough     # beside two files of its log; else it is sent the database again and again
+                  host.file.free_space: {member: "${j}", database: "${steps.save.output.bytes}"}
+                - name: its_room_enough
                   expect:
-                    that: 'steps.its_room.output.data_free_bytes > steps.save.output.bytes + 128000000'
-                    message: "${j} could not join: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs ${steps.save.output.bytes / 1000000 + 129} MB. Nothing was changed."
+                    that: '!has(steps.its_room.output.lacks)'
+                    message: "${j} could not join: ${steps.its_room.output.lacks}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
 

@@ -69,6 +69,26 @@ spec:
             when: 'steps.lies.output.data == "present"'
             etcd.log: {member: "${m}"}
 
+    - name: space
+      host.file.free_space: {member: "${chosen.member}", database: "${chosen.bytes}"}
+    - name: space_enough
+      expect:
+        that: '!has(steps.space.output.lacks)'
+        message: "The backup would be restored on ${chosen.member}: ${steps.space.output.lacks}. Nothing was changed."
+    - name: others_room         # told before the question; it vetoes nothing, for one member is better than none
+      on_error: continue
+      foreach:
+        in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable)'
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: disk
+            host.file.free_space: {member: "${m}", database: "${chosen.bytes}"}
+          - name: too_small
+            when: 'has(steps.disk.output.lacks)'
+            record:
+              note: "Before anybody was fenced, ${m} had no room to join: ${steps.disk.output.lacks}. Unless room is made, the run parks once the others have joined."
+
     - name: ask
       approve: {show: [evidence, loss, commands]}
 
@@ -201,11 +221,11 @@ spec:
             record:
               note: "${m} had data again when it was to join; it is kept in ${steps.empty_data.output.path}. Unless an earlier try to join left it, it was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
           - name: its_room
-            host.file.free_space: {member: "${m}"}
-          - name: its_room_enough     # else it is sent the database again and again, and the next one waits
+            host.file.free_space: {member: "${m}", database: "${chosen.bytes}"}
+          - name: its_room_enough
             expect:
-              that: 'steps.its_room.output.data_free_bytes > steps.find.output[chosen.member].backup.bytes + 128000000'
-              message: "${m} was not added: its disk has ${steps.its_room.output.data_free_bytes / 1000000} MB free, and it needs room for the database and 128 MB. Make room, then resume."
+              that: '!has(steps.its_room.output.lacks)'
+              message: "${m} was not added: ${steps.its_room.output.lacks}. Make room, then resume."
           - name: join
             call:
               playbook: etcd-join-member

@@ -20,14 +20,14 @@ spec:
             || ((has(etcd.members[m].data) || has(etcd.members[m].permanence)) && hosts[etcd.members[m].host].reachable))
         timeout: 10s
         poll: 500ms
-    - name: survivors           # one that still reads its database is as silent as one that hangs
+    - name: hung                # one that still reads its database is as silent as one that hangs
       on_error: continue
       foreach:
-        in: 'etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present")'
+        in: 'etcd.members.filter(m, !etcd.members[m].serving && etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable)'
         as: m
         mode: {parallel: 9}
         do:
-          - name: survivor
+          - name: seen
             host.service.look: {member: "${m}"}
     - name: each
       foreach:
@@ -46,16 +46,24 @@ spec:
             when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.mask:
               member: "${m}"
-              silent: "${size(steps.survivors.failed) > 0 || !steps.survivors.output.exists(v, steps.survivors.output[v].survivor.hangs) || steps.survivors.output.exists(v, steps.survivors.output[v].survivor.running && !steps.survivors.output[v].survivor.hangs) ? 'loads' : 'hangs'}"
+              hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
             undo:                 # one that stays blocked has no data to miss
-              - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(self.output.blank) ? self.output.blank : 'any'}"}
+              - host.service.unmask:
+                  member: "${m}"
+                  whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}"
+                  blank: "${has(self.output.blank) ? self.output.blank : 'any'}"
+                  hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
                 when: 'hosts[hosts.of_member(m)].reachable'
           - name: blank_stop      # also one that was started between the look and the mask
             when: 'etcd.members[m].quiet && (steps.tries.output.running || has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
-              - host.service.unmask: {member: "${m}", whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}", blank: "${has(steps.blank_mask.output.blank) ? steps.blank_mask.output.blank : 'any'}"}
+              - host.service.unmask:
+                  member: "${m}"
+                  whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}"
+                  blank: "${has(steps.blank_mask.output.blank) ? steps.blank_mask.output.blank : 'any'}"
+                  hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
                 when: 'has(steps.blank_mask.output) && hosts[hosts.of_member(m)].reachable'
               - host.service.start: {member: "${m}"}
                 when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'

@@ -68,6 +68,15 @@ spec:
             expect:
               that: '!has(steps.unit.output.unjoinable)'
               message: "${m} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
+          - name: database
+            etcd.space: {}
+            retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
+          - name: its_room
+            host.file.free_space: {member: "${m}", database: "${steps.database.output.bytes}"}
+          - name: its_room_enough
+            expect:
+              that: '!has(steps.its_room.output.lacks)'
+              message: "${m} could not join: ${steps.its_room.output.lacks}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
     - name: kubelet_now

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually, eventually_some,
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Unit, eventually, eventually_some,
     },
     members::patient,
     story::{
@@ -82,6 +82,7 @@ fn they_stay_down_while_a_silent_survivor_is_copied() {
         assert_eq!(run["state"], "succeeded", "{run:#}");
         let run = await_run(&quorate, &["succeeded"]);
         assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "answered");
+        assert_eq!(args_at(&run, "fence[m2].fence_mask")["hung"], json!([]));
         assert_rebuilt(&etcd, &quorate, 100);
     });
 }
@@ -226,18 +227,29 @@ fn one_whose_unit_shows_no_certificate_stays_blocked() {
     });
 }
 
-/// Between two tries of a supervisor they look as if they were down.
-/// Rows: E2, E7.
-#[test]
-fn those_that_commands_manage_are_masked_for_the_copy_alone() {
-    let etcd = Layout::of(3).start();
+/// It asks, and its commands tell who is masked.
+fn by_commands(etcd: &Etcd) -> Setup {
     let is_masked = json!(["/usr/bin/test", "-e", etcd.dir().join("${member}/masked")]);
-    let setup = patient(&etcd).set("/clusters/0/etcd/service/command/is_masked", is_masked);
-    let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+    let setup = patient(etcd).set("/clusters/0/etcd/service/command/is_masked", is_masked);
+    setup.set("/clusters/0/mode", json!("propose"))
+}
+
+/// Two have lost their data, and the third is stopped.
+fn down_by_commands() -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let quorate = by_commands(&etcd).start();
     await_seen(&quorate, etcd.put_many("m1", "k", 5));
     etcd.destroy("m2");
     etcd.destroy("m3");
     etcd.stop("m1");
+    (etcd, quorate)
+}
+
+/// Between two tries of a supervisor they look as if they were down.
+/// Rows: E2, E7.
+#[test]
+fn those_that_commands_manage_are_masked_for_the_copy_alone() {
+    let (etcd, quorate) = down_by_commands();
     etcd.start("m1");
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
@@ -245,5 +257,104 @@ fn those_that_commands_manage_are_masked_for_the_copy_alone() {
         output(&run, "blank.each[m2].blank_mask"),
         json!({"put": true, "blank": "answered"})
     );
+    assert!(!etcd.dir().join("m2/masked").exists());
+}
+
+/// The arguments that a step was given.
+pub(crate) fn args_at<'r>(run: &'r Value, path: &str) -> &'r Value {
+    let mut steps = run["steps"].as_array().unwrap().iter();
+    &steps.find(|step| step["path"] == path).unwrap()["args"]
+}
+
+/// A rebuild from survivors that are down, up to its question.
+fn asked_by_hand(quorate: &Quorate, down: &[&str]) -> Value {
+    for name in down {
+        let word =
+            ["attest", CLUSTER, name, "--gone", "--despite-data", "--reason", "it stays down"];
+        eventually(GENEROUS, "it is seen to be down", || quorate.cli(&word).code == 0);
+    }
+    let order = ["run", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--reason", "they are gone"];
+    eventually(GENEROUS, "a rebuild begins", || quorate.cli(&order).code == 0);
+    await_run(quorate, &["awaiting_approval"])
+}
+
+/// It may be started at any moment, and then it loads.
+/// Rows: E7.
+#[test]
+fn a_survivor_that_is_down_is_not_taken_for_one_that_hangs() {
+    let (etcd, quorate) = down_by_commands();
+    let run = asked_by_hand(&quorate, &["m1"]);
+    assert_eq!(args_at(&run, "blank.each[m2].blank_mask")["hung"], json!([]));
+    assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "closed");
+    assert!(!etcd.dir().join("m2/masked").exists());
+}
+
+/// Of five, one has data that cannot be read and the one that is chosen is down: neither hangs.
+/// Rows: E7.
+#[test]
+fn nor_is_one_whose_data_cannot_be_read() {
+    let etcd = Layout::of(5).start();
+    let quorate = by_commands(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m3", "m4", "m5"] {
+        etcd.destroy(name);
+    }
+    etcd.stop("m1");
+    etcd.stop("m2");
+    std::fs::write(etcd.member("m2").data.join("member/snap/db"), vec![7; 32_768]).unwrap();
+    let run = asked_by_hand(&quorate, &["m1", "m2"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let run = eventually_some(REPAIR, "it fences", || {
+        runs(&quorate).pop().filter(|run| step(run, "fence") == "done")
+    });
+    assert_eq!(args_at(&run, "fence[m3].fence_mask")["hung"], json!([]));
+}
+
+/// The one that is chosen answers nobody, and the laggard that does is the first to be fenced. Then the run turns back.
+/// Rows: E5, E7.
+#[test]
+fn they_are_masked_for_as_long_as_the_fence_stops_the_one_that_answers_them() {
+    let (etcd, blank) = (Layout::of(5).start(), ["m2", "m3", "m4"]);
+    let turn = "    - {name: turn, expect: {that: 'false', message: back}}\n    - name: fenced\n";
+    let turns = |text: &str| text.replace("    - name: fenced\n", turn);
+    let quorate = by_commands(&etcd).edit_rules("playbooks", turns).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m1");
+    eventually(GENEROUS, "m1 lags", || etcd.put("m5", "later", "write").is_ok());
+    etcd.stop("m5");
+    for name in blank {
+        etcd.destroy(name);
+    }
+    etcd.start("m1");
+    let run = asked_by_hand(&quorate, &["m5"]);
+    assert_eq!(run["ask"]["survivor"], "m5");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let is_free = |name: &str| !etcd.dir().join(name).join("masked").exists();
+    let run = eventually_some(REPAIR, "the run ends", || {
+        for name in blank {
+            assert!(
+                !(is_free(name) && etcd.pid("m1").is_none() && is_free(name)),
+                "{name} could begin anew"
+            );
+        }
+        runs(&quorate).pop().filter(|run| run["outcome"].is_string())
+    });
+    assert_eq!(step(&run, "fence[m1].fence_stop"), "undone", "{run:#}");
+    assert!(blank.into_iter().all(is_free));
+}
+
+/// It hangs on a volume that has died, and its port stays open.
+/// Rows: E2, E7.
+#[test]
+fn nobody_waits_for_the_answer_of_one_that_hangs_without_data() {
+    let etcd = Layout::of(3).start();
+    let quorate = by_commands(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.pause("m3");
+    std::fs::remove_dir_all(etcd.member("m3").data.join("member")).unwrap();
+    etcd.kill9("m1");
+    let run = asked_by_hand(&quorate, &["m1"]);
+    assert_eq!(args_at(&run, "blank_free[m2].blank_unmask")["hung"], json!(["m3"]));
     assert!(!etcd.dir().join("m2/masked").exists());
 }

@@ -11,15 +11,28 @@ use serde_json::{Value, json};
 use crate::{
     abandoned::etcdctl,
     doctor::await_bad,
-    harness::{Disk, GENEROUS, Hosts, Layout, Machines, Unit, eventually},
+    harness::{Disk, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
     members::{alert, await_joined, patient, remove},
     story::{
         self, CLUSTER, REPAIR, assert_rebuilt, attest, automatic, await_reached, await_run,
-        await_seen, await_verdict, cli, held_at, runs, step,
+        await_seen, await_verdict, cli, held_at, output, runs, step,
     },
 };
 
 const ADD: &str = "join[m3].again.add";
+
+/// Playbooks to which every database is larger than any disk.
+pub(crate) fn larger(text: &str) -> String {
+    let size = regex::Regex::new(r#"database: "\$\{(.*)\}""#).unwrap();
+    size.replace_all(text, r#"database: "$${($1) + 1000000000000000}""#).into()
+}
+
+#[track_caller]
+pub(crate) fn assert_refused_for_room(quorate: &Quorate, member: &str) {
+    let run = await_run(quorate, &["failed"]);
+    let said = format!("{member} could not join: its disk has");
+    assert!(run["failure"].to_string().contains(&said) && run["past_return"].is_null(), "{run:#}");
+}
 
 /// First the disk of its backups, which a stop does not need. Then that of its data: taken out of the cluster it
 /// could not join again. At last it has a new one, which is root's.
@@ -131,14 +144,63 @@ fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it(
 #[test]
 fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
     let etcd = Layout::of(3).start();
-    let larger = |text: &str| text.replace("+ 128000000'", "+ 1000000000000000'");
     let quorate = patient(&etcd).edit_rules("playbooks", larger).start();
     await_seen(&quorate, etcd.put_many("m1", "k", 5));
     remove(&etcd);
     alert(&quorate);
-    let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"].to_string().contains("MB free, and it needs"), "{run:#}");
+    assert_refused_for_room(&quorate, "m3");
     assert_eq!(etcd.member_list("m1").unwrap().len(), 2);
+}
+
+/// Rows: E15.
+#[test]
+fn of_two_that_are_replaced_together_the_second_needs_room_too() {
+    let etcd = Layout::of(5).start();
+    let second = |text: &str| {
+        text.replace(
+            "${j}\", database: \"${",
+            "${j}\", database: \"${j == 'm5' ? 1000000000000000 : ",
+        )
+    };
+    let quorate = patient(&etcd).edit_rules("playbooks", second).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m4");
+    etcd.destroy("m5");
+    alert(&quorate);
+    assert_refused_for_room(&quorate, "m5");
+    assert_eq!(etcd.member_list("m1").unwrap().len(), 5);
+}
+
+/// Rows: E15.
+#[test]
+fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
+    let etcd = Layout::of(3).start();
+    let setup = patient(&etcd).edit_rules("playbooks", larger);
+    let playbook = setup.dir().join("rules/playbooks/etcd-restore-backup.yaml");
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 2s");
+    let mut quorate = setup.edit_rules("responses", soon).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    let order = |playbook| ["run", playbook, "--cluster", CLUSTER, "--reason", "it is due"];
+    cli(&quorate, &order("etcd-backup"));
+    await_run(&quorate, &["succeeded"]);
+    etcd.names().for_each(|name| etcd.destroy(name));
+    await_verdict(&quorate, "lost");
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-restore-backup")).code == 0);
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!(step(&run, "space_enough"), "failed", "{run:#}");
+
+    let chosen_fits = fs::read_to_string(&playbook).unwrap().replacen(" + 1000000000000000", "", 1);
+    fs::write(&playbook, chosen_fits).unwrap();
+    quorate.kill9();
+    quorate.start();
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-restore-backup")).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert!(output(&run, "choose")["bytes"].as_i64() > Some(0), "{run:#}");
+    let id = run["id"].as_str().unwrap();
+    assert!(cli(&quorate, &["runs", id]).contains("had no room to join: its disk has"));
+    cli(&quorate, &["approve", id, "--reason", "one is better than none"]);
+    let run = await_run(&quorate, &["parked"]);
+    assert!(run["parked"].to_string().contains("was not added: its disk has"), "{run:#}");
 }
 
 /// Rows: E15.
@@ -168,6 +230,7 @@ fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_s
             rests = await_run(&quorate, &["parked"]);
         }
         assert!(rests["parked"].to_string().contains("m2 was not added: its disk"), "{rests:#}");
+        assert_eq!(step(&rests, "others_room[m2].too_small"), "done");
         assert_eq!(etcd.count_keys("m3", "k"), Some(5));
         run("mount", &["-oremount,size=400m"]);
         cli(&quorate, &["resume", &id, "--reason", "it has room"]);

@@ -352,3 +352,23 @@ impl Drop for SmallDisk {
         drop(Command::new("umount").arg("-l").arg(&self.dir).status());
     }
 }
+
+/// As with gigabytes on a slow disk.
+/// Rows: E2, E23.
+#[test]
+fn a_copy_that_loads_for_more_than_a_minute_is_waited_for() {
+    let etcd = Layout::of(3).start();
+    let setup = crate::members::patient(&etcd).set("/clusters/0/mode", json!("propose"));
+    let real = Tools::find().etcd.display().to_string();
+    let slow = format!("case \"$*\" in *force-new*) sleep 65;; esac\nexec {real} \"$@\"");
+    let slow = script(setup.dir(), "etcd", &slow);
+    let quorate = setup.set("/clusters/0/etcd/tools/etcd", json!(slow)).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.stop("m1");
+    etcd.start("m1");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval", "failed"]);
+    assert_eq!(step(&run, "save[m1].scratch"), "done", "{run:#}");
+}

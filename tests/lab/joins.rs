@@ -106,12 +106,35 @@ fn revert_by_alert(bed: &Bed<'_>) {
     await_closed(&bed.quorate, "node-join-failed");
 }
 
+#[track_caller]
+fn refuses_a_host_that_could_not_join(bed: &Bed<'_>) {
+    let check = |spoil: &str, mend: &str, why: &str| {
+        bed.shell.run(2, spoil);
+        let run = bed.await_end(&bed.order(JOIN, &[]), "failed");
+        assert!(
+            run["failure"].to_string().contains(&format!("m2 could not join: {why}")),
+            "{run:#}"
+        );
+        bed.shell.run(2, mend);
+    };
+    let data = bed.etcd.member("m2").data.display();
+    let small =
+        format!("install -d -o etcd {data} && mount -t tmpfs -o size=128000000 small {data}");
+    check(&small, &format!("umount -l {data}"), "its disk has 128 MB free");
+    check(
+        "echo 'name: m2' >/etc/etcd.yaml; echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd",
+        "sed -i /ETCD_CONFIG_FILE/d /etc/default/etcd",
+        "etcd.service has a configuration file",
+    );
+}
+
 /// Rows: A1, A2, A3, A13, A14, A15, A19, A20, A21, A22, A23.
 #[test]
 fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted() {
     let test =
         "joins::a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted";
     Bed::with(Unit::Debian, test, |bed| {
+        refuses_a_host_that_could_not_join(bed);
         fail_after(bed, "add");
         assert_in_order(&fail_after(bed, "caught_up"), &["service.stop", "member_remove"]);
         let last_first = ["halt", "forget_node", "member_remove", "service.stop", "data_out"];

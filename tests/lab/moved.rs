@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 
 use crate::{
+    disks::{assert_refused_for_room, larger},
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
-    members::{alert, begin, remove},
+    members::{alert, begin, patient, remove},
     story::{
         CLUSTER, attest, automatic, await_closed, await_run, await_seen, await_verdict, cli,
         identities, incidents, pids, runs,
@@ -70,21 +71,38 @@ fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
     eventually(GENEROUS, "it takes writes", || there.put("m3", "writable", "again").is_ok());
 }
 
+/// `m3` is lost, its entry names that place, and a person says that the old one is off.
+fn give_up_for(etcd: &Etcd, quorate: &mut Quorate, there: &Etcd) {
+    let url = etcd.member("m3").peer.clone();
+    etcd.destroy("m3");
+    await_verdict(quorate, "degraded");
+    name_another(quorate, there);
+    alert(quorate);
+    eventually(GENEROUS, "it is told", || {
+        cli(quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"))
+    });
+    attest(quorate, &[&url]);
+}
+
+/// Rows: E15.
+#[test]
+fn no_member_moves_to_a_disk_that_is_too_small() {
+    let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
+    there.names().for_each(|name| there.destroy(name));
+    let mut quorate = patient(&etcd).edit_rules("playbooks", larger).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    give_up_for(&etcd, &mut quorate, &there);
+    assert_refused_for_room(&quorate, "m3");
+}
+
 /// It wants TLS, and the inventory has none.
 /// Rows: E4, E23.
 #[test]
 fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves_there() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).with_tls().start();
-    let (url, theirs) = (etcd.member("m3").peer.clone(), pids(&there));
-    etcd.destroy("m3");
-    await_verdict(&quorate, "degraded");
-    name_another(&mut quorate, &there);
-    alert(&quorate);
-    eventually(GENEROUS, "it is told", || {
-        cli(&quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"))
-    });
-    attest(&quorate, &[&url]);
+    let theirs = pids(&there);
+    give_up_for(&etcd, &mut quorate, &there);
     let run = await_run(&quorate, &["failed"]);
     assert!(run["failure"]["message"].to_string().contains("does not let quorate in"), "{run:#}");
     assert_eq!((pids(&there), etcd.member_list("m1").unwrap().len()), (theirs, 3));

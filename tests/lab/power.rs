@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::{
+    blank::args_at,
     harness::{
         Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually, eventually_some,
     },
@@ -44,7 +45,9 @@ fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_
         let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
         let revision = etcd.put_many("m1", "k", 100);
         etcd.demand_users(PASSWORD, "client");
-        let mut quorate = with_password(automatic(&etcd).on_machines(&etcd, &machines)).start();
+        let soon = |text: &str| text.replace("initial: 1m", "initial: 5s");
+        let setup = automatic(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
+        let mut quorate = with_password(setup).start();
         await_seen(&quorate, revision);
         for member in ["m2", "m3"] {
             etcd.stop(member);
@@ -62,9 +65,15 @@ fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_
         etcd.wait_leaderless("m1");
         quorate.kill9();
         quorate.start();
+        let (shell, survivor) = (machines.shell(), etcd.pid("m1"));
+        shell.run(1, "echo ETCD_DATA_DIR=/srv/other >>/etc/default/etcd");
         alert(&quorate);
+        let refused = await_run(&quorate, &["failed"]);
+        shell.run(1, "sed -i /srv.other/d /etc/default/etcd");
+        assert_eq!(step(&refused, "denied[m1].denied_comes_back"), "failed", "{refused:#}");
+        assert_eq!(etcd.pid("m1"), survivor);
         let ended = eventually_some(REPAIR, "the run ends", || {
-            let run = runs(&quorate).pop()?;
+            let run = runs(&quorate).pop().filter(|run| run["id"] != refused["id"])?;
             if run["state"] == "awaiting_approval" {
                 quorate.cli(&["approve", run["id"].as_str()?, "--reason", "go on"]);
             }
@@ -73,6 +82,7 @@ fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_
         assert_eq!(ended["state"], "succeeded", "{}\n{ended:#}", ended["failure"]);
         let run = await_run(&quorate, &["succeeded"]);
         assert_eq!(step(&run, "denied[m1].denied_blank.each[m2].blank_stop"), "done");
+        assert_eq!(args_at(&run, "denied_free[m2].denied_blank_unmask")["blank"], "answered");
         assert_rebuilt(&etcd, &quorate, 100);
     });
 }

@@ -209,3 +209,21 @@ fn a_cluster_whose_tokens_last_for_seconds_is_rebuilt() {
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
 }
+
+/// Rows: E2, E16.
+#[test]
+fn a_copy_that_refuses_the_password_is_not_called_broken() {
+    let file = std::cell::OnceCell::new();
+    let (_etcd, quorate) = locked_out(|etcd| {
+        let setup = automatic(etcd);
+        file.get_or_init(|| setup.dir().join("password"));
+        setup
+    });
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    fs::write(file.get().unwrap(), "rotated").unwrap();
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let run = eventually_some(REPAIR, "it fails", || {
+        runs(&quorate).into_iter().find(|run| run["outcome"].is_string())
+    });
+    assert!(run["failure"].to_string().contains("invalid user ID or password"), "{run:#}");
+}

@@ -35,6 +35,8 @@ pub(crate) struct Candidate {
     pub(crate) committed: Option<i64>,
     pub(crate) version: String,
     pub(crate) snapshot: String,
+    /// The size of that snapshot.
+    pub(crate) bytes: i64,
     /// Whether it was read by a scratch copy.
     pub(crate) scratch: bool,
     /// Whether that copy could have spoken to other members.
@@ -133,6 +135,7 @@ fn candidate(
         snapshot: text("path")?.into(),
         scratch: scratch.is_some(),
         in_company: scratch.and_then(|of| of.get("alone")).and_then(Value::as_bool) == Some(false),
+        bytes: int("bytes").unwrap_or(0),
         discarded: of_scratch("discarded").unwrap_or(0),
         hash_kv: int("hash_kv")?,
         compact_revision: int("compact_revision")?,
@@ -388,6 +391,7 @@ pub(crate) fn output(
         ("version", Value::str(best.version.as_str())),
         ("discarded", Value::Int(best.discarded)),
         ("snapshot", Value::str(best.snapshot.as_str())),
+        ("bytes", Value::Int(best.bytes)),
         ("others", Value::list(others.map(|name| Value::str(name.as_str())).collect())),
         ("peers", Value::map(peers)),
         ("candidates", Value::list(found.candidates.iter().map(shown).chain(unread).collect())),

@@ -16,7 +16,10 @@ use rustix::process::Signal;
 use serde_json::Value as Json;
 use tokio::net::TcpStream;
 
-use super::{client::Api, scratch_tls};
+use super::{
+    client::{Api, RAFT, Trouble},
+    scratch_tls,
+};
 use crate::{
     domain::{
         etcd::{
@@ -27,6 +30,7 @@ use crate::{
         rules::action::{ErrorKind, Failure},
     },
     targets::{
+        effect,
         host::{
             alone,
             child::{self, Bond, Child},
@@ -34,14 +38,12 @@ use crate::{
             lock,
             places::Places,
             process,
-            run::last_line,
+            run::{BULK, last_line},
         },
         http,
     },
 };
 
-/// How long a copy may take until it leads itself: it replays its log first.
-const READY: Duration = Duration::from_secs(45);
 /// How long it may take to go after SIGTERM.
 const GONE: Duration = Duration::from_secs(10);
 /// Between two looks at one that starts or ends.
@@ -219,7 +221,7 @@ impl Copy {
         let start = child::Start {
             argv: args,
             bond: Bond::Ours,
-            limit: READY,
+            limit: BULK,
             logs: Some(empty_log(log.to_owned()).await?),
             lock: Some(lock),
             // Options in our own environment must not become the copy's.
@@ -250,26 +252,50 @@ impl Copy {
         let may_know_us =
             tls_args.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
         let child = self.spawn(cluster, lock, tls_args, &path).await?;
-        let deadline = Instant::now() + READY;
+        // it reads all of its database first: gigabytes take minutes
+        let left = effect::left().unwrap_or(BULK);
+        let deadline = Instant::now() + left.saturating_sub((GONE * 2).min(left / 4));
         loop {
             if child.has_ended() {
                 return Err(self.failed(&path, ErrorKind::Tool, "ended at once").await);
             }
             if let Some((process, endpoint)) = self.running().await {
-                let status = leading(cluster, &endpoint).await;
+                let status = status(cluster, &endpoint).await;
                 if may_know_us && denies(cluster, &endpoint).await {
                     return Ok(None);
                 }
-                if let Some(status) = status {
+                if !may_know_us
+                    && status.as_ref().is_err_and(|trouble| trouble.cause == Cause::Auth)
+                {
+                    self.must_let_us_in(cluster, &endpoint).await?;
+                }
+                if let Some(status) = status.ok().filter(leads) {
                     return Ok(Some(Started { child, process, endpoint, status }));
                 }
             }
             if Instant::now() >= deadline {
+                // before its end, which writes errors of its own to the log
+                let late = self
+                    .failed(
+                        &path,
+                        ErrorKind::Timeout,
+                        "does not answer within this step's `timeout`",
+                    )
+                    .await;
                 self.end().await?;
-                return Err(self.failed(&path, ErrorKind::Timeout, "does not answer").await);
+                return Err(late);
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// From 3.6 on it tells no stranger its status, and no waiting helps against a wrong password.
+    async fn must_let_us_in(&self, cluster: &Cluster, endpoint: &str) -> Result<(), Failure> {
+        let asked =
+            async { Api::connect(&cluster.etcd, endpoint, true, RAFT).await?.status().await };
+        let what = format!("logging in to the copy of {} (see `etcd.auth`)", self.name);
+        let failure = asked.await.err().map(|trouble| trouble.failure(&what));
+        failure.filter(|failure| !failure.may_pass()).map_or(Ok(()), Err)
     }
 
     /// Where it cannot be kept from speaking to the other members, none of them may be there.
@@ -330,9 +356,16 @@ async fn empty_log(path: PathBuf) -> Result<[File; 2], Failure> {
 
 /// The status of a process that leads itself.
 pub(crate) async fn leading(cluster: &Cluster, endpoint: &str) -> Option<Status> {
-    let mut api =
-        Api::connect(&cluster.etcd, endpoint, false, Duration::from_secs(1)).await.ok()?;
-    api.status_as_user().await.ok().filter(|status| status.leader == Some(status.member_id))
+    status(cluster, endpoint).await.ok().filter(leads)
+}
+
+fn leads(status: &Status) -> bool {
+    status.leader == Some(status.member_id)
+}
+
+async fn status(cluster: &Cluster, endpoint: &str) -> Result<Status, Trouble> {
+    let mut api = Api::connect(&cluster.etcd, endpoint, false, Duration::from_secs(1)).await?;
+    api.status_as_user().await
 }
 
 /// Whether it asks for a user, and we are none to it.

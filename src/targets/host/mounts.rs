@@ -48,10 +48,11 @@ pub(crate) async fn obstacles(
     join_all(found).await.into_iter().flat_map(Result::unwrap_or_default).collect()
 }
 
+/// What a new member takes of its disk: it makes two files of its log at once.
+pub(super) const LOG_MB: u64 = 128;
+
 /// Why etcd could not begin anew in a member's directories, by the file systems that they lie or would be made on.
 pub(super) fn unwritable(places: &Places) -> Option<String> {
-    /// It makes two files of its log at once.
-    const LOG_MB: u64 = 128;
     [&places.data_dir].into_iter().chain(&places.wal_dir).find_map(|dir| {
         let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
         let (dir, free) =

@@ -100,6 +100,7 @@ fn output() -> Type {
         ("version", Type::Str),
         ("discarded", Type::Int),
         ("snapshot", Type::Str),
+        ("bytes", Type::Int),
         ("others", Type::list(Type::Str)),
         ("peers", Type::map(Type::Str)),
         (

@@ -21,6 +21,7 @@ use crate::{
         host::{
             alone,
             files::{self, blocking},
+            run::BULK,
         },
     },
 };
@@ -46,6 +47,7 @@ impl ScratchStart {
                 ("discarded", Type::Int),
             ]),
             undo: Some("etcd.scratch_stop"),
+            timeout: BULK,
             ..ActionSpec::new(
                 "etcd.scratch_start",
                 Changes::OwnFiles,

@@ -16,6 +16,7 @@ fn mk_candidate(member: &str, revision: i64) -> Candidate {
         snapshot: format!("/b/{member}/snapshot.db"),
         scratch: false,
         in_company: false,
+        bytes: 0,
         discarded: 0,
         hash_kv: 5,
         compact_revision: -1,

@@ -9,7 +9,7 @@ use crate::{
         etcd::evidence::DataState,
         inventory::Service,
         rules::{
-            action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
+            action::{ActionSpec, ArgSpec, ArgType, Changes, Done, Failure, OnResume},
             expr::{Type, Value},
         },
     },
@@ -37,14 +37,7 @@ pub(super) struct Mask(ActionSpec);
 impl Mask {
     pub(super) fn put() -> Self {
         let spec = ActionSpec {
-            args: vec![
-                member(),
-                optional(
-                    "silent",
-                    ArgType::Word(&["hangs", "loads"]),
-                    "What another member does that listens and does not answer: it hangs (default), or still loads.",
-                ),
-            ],
+            args: vec![member(), hung()],
             output: Type::record([("put", Type::Bool), ("blank", Type::Str)]),
             undo: Some("host.service.unmask"),
             quiesces: true,
@@ -75,6 +68,7 @@ impl Mask {
                     ]),
                     "any (default), or what its host.service.mask gave: a member without data stays blocked unless within 20 s it hears as much again, and more than the silence of one that loads.",
                 ),
+                hung(),
             ],
             undo: Some("host.service.mask"),
             ..ActionSpec::new(
@@ -112,9 +106,7 @@ impl Mask {
             }
             _ => None,
         };
-        // one that hangs would be waited for for ever
-        let counts = heard != Some(Peer::Silent) || on.call.text("silent") == Some("loads");
-        let heard = HEARD.into_iter().find(|(_, peer)| counts && Some(*peer) == heard);
+        let heard = HEARD.into_iter().find(|(_, peer)| Some(*peer) == heard);
         let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
         Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
     }
@@ -122,6 +114,11 @@ impl Mask {
     fn masks(&self) -> bool {
         self.0.quiesces
     }
+}
+
+fn hung() -> ArgSpec {
+    let help = "Members that were seen to hang, and are not waited for. Any other that listens and does not answer still loads.";
+    optional("hung", ArgType::List(Box::new(ArgType::Text)), help)
 }
 
 /// Takes any mask away; whether there was one. `masked` is what was read before.

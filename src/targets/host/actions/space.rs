@@ -4,17 +4,20 @@ use std::path::Path;
 
 use crate::{
     domain::rules::{
-        action::{ActionSpec, Changes, Done, Failure, OnResume},
+        action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
         expr::{Type, Value},
     },
     targets::{
-        action::{Action, Doing, On, member},
+        action::{Action, Doing, On, member, optional},
         host::{
             files::{self, blocking},
+            mounts::LOG_MB,
             places::Places,
         },
     },
 };
+
+const MB: u64 = 1_000_000;
 
 /// `host.file.free_space`.
 #[derive(Debug)]
@@ -23,20 +26,28 @@ pub(super) struct FreeSpace(ActionSpec);
 impl FreeSpace {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member()],
+            args: vec![
+                member(),
+                optional(
+                    "database",
+                    ArgType::Int,
+                    "Bytes of the database that it is to be sent when it joins.",
+                ),
+            ],
             output: Type::record([
                 ("free_bytes", Type::Int),
                 ("data_bytes", Type::Int),
                 ("data_free_bytes", Type::Int),
                 ("enough", Type::Bool),
                 ("backups_enough", Type::Bool),
+                ("lacks", Type::Str),
             ]),
             size_in: Some("data_bytes"),
             ..ActionSpec::new(
                 "host.file.free_space",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups).",
+                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups). `lacks` says by how much its disk is too small for `database`, if it is.",
             )
         })
     }
@@ -56,14 +67,20 @@ impl Action for FreeSpace {
             let places = on.places()?;
             let backups = &on.cluster.etcd.backups;
             let (dir, factor) = (backups.dir.clone(), backups.min_free_factor);
-            blocking(move |_| free_space(&places, &dir, factor)).await
+            let database = on.call.int("database").map(|bytes| bytes.try_into().unwrap_or(0));
+            blocking(move |_| free_space(&places, &dir, factor, database)).await
         })
     }
 }
 
 /// The copy goes where the backups are, the restored directory beside the data: the scarcer of the
 /// two counts.
-fn free_space(places: &Places, backups: &Path, factor: f64) -> Result<Done, Failure> {
+fn free_space(
+    places: &Places,
+    backups: &Path,
+    factor: f64,
+    database: Option<u64>,
+) -> Result<Done, Failure> {
     let beside = files::free(&places.data_dir)?;
     let for_backups = files::free(backups)?;
     let free = for_backups.min(beside);
@@ -72,12 +89,22 @@ fn free_space(places: &Places, backups: &Path, factor: f64) -> Result<Done, Fail
     #[expect(clippy::cast_precision_loss, reason = "a comparison of sizes needs no last byte")]
     let enough = |free: u64| Value::Bool(free as f64 >= data as f64 * factor);
     let int = |bytes: u64| Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX));
-    let output = Value::map([
+    let fields = [
         ("free_bytes", int(free)),
         ("data_bytes", int(data)),
         ("data_free_bytes", int(beside)),
         ("enough", enough(free)),
         ("backups_enough", enough(for_backups)),
-    ]);
-    Ok(Done { output, changed: false })
+    ];
+    let lacks = database
+        .and_then(|database| lacks(beside, database))
+        .map(|text| ("lacks", Value::str(text)));
+    Ok(Done { output: Value::map(fields.into_iter().chain(lacks)), changed: false })
+}
+
+/// A learner without room is sent the database again and again, and nobody else can join meanwhile.
+fn lacks(free: u64, database: u64) -> Option<String> {
+    let needed = database.saturating_add(LOG_MB * MB);
+    (free <= needed)
+        .then(|| format!("its disk has {} MB free, and it needs {} MB", free / MB, needed / MB + 1))
 }

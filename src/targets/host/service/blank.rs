@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     net::TcpStream,
     time::{Instant, sleep, timeout},
@@ -17,7 +17,10 @@ use crate::{
     domain::{
         etcd::evidence::DataState,
         inventory::{Member, Service},
-        rules::action::{ErrorKind, Failure},
+        rules::{
+            action::{ErrorKind, Failure},
+            expr::Value,
+        },
     },
     targets::{action::On, host::files, http, papers, peer},
 };
@@ -29,16 +32,30 @@ const COMES_UP: Duration = Duration::from_secs(20);
 /// Between two questions.
 const AGAIN: Duration = Duration::from_millis(250);
 
-/// What stands at a peer URL.
+/// What stands at a peer URL. Of several the last counts: a stranger's answer hides no survivor that loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::targets::host) enum Peer {
     Closed,
+    /// It answers, and lists no member of this name or peer URL that has run: it may be of another cluster.
+    Unlisted,
     Silent,
     /// It wants a certificate that its service does not show, as behind a script: whether it would answer is not known.
     Refuses,
-    /// It answers, and lists no member of this name or peer URL that has run: it may be of another cluster.
-    Unlisted,
     Answers,
+}
+
+impl Peer {
+    /// Whether this holds a member back as well as what it heard when it was blocked.
+    fn is_as_good_as(self, heard: Self) -> bool {
+        match self {
+            Self::Answers => true,
+            // so does one that still loads
+            Self::Refuses => heard == Self::Refuses,
+            // one that loads has to come to its end, also where it was started only since
+            Self::Silent => false,
+            Self::Unlisted | Self::Closed => heard <= self,
+        }
+    }
 }
 
 /// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard.
@@ -56,17 +73,25 @@ pub(in crate::targets::host) async fn heard(on: On<'_>) -> Option<Peer> {
 
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
 pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(), Failure> {
-    // one that loads has to come to its end, also where it was started only since
-    let is_less = |now: Peer| now < heard || now == Peer::Silent;
     let began = Instant::now();
-    while is_blocked(&on.member()?.service).await?
-        && is_blank(on).await?
-        && is_less(best(on).await?)
-    {
+    while is_blocked(&on.member()?.service).await? && is_blank(on).await? {
+        let now = best(on).await?;
+        if now.is_as_good_as(heard) {
+            break;
+        }
         if began.elapsed() >= COMES_UP {
+            let remedy = match now {
+                Peer::Silent => {
+                    "One listens there: let it read its database to the end, or restart it if it hangs"
+                }
+                Peer::Refuses => {
+                    "One listens there, and wants a certificate that this member's service does not show: once its log says that it serves its peers, take this member's block away by hand"
+                }
+                _ => "Bring up a member that has its data",
+            };
             let message = format!(
                 "{} was not unblocked: it has no data, and no other member answered at its peer URL any more, so a start \
-                 could begin an empty cluster. Bring up a member that has its data",
+                 could begin an empty cluster. {remedy}",
                 on.member()?.name
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
@@ -98,8 +123,14 @@ async fn best(on: On<'_>) -> Result<Peer, Failure> {
         _ => None,
     };
     let others = on.cluster.etcd.members.iter().filter(|other| other.name != member.name);
-    let mut asked: FuturesUnordered<_> =
-        others.map(|other| ask(member, own.as_ref(), &other.peer)).collect();
+    let hung = on.call.args.get("hung").and_then(Value::as_list).unwrap_or_default();
+    let asked = others.map(|other| {
+        // one that hangs would be waited for for ever
+        let hangs = hung.iter().any(|name| name.as_str() == Some(other.name.as_str()));
+        ask(member, own.as_ref(), &other.peer)
+            .map(move |peer| if hangs && peer == Peer::Silent { Peer::Closed } else { peer })
+    });
+    let mut asked: FuturesUnordered<_> = asked.collect();
     let mut best = Peer::Closed;
     while best != Peer::Answers
         && let Some(peer) = asked.next().await
@@ -147,9 +178,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        domain::{inventory::sample, rules::expr::Value},
+        domain::inventory::sample,
         targets::testing::{act_on, mk_call, mk_cluster, no_tools},
     };
+
+    const STRANGER: &str = "HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]";
 
     /// A peer with a certificate of its own making, which says this to each question, and closes no connection.
     async fn peer(says: Option<&'static str>) -> String {
@@ -180,7 +213,7 @@ mod tests {
         let member = sample::member("m1");
         assert_eq!(ask(&member, None, &peer(None).await).await, Peer::Silent);
         assert_eq!(ask(&member, None, "https://127.0.0.1:1").await, Peer::Closed);
-        let url = peer(Some("HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]")).await;
+        let url = peer(Some(STRANGER)).await;
         let answered = async {
             while ask(&member, None, &url).await != Peer::Unlisted {
                 sleep(AGAIN).await;
@@ -203,28 +236,48 @@ mod tests {
     }
 
     /// Rows: E7.
+    #[test]
+    fn neither_a_stranger_nor_a_refusal_stands_in_for_a_survivor() {
+        for heard in [Peer::Silent, Peer::Refuses, Peer::Answers] {
+            assert!(!Peer::Unlisted.is_as_good_as(heard), "{heard:?}");
+        }
+        for heard in [Peer::Closed, Peer::Unlisted, Peer::Silent, Peer::Answers] {
+            assert!(!Peer::Refuses.is_as_good_as(heard), "{heard:?}");
+        }
+    }
+
+    /// A member of another cluster answers all the while.
+    /// Rows: E7.
     #[tokio::test]
     async fn a_survivor_that_still_loads_is_waited_for_and_one_that_hangs_is_not() {
         let dir = tempfile::tempdir().unwrap();
         let survivor = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let ports = [1, 1, 1, 1, survivor.local_addr().unwrap().port(), 1];
+        let ports = [1, 1, 1, 1, 1, 1, 1, survivor.local_addr().unwrap().port(), 1];
         let mut cluster = mk_cluster(dir.path(), &ports, no_tools());
+        cluster.etcd.members[1].peer = peer(Some(STRANGER)).await;
         let Service::Command(commands) = &mut cluster.etcd.members[0].service else { panic!() };
         commands.is_masked = Some(vec!["/bin/true".into()]);
-        let act = async |action, name, word: &'static str| {
-            let call = mk_call(action, &[("member", Value::str("m1")), (name, Value::str(word))]);
+        let act = async |action, heard: &'static str, hung: &'static str| {
+            let call = mk_call(
+                action,
+                &[
+                    ("member", Value::str("m1")),
+                    ("blank", Value::str(heard)),
+                    ("hung", Value::list(vec![Value::str(hung)])),
+                ],
+            );
             let done = act_on(&cluster, &call, &Value::map([("masked", Value::Bool(true))])).await;
             done.map(|done| done.output.get("blank").cloned()).map_err(|failure| failure.kind)
         };
         let (loads, hangs, still, since) = tokio::join!(
-            act("host.service.mask", "silent", "loads"),
-            act("host.service.mask", "silent", "hangs"),
-            act("host.service.unmask", "blank", "silent"),
-            act("host.service.unmask", "blank", "closed"),
+            act("host.service.mask", "any", "m2"),
+            act("host.service.unmask", "closed", "m3"),
+            act("host.service.unmask", "silent", "m2"),
+            act("host.service.unmask", "closed", "m2"),
         );
         assert_eq!([loads, hangs], [Ok(Some(Value::str("silent"))), Ok(None)]);
         assert_eq!([still.err(), since.err()], [Some(ErrorKind::RefusedByGuard); 2]);
         drop(survivor);
-        assert_eq!(act("host.service.unmask", "blank", "closed").await, Ok(None));
+        assert_eq!(act("host.service.unmask", "closed", "m2").await, Ok(None));
     }
 }

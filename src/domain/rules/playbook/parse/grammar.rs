@@ -71,7 +71,7 @@ fn beside() -> Vec<Key> {
 fn controls() -> Vec<Key> {
     let at_once = Form::Keys(vec![need("parallel", Form::count(control::AT_ONCE), "So many items at once.")]);
     let foreach = vec![
-        need("in", Form::Text("an expression", None), "A list of names."),
+        need("in", Form::Text("an expression", None), "A list of names. They are taken in the order of the inventory, others sorted behind, each once."),
         need("as", Form::name(Names::Snake), "What the item is called inside."),
         need("do", step_list(), "The steps for each item."),
         key("until", Form::Condition, "No further item is begun once this is true."),

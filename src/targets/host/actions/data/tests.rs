@@ -210,3 +210,14 @@ async fn data_comes_back_whole_or_not_at_all() {
     let member = bench.dir.path().join("m1/data/member");
     assert!(!member.exists(), "a member without its log");
 }
+
+/// Rows: E15.
+#[tokio::test]
+async fn backups_need_room_on_their_own_disk() {
+    let mut bench = Bench::new();
+    for (dir, is_enough) in [(bench.dir.path().to_owned(), true), ("/proc".into(), false)] {
+        Arc::make_mut(&mut bench.cluster).etcd.backups.dir = dir;
+        let space = bench.act("host.file.free_space", "x", "y").await.unwrap();
+        assert_eq!(space.output.get("backups_enough"), Some(&Value::Bool(is_enough)));
+    }
+}

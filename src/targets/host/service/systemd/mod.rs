@@ -380,6 +380,7 @@ pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failur
 fn takes_files(folder: &Path) -> rustix::io::Result<()> {
     rustix::fs::access(folder, rustix::fs::Access::WRITE_OK)?;
     let disk = rustix::fs::statvfs(folder)?;
+    // root's reserve does not count: what fills a disk as root, as a log does, takes that next
     if disk.f_blocks > 0 && disk.f_bavail == 0 { Err(rustix::io::Errno::NOSPC) } else { Ok(()) }
 }
 
@@ -415,7 +416,7 @@ pub(super) async fn fits(unit: &Unit, member: &Member, limit: Duration) -> Resul
         && let Err(error) = takes_files(folder)
     {
         format!(
-            "{} cannot be written ({error}), so {id} could not be kept from being started",
+            "{} cannot be written ({error}), so {id} could not be kept from being started: make room there, or mount it for writing",
             folder.display()
         )
     } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
