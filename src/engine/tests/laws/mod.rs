@@ -73,15 +73,13 @@ const POLL: Duration = Duration::from_secs(1);
 /// Of so many instants of a life one is tried, unless all are asked for: lives take minutes. An odd number, so
 /// that what is tried in turns is.
 const TRIED: usize = 3;
-/// About the most that are tried of one life: one that is twice as long would take four times as long.
-const TRIED_MAX: usize = 16;
 
 /// The instants at which lives are hurt, from one that is another each time; a law that breaks names its own.
 /// `tests/run all` tries each.
 fn instants(all: RangeInclusive<usize>) -> impl Iterator<Item = usize> {
     let is_each = env::var_os("QUORATE_TEST_ALL").is_some();
-    let step = if is_each { 1 } else { TRIED.max(all.clone().count() / TRIED_MAX) | 1 };
-    let first = usize::try_from(RandomState::new().hash_one(0) % step as u64).unwrap_or(0);
+    let drawn = usize::try_from(RandomState::new().hash_one(0) % TRIED as u64).unwrap_or(0);
+    let (first, step) = if is_each { (0, 1) } else { (drawn, TRIED) };
     all.skip(first).step_by(step)
 }
 
