@@ -65,10 +65,11 @@ fn start(machines: &Machines<'_>, programs: &[PathBuf]) -> Etcd {
     etcd
 }
 
+/// With `log:` its unit is active at once.
 #[track_caller]
 fn await_api(shell: &Shell, n: u8) {
     eventually(GENEROUS, &format!("k3s on h{n} is ready"), || {
-        shell.ask(n, "systemctl is-active k3s").is_ok()
+        shell.ask(n, &format!("systemctl is-active k3s && {KUBECTL} get --raw /livez")).is_ok()
     });
 }
 
