@@ -28,7 +28,10 @@ use crate::{
             record::Record,
         },
         node::{evidence::Evidence as Nodes, verdict as node},
-        run::event::{List, RunEvent, RunRecord},
+        run::{
+            event::{List, RunEvent, RunRecord},
+            state::Stage,
+        },
     },
     telemetry::metrics::Metrics,
 };
@@ -39,6 +42,15 @@ const OLD_IS_BACK: &str = "an old member is back with its old data; stop it, the
 /// The same where nothing is known of that other cluster. It may be all that people work with.
 const OTHER_CLUSTER: &str = "either somebody restored the cluster, or this is a member of another one; find out \
                              which before anything is stopped";
+
+/// On its way back a run writes the last failure of a step down once more, where there is nothing to ask about it.
+fn is_restated(before: &Cell, earlier: &[Record], record: &RunRecord) -> bool {
+    let RunEvent::StepFailed { step, failure, last: true } = &record.event else { return false };
+    let run = before.state.runs.get(&record.run).filter(|run| run.parked.is_none());
+    let stage = run.and_then(|run| run.steps.get(step)).map(|row| &row.stage);
+    matches!(stage, Some(Stage::Failed { failure: known, last: true }) if known == failure)
+        || earlier.iter().any(|one| matches!(one, Record::Run(one) if one == record))
+}
 
 /// Tells what became durable.
 #[derive(Debug)]
@@ -70,8 +82,9 @@ impl Narrator {
         notes: &[Note],
         at: Time,
     ) {
-        for record in records {
+        for (place, record) in records.iter().enumerate() {
             match record {
+                Record::Run(record) if is_restated(before, &records[..place], record) => {}
                 Record::Incident(record) => self.incident(after, record, at),
                 Record::Run(record) => self.run(after, record),
                 other => log_other(after.name(), other),

@@ -53,7 +53,8 @@ impl Routine {
             Outcome::Cancelled => {} // it made way
             Outcome::Failed | Outcome::Undone | Outcome::Parked => {
                 let broken = run.steps.iter().filter(|(_, row)| row.stage.is_broken());
-                let last = broken.max_by_key(|(_, row)| (row.at, row.order));
+                // an action tells more than the `expect` that finds it to have failed
+                let last = broken.max_by_key(|(_, row)| (row.started, row.at, row.order));
                 let step = last.and_then(|(path, _)| run.plan.step(path));
                 self.failed_at = Some(step.map_or("verify", |step| &step.name).to_owned());
             }

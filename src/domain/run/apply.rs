@@ -212,6 +212,8 @@ impl Run {
             StepRun::new(at, order)
         });
         row.asked |= goes_back;
+        // asked about on the way back, it does not fail a second time
+        let at = if goes_back && row.stage == stage { row.at } else { at };
         row.end(stage, at, goes_back);
     }
 

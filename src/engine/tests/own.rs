@@ -170,3 +170,17 @@ async fn a_run_that_was_given_up_does_not_wait_again_for_a_host_that_is_away() {
     assert!(bed.until_rest(900).await.finished.is_some());
     assert_eq!((before, tries() - before), (15, 2));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_failed_long_before_the_way_back_keeps_its_time() {
+    let steps = [
+        QUESTION,
+        "{name: a, on_error: continue, etcd.snapshot: {member: m1}}",
+        "{name: w, wait: {until: 'true', for: 1m, timeout: 5m}}",
+        LAST,
+    ];
+    let target = three().fail("etcd.snapshot", 1, ErrorKind::Tool).fail(ROOM, 1, ErrorKind::Tool);
+    let run = begun(target, Mode::Auto, &steps).await.until_rest(900).await;
+    let (failed, waited) = (run.step("a").unwrap(), run.step("w").unwrap());
+    assert!(failed.asked && failed.at < waited.at, "{failed:?}");
+}
