@@ -141,7 +141,12 @@ async fn stays_up(on: On<'_>) -> Result<bool, Failure> {
 
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
-    let found = found(member, STATUS).await?;
+    let found = match (found(member, STATUS).await?, &member.service) {
+        (Found::Changes, Service::Systemd(unit)) if systemd::is_held_down(unit).await? => {
+            Found::Down
+        }
+        (found, _) => found,
+    };
     let ends_again = matches!(&found, Found::Runs(process) if ends_again(member, process).await?);
     let hangs = match &found {
         Found::Runs(process) => process::hangs(process.pid).await,

@@ -131,6 +131,13 @@ pub(super) async fn is_blocked(unit: &Unit) -> Result<bool, Failure> {
     blocks(&show(unit, STATUS).await?).await
 }
 
+/// Whether nothing runs in it, and our block will refuse any start that waits for its turn.
+pub(in crate::targets::host) async fn is_held_down(unit: &Unit) -> Result<bool, Failure> {
+    let shown = show(unit, STATUS).await?;
+    let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
+    Ok(rests && blocks(&shown).await? && shown.processes(STATUS).await?.is_empty())
+}
+
 /// All processes in it: a stop tells each of them to end.
 pub(super) async fn processes(unit: &Unit) -> Result<Vec<u32>, Failure> {
     show(unit, STATUS).await?.processes(STATUS).await
