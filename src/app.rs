@@ -8,6 +8,7 @@
 mod notify;
 mod reload;
 mod settings;
+mod threads;
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -249,16 +250,9 @@ pub fn survive_hangups() -> std::io::Result<()> {
 /// those a webhook or a decision would wait for its turn several times. Routine looks get half of the processors,
 /// for a large inventory would take all there are.
 pub fn serve(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<()> {
-    let threads = |name, count| {
-        runtime::Builder::new_multi_thread()
-            .worker_threads(count)
-            .thread_name(name)
-            .enable_all()
-            .build()
-    };
-    let all = std::thread::available_parallelism().map_or(1, usize::from);
-    let (intake, cells) = (threads("intake", all)?, threads("cells", 1)?);
-    let (effects, routine) = (threads("effects", all)?, threads("routine", all.div_ceil(2))?);
+    let (intake, effects) = (threads::named("intake").build()?, threads::named("effects").build()?);
+    let cells = threads::named("cells").worker_threads(1).build()?;
+    let routine = threads::on_half("routine")?;
     let threads =
         Threads { cells: cells.handle(), effects: effects.handle(), routine: routine.handle() };
     let result = intake.block_on(until_stopped(origin, config, rules, threads));

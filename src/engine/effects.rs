@@ -19,7 +19,7 @@ use super::{
     clock::Clock,
     cuts::Cuts,
     event::Event,
-    lanes::{Lanes, Last, apart},
+    lanes::{Lanes, Last},
     leash::Leash,
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(super) struct Performer {
     events: mpsc::Sender<Event>,
     clock: Clock,
     metrics: Arc<Metrics>,
-    /// Where all of it runs, save looks without a hurry.
+    /// Where all of it runs, save a crowd of looks without a hurry.
     pub(super) threads: runtime::Handle,
     /// Where those run.
     pub(super) routine: runtime::Handle,
@@ -202,7 +202,7 @@ impl Performer {
                     let examine = || {
                         let (target, at_rest) = (target.clone(), at_rest.clone());
                         let found = async move { target.examine(at_rest).await };
-                        tokio::time::timeout(limit, apart(&routine, &hurry, found))
+                        tokio::time::timeout(limit, lanes.apart(&routine, &hurry, found))
                     };
                     let found = lanes.pass(last, &hurry, examine).await;
                     Input::Examined(found.unwrap_or_default())
@@ -274,7 +274,7 @@ impl Performer {
             // the limit counts from the place on: a queue of silent clusters is no failed look
             let look = || {
                 let looked = observe(target.clone(), wanted, clock.clone(), metrics.clone());
-                tokio::time::timeout(limit, apart(&routine, &hurry, looked))
+                tokio::time::timeout(limit, lanes.apart(&routine, &hurry, looked))
             };
             match lanes.pass(last, &hurry, look).await {
                 Ok(looked) => Input::Looked(Box::new(looked)),

@@ -126,24 +126,26 @@ impl Lanes {
         let _place = self.place(|lane| &lane.waiting, hurry).await;
         Box::pin(look()).await
     }
-}
 
-/// Looks on the `routine` threads, unless there is a hurry. Dropped, it ends there too.
-pub(super) fn apart<L: Future<Output: Send> + Send + 'static>(
-    routine: &Handle,
-    hurry: &CancellationToken,
-    look: L,
-) -> impl Future<Output = L::Output> {
-    let look = Box::pin(look);
-    async move {
-        if hurry.is_cancelled() {
-            return look.await;
-        }
-        let look = AbortOnDropHandle::new(routine.spawn(lasting::here(look)));
-        match look.await.map_err(JoinError::try_into_panic) {
-            Ok(seen) => seen,
-            Err(Ok(panic)) => resume_unwind(panic),
-            Err(Err(_)) => pending().await, // those threads have ended, and the process does
+    /// Looks on the `routine` threads where all places of the calm are taken, unless there is a hurry. Dropped, it ends
+    /// there too.
+    pub(super) fn apart<L: Future<Output: Send> + Send + 'static>(
+        &self,
+        routine: &Handle,
+        hurry: &CancellationToken,
+        look: L,
+    ) -> impl Future<Output = L::Output> {
+        let look = Box::pin(look);
+        async move {
+            if hurry.is_cancelled() || self.calm.working.available_permits() > 0 {
+                return look.await;
+            }
+            let look = AbortOnDropHandle::new(routine.spawn(lasting::here(look)));
+            match look.await.map_err(JoinError::try_into_panic) {
+                Ok(seen) => seen,
+                Err(Ok(panic)) => resume_unwind(panic),
+                Err(Err(_)) => pending().await, // those threads have ended, and the process does
+            }
         }
     }
 }
@@ -212,15 +214,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_look_without_a_hurry_runs_on_the_routine_threads() {
+    async fn only_a_look_in_a_crowd_and_without_a_hurry_runs_on_the_routine_threads() {
         let (routine, hurry) = (tokio::runtime::Runtime::new().unwrap(), CancellationToken::new());
         let thread = || async { std::thread::current().id() };
-        let calm = apart(routine.handle(), &hurry, thread()).await;
+        let lanes = Lanes::new(1, 4);
+        let alone = lanes.apart(routine.handle(), &hurry, thread()).await;
+        let _taken = lanes.calm.working.acquire().await;
+        let calm = lanes.apart(routine.handle(), &hurry, thread()).await;
         hurry.cancel();
-        let urgent = apart(routine.handle(), &hurry, thread()).await;
+        let urgent = lanes.apart(routine.handle(), &hurry, thread()).await;
         routine.shutdown_background();
         assert_ne!(calm, thread().await);
-        assert_eq!(urgent, thread().await);
+        assert_eq!([alone, urgent], [thread().await; 2]);
     }
 
     struct Counted<'c>(&'c AtomicUsize);
