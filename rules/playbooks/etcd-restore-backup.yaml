@@ -75,19 +75,8 @@ spec:
       expect:
         that: '!has(steps.space.output.lacks)'
         message: "The backup would be restored on ${chosen.member}: ${steps.space.output.lacks}. Nothing was changed."
-    - name: others_room         # told before the question; it vetoes nothing, for one member is better than none
-      on_error: continue
-      foreach:
-        in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable)'
-        as: m
-        mode: {parallel: 9}
-        do:
-          - name: disk
-            host.file.free_space: {member: "${m}", database: "${chosen.bytes}"}
-          - name: too_small
-            when: 'has(steps.disk.output.lacks)'
-            record:
-              note: "Before anybody was fenced, ${m} had no room to join: ${steps.disk.output.lacks}. Unless room is made, the run parks once the others have joined."
+    - name: joiners
+      call: {playbook: etcd-check-joiners, with: {members: "${chosen.others}", database: "${chosen.bytes}"}}
 
     - name: ask
       approve: {show: [evidence, loss, commands]}

@@ -286,7 +286,15 @@ fn a_survivor_that_is_down_is_not_taken_for_one_that_hangs() {
     let run = asked_by_hand(&quorate, &["m1"]);
     assert_eq!(args_at(&run, "blank.each[m2].blank_mask")["hung"], json!([]));
     assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "closed");
-    assert!(!etcd.dir().join("m2/masked").exists());
+    assert_masked_until_denied(&etcd, &quorate, &run);
+}
+
+#[track_caller]
+fn assert_masked_until_denied(etcd: &Etcd, quorate: &Quorate, run: &Value) {
+    let (id, mask) = (run["id"].as_str().unwrap(), etcd.dir().join("m2/masked"));
+    assert!(mask.exists() && cli(quorate, &["runs", id]).contains("m2 has no data, and no other"));
+    cli(quorate, &["deny", id, "--reason", "not now"]);
+    eventually(GENEROUS, "the mask is taken back", || !mask.exists());
 }
 
 /// Of five, one has data that cannot be read and the one that is chosen is down: neither hangs.
@@ -308,6 +316,7 @@ fn nor_is_one_whose_data_cannot_be_read() {
         runs(&quorate).pop().filter(|run| step(run, "fence") == "done")
     });
     assert_eq!(args_at(&run, "fence[m3].fence_mask")["hung"], json!([]));
+    assert_eq!(step(&run, "fence[m3].was_masked"), "skipped");
 }
 
 /// The one that is chosen answers nobody, and the laggard that does is the first to be fenced. Then the run turns back.
@@ -355,6 +364,31 @@ fn nobody_waits_for_the_answer_of_one_that_hangs_without_data() {
     std::fs::remove_dir_all(etcd.member("m3").data.join("member")).unwrap();
     etcd.kill9("m1");
     let run = asked_by_hand(&quorate, &["m1"]);
-    assert_eq!(args_at(&run, "blank_free[m2].blank_unmask")["hung"], json!(["m3"]));
-    assert!(!etcd.dir().join("m2/masked").exists());
+    assert_eq!(args_at(&run, "blank.each[m2].blank_mask")["hung"], json!(["m3"]));
+    assert_masked_until_denied(&etcd, &quorate, &run);
+}
+
+/// With a file of settings etcd heeds no argument.
+/// Rows: E7.
+#[test]
+fn one_that_could_not_be_told_to_join_is_named_before_the_question() {
+    let test = "blank::one_that_could_not_be_told_to_join_is_named_before_the_question";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let setup = patient(&etcd).on_machines(&etcd, &machines);
+        let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        for (_, name) in LOST {
+            etcd.stop(name);
+            etcd.wipe(name);
+        }
+        let settings = format!("data-dir: {}\n", etcd.member("m3").data.display());
+        machines.shell().write_file(3, "/etc/etcd.yaml", settings);
+        machines.shell().run(3, "echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd");
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(told.contains("m3 could not be told") && !told.contains("m2 could not"), "{told}");
+    });
 }

@@ -230,7 +230,7 @@ fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_s
             rests = await_run(&quorate, &["parked"]);
         }
         assert!(rests["parked"].to_string().contains("m2 was not added: its disk"), "{rests:#}");
-        assert_eq!(step(&rests, "others_room[m2].too_small"), "done");
+        assert_eq!(step(&rests, "joiners.each[m2].too_small"), "done");
         assert_eq!(etcd.count_keys("m3", "k"), Some(5));
         run("mount", &["-oremount,size=400m"]);
         cli(&quorate, &["resume", &id, "--reason", "it has room"]);

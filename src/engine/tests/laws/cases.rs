@@ -62,8 +62,13 @@ const OF_NODES: [&str; 9] = [
 ];
 
 /// Playbooks that only others call: their cases are those of the callers.
-pub(super) const CALLED: [&str; 4] =
-    ["etcd-join-member", "etcd-join-pod", "etcd-make-writable", "etcd-stop-blank-members"];
+pub(super) const CALLED: [&str; 5] = [
+    "etcd-check-joiners",
+    "etcd-join-member",
+    "etcd-join-pod",
+    "etcd-make-writable",
+    "etcd-stop-blank-members",
+];
 
 impl Case {
     /// What goes wrong, and the alert that says so; without one a person has the playbook run.

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{STATUS, masked, systemd};
+use super::{STATUS, Verb, masked, systemd, typed};
 use crate::{
     domain::{
         etcd::evidence::DataState,
@@ -84,9 +84,11 @@ pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> R
                 Peer::Silent => {
                     "One listens there: let it read its database to the end, or restart it if it hangs"
                 }
-                Peer::Refuses => {
-                    "One listens there, and wants a certificate that this member's service does not show: once its log says that it serves its peers, take this member's block away by hand"
-                }
+                Peer::Refuses => &format!(
+                    "One listens there, and wants a certificate that this member's service does not show. Once its log says \
+                         `serving peer traffic` since its last start, unblock this member by hand, and resume: {}",
+                    typed(on.member()?, Verb::Unmask).unwrap_or_default()
+                ),
                 _ => "Bring up a member that has its data",
             };
             let message = format!(

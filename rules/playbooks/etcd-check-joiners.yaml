@@ -1,0 +1,34 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
+# Called before the question of a rebuild or a restore, so that nobody learns past the point of no return that a member
+# cannot come back. It vetoes nothing, for one member is better than none.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: etcd-check-joiners
+  description: Tell which members could not join a new cluster.
+spec:
+  destroys: nothing
+  params:
+    members: {type: list, required: true}
+    database: {type: int, required: true, min: 0}     # bytes that each of them will be sent
+  timeout: 10m
+  steps:
+    - name: each
+      on_error: continue
+      foreach:
+        in: 'params.members.filter(m, hosts[hosts.of_member(m)].reachable)'
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: disk
+            host.file.free_space: {member: "${m}", database: "${params.database}"}
+          - name: too_small
+            when: 'has(steps.disk.output.lacks)'
+            record:
+              note: "Before anybody was fenced, ${m} had no room to join: ${steps.disk.output.lacks}. Unless room is made, the run parks once the others have joined."
+          - name: unit
+            host.service.look: {member: "${m}"}
+          - name: unjoinable
+            when: 'has(steps.unit.output.unjoinable)'
+            record:
+              note: "Before anybody was fenced, ${m} could not be told to join: ${steps.unit.output.unjoinable}. Unless that is mended, the run parks once the others have joined."
