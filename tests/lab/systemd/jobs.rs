@@ -13,9 +13,8 @@ fn a_start_that_the_block_will_refuse_fails_no_move_of_data() {
             let bench = Bench::start(&machines, Unit::Debian);
             bench.act("host.service.mask");
             bench.act("host.service.stop");
-            bench.run("systemd-run --no-block -p Type=oneshot -p Wants=etcd.service -p Before=etcd.service sleep 2");
-            bench.try_by(ArgsBy::DropIn, "etcd.data_out", &[("to", Value::str("old"))]).unwrap();
             bench.run("systemd-run --no-block -p Type=oneshot -p Wants=etcd.service -p Before=etcd.service sleep 600");
+            bench.try_by(ArgsBy::DropIn, "etcd.data_out", &[("to", Value::str("old"))]).unwrap();
             assert_eq!(bench.look(), (false, true), "nor the proof of a fence");
             bench.act("host.service.unmask");
             assert_eq!(bench.look(), (true, false));

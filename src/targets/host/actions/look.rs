@@ -26,8 +26,8 @@ use crate::{
             places::Places,
             process::{self, Hang},
             service::{
-                Found, STATUS, Settings, YOUNG, ends_again, found, repointed, seen_up, settings,
-                systemd, unstartable,
+                Found, STATUS, Settings, YOUNG, ends_again, found, found_unless_held, repointed,
+                seen_up, settings, systemd, unstartable,
             },
             store, wal,
         },
@@ -141,12 +141,7 @@ async fn stays_up(on: On<'_>) -> Result<bool, Failure> {
 
 async fn look(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
-    let found = match (found(member, STATUS).await?, &member.service) {
-        (Found::Changes, Service::Systemd(unit)) if systemd::is_held_down(unit).await? => {
-            Found::Down
-        }
-        (found, _) => found,
-    };
+    let found = found_unless_held(member).await?;
     let ends_again = matches!(&found, Found::Runs(process) if ends_again(member, process).await?);
     let hangs = match &found {
         Found::Runs(process) => process::hangs(process.pid).await,

@@ -85,6 +85,16 @@ pub(super) async fn found(member: &Member, limit: Duration) -> Result<Found, Fai
     settled(member, limit, says(member, limit)).await
 }
 
+/// The same, where a start that our block will refuse counts for nothing. A stop still takes that start back.
+pub(super) async fn found_unless_held(member: &Member) -> Result<Found, Failure> {
+    Ok(match (found(member, STATUS).await?, &member.service) {
+        (Found::Changes, Service::Systemd(unit)) if systemd::is_held_down(unit).await? => {
+            Found::Down
+        }
+        (found, _) => found,
+    })
+}
+
 /// [`status`] for a look.
 pub(crate) async fn status_again(
     member: &Member,
@@ -440,11 +450,11 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
 /// Fails unless the member's process is gone and stays so, by its manager and by the lock that etcd holds on
 /// its database.
 pub(crate) async fn must_be_gone(member: &Member) -> Result<(), Failure> {
-    /// A start that another unit orders is under way for a moment, also where our block refuses it.
+    /// A start that another unit orders is under way for a moment, also where it comes to nothing.
     const REFUSED_WITHIN: Duration = Duration::from_secs(3);
     let (began, is_unit) = (Instant::now(), matches!(member.service, Service::Systemd(_)));
     let how = loop {
-        match found(member, STATUS).await? {
+        match found_unless_held(member).await? {
             Found::Down => return must_be_unused(member).await,
             Found::Changes if is_unit && began.elapsed() < REFUSED_WITHIN => {
                 tokio::time::sleep(REFUSED_WITHIN / 30).await;

@@ -132,7 +132,7 @@ pub(super) async fn is_blocked(unit: &Unit) -> Result<bool, Failure> {
 }
 
 /// Whether nothing runs in it, and our block will refuse any start that waits for its turn.
-pub(in crate::targets::host) async fn is_held_down(unit: &Unit) -> Result<bool, Failure> {
+pub(super) async fn is_held_down(unit: &Unit) -> Result<bool, Failure> {
     let shown = show(unit, STATUS).await?;
     let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
     Ok(rests && blocks(&shown).await? && shown.processes(STATUS).await?.is_empty())
