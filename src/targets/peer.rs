@@ -18,8 +18,13 @@ pub(super) const ANSWER: Duration = Duration::from_secs(3);
 /// Most that is read of an answer.
 const ANSWER_MAX: u64 = 16 * 1024;
 
-/// What a member tells of its cluster, whatever its certificate is for.
+/// What a member tells of its cluster.
 pub(super) async fn members(url: &str, config: Option<&ClientConfig>) -> Option<Vec<u8>> {
+    page(url, "/members", config).await
+}
+
+/// The beginning of a page that a member serves, whatever its certificate is for.
+pub(super) async fn page(url: &str, path: &str, config: Option<&ClientConfig>) -> Option<Vec<u8>> {
     let url = reqwest::Url::parse(url).ok()?;
     let host = url.host_str()?.trim_matches(['[', ']']);
     let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
@@ -28,9 +33,9 @@ pub(super) async fn members(url: &str, config: Option<&ClientConfig>) -> Option<
         config.dangerous().set_certificate_verifier(Arc::new(Shown::default()));
         let name = ServerName::try_from(host.to_owned()).ok()?;
         let shaken = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.ok()?;
-        ask(shaken, "/members").await.0
+        ask(shaken, path).await.0
     } else {
-        ask(tcp, "/members").await.0
+        ask(tcp, path).await.0
     };
     body(&answer).map(<[u8]>::to_vec)
 }

@@ -207,6 +207,8 @@ fn heard(machines: &Machines<'_>, on: &[u8], change: &str) -> (Value, bool) {
     let run = await_run(&quorate, &["awaiting_approval"]);
     assert!(!run["ask"].to_string().contains("masked by somebody, or"), "{run:#}");
     let is_blocked = machines.shell().run(2, "systemctl cat etcd").contains("AssertPathExists=!/");
+    cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "not now"]);
+    eventually(GENEROUS, "it is taken back", || runs(&quorate)[0]["outcome"].is_string());
     (output(&run, "blank.each[m2].blank_mask")["blank"].clone(), is_blocked)
 }
 

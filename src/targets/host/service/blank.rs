@@ -49,7 +49,7 @@ impl Peer {
     fn is_as_good_as(self, heard: Self) -> bool {
         match self {
             Self::Answers => true,
-            // so does one that still loads
+            // and it has to have loaded: see `has_loaded`
             Self::Refuses => heard == Self::Refuses,
             // one that loads has to come to its end, also where it was started only since
             Self::Silent => false,
@@ -76,7 +76,7 @@ pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> R
     let began = Instant::now();
     while is_blocked(&on.member()?.service).await? && is_blank(on).await? {
         let now = best(on).await?;
-        if now.is_as_good_as(heard) {
+        if now.is_as_good_as(heard) && (now != Peer::Refuses || has_loaded(on).await?) {
             break;
         }
         if began.elapsed() >= COMES_UP {
@@ -85,7 +85,8 @@ pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> R
                     "One listens there: let it read its database to the end, or restart it if it hangs"
                 }
                 Peer::Refuses => &format!(
-                    "One listens there, and wants a certificate that this member's service does not show. Once its log says \
+                    "One listens there, and wants a certificate that this member's service does not show, and its `metrics` URL does not \
+                         tell from here that it has read its database. Once its log says \
                          `serving peer traffic` since its last start, unblock this member by hand, and resume: {}",
                     typed(on.member()?, Verb::Unmask).unwrap_or_default()
                 ),
@@ -101,6 +102,23 @@ pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> R
         sleep(AGAIN).await;
     }
     Ok(())
+}
+
+/// Whether one that refuses it has read its database. It refuses before that, too; but etcd serves its metrics only after
+/// its peers.
+async fn has_loaded(on: On<'_>) -> Result<bool, Failure> {
+    let (member, config) = (on.member()?, papers::config(None, None).ok());
+    for other in on.cluster.etcd.members.iter().filter(|other| other.name != member.name) {
+        if let Some(url) = &other.metrics
+            && let Ok(Some(page)) =
+                timeout(ANSWER, peer::page(url, "/metrics", config.as_ref())).await
+            && String::from_utf8_lossy(&page).contains("# HELP")
+            && ask(member, None, &other.peer).await == Peer::Refuses
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn is_blocked(service: &Service) -> Result<bool, Failure> {
@@ -281,5 +299,25 @@ mod tests {
         assert_eq!([still.err(), since.err()], [Some(ErrorKind::RefusedByGuard); 2]);
         drop(survivor);
         assert_eq!(act("host.service.unmask", "closed", "m2").await, Ok(None));
+    }
+
+    /// Rows: E7.
+    #[tokio::test]
+    async fn a_refusal_counts_once_that_member_serves_its_metrics() {
+        let dir = tempfile::tempdir().unwrap();
+        let refuser = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut cluster = mk_cluster(dir.path(), &[1; 9], no_tools());
+        cluster.etcd.members[1].peer = format!("https://{}", refuser.local_addr().unwrap());
+        tokio::spawn(async move { while refuser.accept().await.is_ok() {} });
+        let Service::Command(commands) = &mut cluster.etcd.members[0].service else { panic!() };
+        commands.is_masked = Some(vec!["/bin/true".into()]);
+        let args = [("member", Value::str("m1")), ("blank", Value::str("refused"))];
+        let call = mk_call("host.service.unmask", &args);
+        let page = format!("HTTP/1.0 200 OK\r\n\r\n{}", "# HELP\n".repeat(3000)).leak();
+        for (whose, refusal) in [(2, Some(ErrorKind::RefusedByGuard)), (1, None)] {
+            cluster.etcd.members[whose].metrics = Some(peer(Some(page)).await);
+            let done = act_on(&cluster, &call, &Value::map([("masked", Value::Bool(true))])).await;
+            assert_eq!(done.err().map(|failure| failure.kind), refusal);
+        }
     }
 }
