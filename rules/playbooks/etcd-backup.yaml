@@ -28,7 +28,7 @@ spec:
           - name: room_enough
             expect:
               that: 'steps.room.output.enough'
-              message: "${m} lacks room for a snapshot and its restored copy (etcd.backups.min_free)."
+              message: "${m} lacks room for a snapshot and its restored copy (etcd.backups.min_free), or the disk of its backups is read-only."
           - name: snapshot
             etcd.snapshot: {member: "${m}"}
             timeout: 10m

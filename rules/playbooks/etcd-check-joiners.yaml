@@ -32,3 +32,11 @@ spec:
             when: 'has(steps.unit.output.unjoinable)'
             record:
               note: "Before anybody was fenced, ${m} could not be told to join: ${steps.unit.output.unjoinable}. Unless that is mended, the run parks once the others have joined."
+    - name: learners
+      foreach:
+        in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner && !(m in params.members))'
+        as: m
+        do:
+          - name: left_out
+            record:
+              note: "${m} is a learner: this run neither fences it nor adds it to the new cluster. Until it is stopped it may serve reads of the old data."

@@ -49,7 +49,7 @@ spec:
           - name: room_enough
             expect:
               that: 'steps.room.output.enough'
-              message: "${m} lacks room for a copy and a restored directory (etcd.backups.min_free)."
+              message: "${m} lacks room for a copy and a restored directory (etcd.backups.min_free), or the disk of its backups is read-only."
     - name: rehearsal
       foreach:                  # one: the leader only where there is no other
         in: >-

@@ -54,7 +54,10 @@ spec:
         args:
           initial-cluster-state: existing
           initial-cluster: "${steps.add.output.initial_cluster}"
-      finally: [{host.service.reset_args: {member: "${params.member}"}}]
+      finally:                  # one that cannot be masked keeps them, also where the run is given up
+        - host.service.mask: {member: "${params.member}"}
+          when: '!(params.member in etcd.voters)'
+        - host.service.reset_args: {member: "${params.member}"}
     - name: unmask              # nobody starts a member that did not join: empty, it would be a cluster of its own
       host.service.unmask: {member: "${params.member}"}
       finally:

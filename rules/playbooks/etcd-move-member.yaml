@@ -104,7 +104,7 @@ spec:
           - name: room_enough
             expect:
               that: 'steps.room.output.backups_enough'
-              message: "${m} lacks room for a snapshot in etcd.backups.dir (etcd.backups.min_free)."
+              message: "${m} lacks room for a snapshot in etcd.backups.dir (etcd.backups.min_free), or the disk of its backups is read-only."
           - name: save
             etcd.snapshot: {member: "${m}"}
             timeout: 10m

@@ -116,6 +116,13 @@ spec:
       expect:
         that: 'chosen.others.all(m, m in steps.fence.output || etcd.members[m].permanence == "attested")'
         message: A lost member's host does not answer, and nobody says that it is off. Power it off, then `quorate attest`.
+    - name: none_loose          # a word may be of a disk alone: the question said of no host that answered to power it off
+      expect:
+        that: >-                # even one: without data it counts by its own `initial-cluster`
+          chosen.others.all(m, m in steps.fence.output || !has(steps.joiners.output.each[m]))
+        message: >-
+          Hosts that answered in this run could not be fenced, and their members could begin a second cluster.
+          Let quorate in there again, or power them off: the next attempt asks anew.
 
     # Nobody can write now. While quorate was away, people may have brought members back and stopped them again.
     - name: logs_now

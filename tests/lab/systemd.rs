@@ -1,7 +1,5 @@
 //! Members that systemd runs, each on a machine of its own, by quorate's own hands.
 
-mod jobs;
-
 use std::{collections::BTreeMap, sync::Arc};
 
 use quorate::{
@@ -26,6 +24,8 @@ use crate::harness::{
 
 mod flagged;
 mod forgotten;
+mod jobs;
+mod read_only;
 mod starts;
 
 const ETC: &str = "/etc/systemd/system/etcd.service";

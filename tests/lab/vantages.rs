@@ -91,6 +91,7 @@ fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
     for told in ["m2 (client port: timeout", "m3 (client port: timeout", "two clusters", &last] {
         assert!(why.contains(told), "{told} is not told: {why}");
     }
+    assert!(why.contains("refuses a connection is on"), "{why}");
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "I am sure"]);
     let run = await_run(&quorate, &["failed"]);
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");

@@ -49,7 +49,8 @@ impl Cell {
                 "nobody sees whether these are off, and a person's word is all that says so: {}. They were \
                  voters when the cluster was last read, at {}, revision {}. If they are alive there will be \
                  two clusters that take writes, and what one of them acknowledges is lost: see that they \
-                 are powered off before you approve",
+                 are powered off before you approve. A machine that refuses a connection is on, and members \
+                 without data begin an empty cluster",
                 told.join("; "),
                 row.at,
                 row.voters.revision

@@ -96,18 +96,24 @@ pub(super) fn next<'r>(run: &'r Run, row: &StepRun, at: &At<'r>, list: List) -> 
 }
 
 /// The next finalizer of one scope that ends: first of what a failure left open inside it, then of
-/// its own steps; the last armed comes first.
+/// its own steps; the last armed comes first. The rest waits behind one that failed, for it may rest on that: a joiner
+/// that could not be masked has to keep its arguments. But files of ours that stay keep no member of a loop or a call down.
 pub(super) fn finalizer<'r>(run: &'r Run, scope: &Path) -> Listed<'r> {
     let begun = started_in(run, scope);
     let inside = begun.iter().filter(|(_, at)| at.scope() != *scope);
     let own = begun.iter().filter(|(_, at)| at.scope() == *scope);
+    let mut failed = None;
     for (row, at) in inside.chain(own) {
+        let is_ours = || at.step.finally.iter().all(|one| !one.call.traits.changes.is_of_cluster());
         match next(run, row, at, List::Finally) {
             Listed::Clear => {}
+            Listed::Broken(broken) if !broken.is_doubt && !scope.is_root() && is_ours() => {
+                failed.get_or_insert(broken);
+            }
             found @ (Listed::Next(_) | Listed::Broken(_)) => return found,
         }
     }
-    Listed::Clear
+    failed.map_or(Listed::Clear, Listed::Broken)
 }
 
 /// Whether finalizers of this scope's own steps ran: then it is over.

@@ -138,6 +138,22 @@ async fn a_finalizer_that_was_given_up_is_told_until_the_cluster_is_whole() {
     assert_eq!(left(&bed), []);
 }
 
+/// Empty and with its own arguments it would begin a cluster.
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn a_joiner_that_cannot_be_masked_keeps_its_arguments() {
+    let target = three().fail_from("host.service.start", 2, ErrorKind::Tool);
+    let target = target.fail_from("host.service.mask", 4, ErrorKind::Tool);
+    let bed = Bed::start(target, Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(3600).await;
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let was_called = |action: &str| bed.target.calls().contains(&(action.into(), "m2".into()));
+    assert!(was_called("host.service.set_args") && !was_called("host.service.reset_args"));
+}
+
 /// What is left about each member, by the commands for it.
 fn listed(bed: &Bed, run: &Run) -> BTreeMap<String, (String, String)> {
     let left = view(bed, run).leftovers.into_iter();

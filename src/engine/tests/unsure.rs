@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    bed::{Bed, Setup, three},
+    bed::{Bed, QUORUM, Setup, three},
     by_hand::run_with,
     rest::small,
 };
 use crate::{
-    domain::inventory::Mode,
+    domain::{inventory::Mode, rules::action::ErrorKind},
     sim::{Ask, Fault, State, Wrong},
 };
 
@@ -121,4 +121,39 @@ async fn a_learner_is_not_waited_for_once_the_quorum_has_gone_beside_its_source(
     bed.target.set("m2", State::Stopped);
     let steps = format!("{:?}", bed.until_rest(300).await.steps);
     assert!(steps.contains("The quorum was lost while m3 joined"), "{steps}");
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_question() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+    bed.stop_majority(3600).await;
+    bed.alert(QUORUM, &[], true).await;
+    let run = bed.until_asked().await;
+    bed.target.set("m3", State::Unreachable);
+    bed.approve(&run, None).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("Hosts that answered in this run"), "{end}");
+    assert!(!was_called(&bed, "host.service.stop", "m1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finalizer_that_fails_holds_the_others_back_unless_it_is_about_files_of_ours() {
+    let steps = r#"
+    - {name: ask, approve: {show: [evidence]}}
+    - name: each
+      foreach:
+        in: '["m1"]'
+        as: m
+        do:
+          - {name: a, host.service.mask: {member: m1}, undo: [{host.service.unmask: {member: m1}}], finally: [{host.service.unmask: {member: m1}}]}
+          - {name: b, host.service.mask: {member: m2}, undo: [{host.service.unmask: {member: m2}}], finally: [{FAILS: {member: m2}}]}
+"#;
+    for (action, is_freed) in [("etcd.scratch_stop", true), ("host.service.reset_args", false)] {
+        let setup = small(&steps.replace("FAILS", action));
+        let bed = Bed::seen(three().fail(action, 1, ErrorKind::Tool), setup).await;
+        bed.lose_majority().await;
+        assert!(bed.until_rest(900).await.parked.is_some());
+        assert_eq!(was_called(&bed, "host.service.unmask", "m1"), is_freed);
+    }
 }

@@ -65,6 +65,12 @@ pub(super) fn unwritable(places: &Places) -> Option<String> {
     })
 }
 
+/// Whether the file system takes no writes on which this lies, or would be made.
+pub(crate) fn is_read_only(dir: &Path) -> bool {
+    let found = dir.ancestors().find_map(|dir| statvfs(dir).ok());
+    found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
 /// Whether a file system that nobody has used yet is mounted there.
 pub(super) fn is_new_volume(dir: &Path) -> bool {
     let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));

@@ -21,6 +21,7 @@ use crate::{
         host::{
             alone,
             files::{self, blocking},
+            mounts,
             run::BULK,
         },
     },
@@ -93,7 +94,7 @@ impl ScratchStop {
                 "etcd.scratch_stop",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Ends what runs on copies of the member's data and removes the scratch copy.",
+                "Ends what runs on copies of the member's data and removes the scratch copy, unless its disk has become read-only.",
             )
         })
     }
@@ -119,6 +120,10 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
     let copy = Copy::of(&places, on.member()?.name.as_str());
     let ended = copy.end().await? | force::end(&places, &copy.name).await?;
     let dir = places.backups().join("scratch");
+    let place = places.backups().to_owned();
+    if blocking(move |_| Ok(mounts::is_read_only(&place) || !files::exists(&place)?)).await? {
+        return Ok(done(ended)); // nothing could be removed, nor a lock be made
+    }
     let last = copy.lock().await?; // a process that is still ending holds it
     let removed = blocking(move |_| files::remove_own(&dir)).await?;
     drop(last);

@@ -11,7 +11,7 @@ use crate::{
         action::{Action, Doing, On, member, optional},
         host::{
             files::{self, blocking},
-            mounts::LOG_MB,
+            mounts::{LOG_MB, is_read_only},
             places::Places,
         },
     },
@@ -47,7 +47,7 @@ impl FreeSpace {
                 "host.file.free_space",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups). `lacks` says by how much its disk is too small for `database`, if it is.",
+                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups, which has none if it is read-only). `lacks` says by how much its disk is too small for `database`, if it is.",
             )
         })
     }
@@ -82,7 +82,7 @@ fn free_space(
     database: Option<u64>,
 ) -> Result<Done, Failure> {
     let beside = files::free(&places.data_dir)?;
-    let for_backups = files::free(backups)?;
+    let for_backups = if is_read_only(backups) { 0 } else { files::free(backups)? };
     let free = for_backups.min(beside);
     let wal = places.wal_dir.as_deref().map_or(Ok(0), files::size)?;
     let data = files::size(&places.data_dir)?.saturating_add(wal);
