@@ -32,6 +32,14 @@ spec:
             when: 'has(steps.unit.output.unjoinable)'
             record:
               note: "Before anybody was fenced, ${m} could not be told to join: ${steps.unit.output.unjoinable}. Unless that is mended, the run parks once the others have joined."
+    - name: unchecked           # with `each`: all whose hosts answered
+      foreach:
+        in: 'params.members.filter(m, has(steps.each.failed) && m in steps.each.failed)'
+        as: m
+        do:
+          - name: unknown
+            record:
+              note: "Before anybody was fenced, it could not be read whether ${m} can join: ${steps.each.why[m]}."
     - name: learners
       foreach:
         in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner && !(m in params.members))'

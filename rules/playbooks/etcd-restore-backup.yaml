@@ -119,9 +119,11 @@ spec:
     - name: none_loose          # a word may be of a disk alone: the question said of no host that answered to power it off
       expect:
         that: >-                # even one: without data it counts by its own `initial-cluster`
-          chosen.others.all(m, m in steps.fence.output || !has(steps.joiners.output.each[m]))
+          chosen.others.all(m, m in steps.fence.output
+            || !(has(steps.joiners.output.each[m]) || m in steps.joiners.output.unchecked))
         message: >-
-          Hosts that answered in this run could not be fenced, and their members could begin a second cluster.
+          Hosts that answered in this run could not be fenced, and their members could begin a second cluster. Not fenced:
+          ${chosen.others.filter(m, !(m in steps.fence.output)).map(m, m + " on " + hosts.of_member(m)).join(", ")}.
           Let quorate in there again, or power them off: the next attempt asks anew.
 
     # Nobody can write now. While quorate was away, people may have brought members back and stopped them again.
