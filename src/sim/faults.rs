@@ -105,6 +105,10 @@ impl Faults {
         self.all.retain(|fault| fault.action.as_deref() != Some(action));
     }
 
+    pub(super) fn heal_looks(&mut self) {
+        self.all.retain(|fault| fault.ask != Ask::Look);
+    }
+
     /// Counts a call, and tells what goes wrong at it.
     pub(super) fn met(&mut self, ask: Ask, action: Option<&str>) -> Vec<Wrong> {
         let mut met = Vec::new();

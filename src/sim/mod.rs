@@ -179,6 +179,11 @@ impl FakeTarget {
         self.world().faults.heal(action);
     }
 
+    /// Nothing goes wrong with looks any more.
+    pub fn heal_looks(&self) {
+        self.world().faults.heal_looks();
+    }
+
     /// The `nth` call (from 1) of an action fails, without any effect.
     #[must_use]
     pub fn fail(self, action: &str, nth: u32, kind: ErrorKind) -> Self {

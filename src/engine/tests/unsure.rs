@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{
     bed::{Bed, QUORUM, Setup, three},
     by_hand::run_with,
+    laws::look_at,
     rest::small,
 };
 use crate::{
@@ -126,15 +127,82 @@ async fn a_learner_is_not_waited_for_once_the_quorum_has_gone_beside_its_source(
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
 async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_question() {
-    let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
-    bed.stop_majority(3600).await;
-    bed.alert(QUORUM, &[], true).await;
+    // on a disk that dies every look at its unit fails
+    for disk_dies in [true, false] {
+        let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.stop_majority(3600).await;
+        if disk_dies {
+            bed.target.set("m2", State::Gone);
+            bed.target.set("m3", State::Gone);
+            let fails = Fault::new(Ask::Act, "host.service.look", Wrong::Fails(ErrorKind::Tool));
+            bed.target.add_fault(Fault { calls: 1..=2, ..fails.clone() });
+            bed.target.add_fault(fails.from(4));
+        }
+        bed.alert(QUORUM, &[], true).await;
+        assert_void_without_m3(&bed).await;
+        assert!(!was_called(&bed, "host.service.stop", "m1"));
+    }
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_question() {
+    for fails_from in [2, u32::MAX] {
+        let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.target.back_up("m1");
+        bed.stop_majority(3600).await;
+        for member in ["m1", "m2", "m3"] {
+            bed.target.set(member, State::Gone);
+        }
+        drop(bed.target.clone().fail_from("host.service.look", fails_from, ErrorKind::Tool));
+        look_at(&bed).await;
+        run_with(&bed, "etcd-restore-backup", &[], &[]).await.unwrap();
+        assert_void_without_m3(&bed).await;
+        assert!(!was_called(&bed, "etcd.restore", "m1"));
+    }
+}
+
+/// The host of m3 falls silent between the question and the yes.
+async fn assert_void_without_m3(bed: &Bed) {
     let run = bed.until_asked().await;
+    bed.target.heal("host.service.look");
     bed.target.set("m3", State::Unreachable);
     bed.approve(&run, None).await.unwrap();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
     assert!(end.contains("Hosts that answered in this run"), "{end}");
-    assert!(!was_called(&bed, "host.service.stop", "m1"));
+    assert!(end.contains("m3 on h-m3"), "{end}");
+}
+
+/// The rebuild of a set, whose looks have shown nothing for some seconds when its first pod is to be stopped.
+async fn blind_at_the_fence() -> Bed {
+    let bed = slow("kubernetes.pause_gitops").await;
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    look_at(&bed).await;
+    run_with(&bed, "etcd-rebuild-statefulset", &[], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    let pauses = async |bed: &Bed| bed.target.calls().iter().any(|call| call.0.ends_with("gitops"));
+    bed.until(60, "it is about to fence", pauses).await;
+    bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
+    bed.pass(12).await;
+    bed
+}
+
+/// Rows: E19.
+#[tokio::test(start_paused = true)]
+async fn a_look_that_misses_a_member_does_not_stand_for_it_until_the_run_ends() {
+    let bed = blind_at_the_fence().await;
+    bed.target.heal_looks();
+    let run = bed.until_rest(900).await;
+    assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn nobody_is_taken_down_where_the_looks_stay_blind() {
+    let bed = blind_at_the_fence().await;
+    assert_eq!(bed.until_rest(900).await.state(), "cancelled");
+    assert_eq!(bed.target.effects_of("statefulset.stop"), 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,10 @@ use std::{
 };
 
 use crate::domain::{
-    base::{id::RunId, time::Time},
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
     cell::effect::Place,
     etcd::observation::Observation,
     rules::{action::Call, expr::Value},
@@ -31,6 +34,8 @@ pub struct Driving {
     pub(super) seen_until: Time,
     /// How often a step was begun anew because that was too long ago.
     pub(super) begun_anew: BTreeMap<Path, u8>,
+    /// Members that are about to be quiesced, and that a look has missed.
+    pub(super) missed: BTreeMap<MemberName, Missed>,
     /// How often a call came too late to begin.
     pub(super) late: BTreeMap<Place, u32>,
     /// The time of the last step, where that left the run at work.
@@ -61,6 +66,14 @@ pub(super) struct RunObservation {
     /// When it came in.
     pub(super) at: Time,
     pub(super) look: Option<Arc<Observation>>,
+}
+
+/// The wait for a look that shows a member.
+#[derive(Clone, Debug)]
+pub(super) struct Missed {
+    pub(super) since: Time,
+    /// When it is looked at again; none while its step is begun anew.
+    pub(super) next: Option<Time>,
 }
 
 /// A call at one place.

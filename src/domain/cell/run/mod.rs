@@ -19,6 +19,7 @@ mod gist;
 mod incidental;
 pub mod listing;
 mod loss;
+mod quiesce;
 mod readings;
 mod step;
 

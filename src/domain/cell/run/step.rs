@@ -14,7 +14,6 @@ use crate::domain::{
         effect::{Ask, CallKey, CallWanted, Effect, Place},
         variables::missing,
     },
-    etcd::evidence::MemberEvidence,
     rules::{
         action::{Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
         expr::Value,
@@ -209,11 +208,10 @@ impl Draft {
             Ok(by) => by,
             Err(moved) => return moved,
         };
-        let quiesced = if action.traits.quiesces {
-            let Some(quiesced) = self.quiesced_by(run, call) else { return false };
-            quiesced
-        } else {
-            None
+        let quiesced = match action.traits.quiesces.then(|| self.quiesced_by(run, call)) {
+            Some(Ok(quiesced)) => quiesced,
+            Some(Err(moved)) => return moved,
+            None => None,
         };
         // what is lost is lost with the first try; a later one finds the cluster that it made
         let is_passed = at.step.irreversible && run.past_return.is_none();
@@ -394,27 +392,6 @@ impl Draft {
         self.cell.driving.waits.insert(wait, waiting.clone());
         let late = run.plan.step(step).is_none_or(|of| now >= waiting.began.after(of.timeout));
         late.then(|| RunEvent::StepDoubted { step: step.clone(), why })
-    }
-
-    /// The readings of the member a call is about to stop, mask or move, from before this run first
-    /// touched it; nothing where the run quiesced it already. `None`: come again.
-    #[expect(
-        clippy::option_option,
-        reason = "the outer one is about time, the inner about holding"
-    )]
-    fn quiesced_by(
-        &mut self,
-        run: &Run,
-        call: &Call,
-    ) -> Option<Option<(MemberName, Box<MemberEvidence>)>> {
-        let Some(member) = call.text("member").map(MemberName::from) else { return Some(None) };
-        if run.quiesced.contains_key(&member) {
-            return Some(None);
-        }
-        let fresh = self.fresh();
-        let look = self.look_since(run, fresh)?;
-        let readings = look.and_then(|look| look.evidence.members.get(&member).cloned());
-        Some(readings.map(|readings| (member, Box::new(readings))))
     }
 
     /// The declarations and the journalled call of what is under way at a place.

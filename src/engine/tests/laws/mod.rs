@@ -245,7 +245,7 @@ impl Life {
 }
 
 /// Whoever orders a repair has seen what is wrong.
-async fn look_at(bed: &Bed) {
+pub(super) async fn look_at(bed: &Bed) {
     bed.pass(30).await;
     for _ in 0..2 {
         // the first answer may be that of a look which began at this moment by itself, without the tools
