@@ -85,9 +85,9 @@ pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> R
                     "One listens there: let it read its database to the end, or restart it if it hangs"
                 }
                 Peer::Refuses => &format!(
-                    "One listens there, and wants a certificate that this member's service does not show, and its `metrics` URL does not \
-                         tell from here that it has read its database. Once its log says \
-                         `serving peer traffic` since its last start, unblock this member by hand, and resume: {}",
+                    "One listens there, and wants a certificate that this member's service does not show, so it is not \
+                     known that it has read its database and would answer. Once its log says \
+                     `serving peer traffic` since its last start, unblock this member by hand, and resume: {}",
                     typed(on.member()?, Verb::Unmask).unwrap_or_default()
                 ),
                 _ => "Bring up a member that has its data",
