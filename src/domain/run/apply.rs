@@ -146,7 +146,7 @@ impl Run {
     }
 
     fn ask(&mut self, step: &Path, ask: &Ask, at: Time) {
-        self.steps.remove(step); // a try that failed before it asked is no answer
+        self.steps.remove_mut(step); // a try that failed before it asked is no answer
         self.ask = Some((step.clone(), ask.clone()));
         (self.approval, self.denied) = (None, None);
         self.asked_at = Some(at);
@@ -194,9 +194,10 @@ impl Run {
 
     fn begin_step(&mut self, step: &Path, attempt: u32, read: (&Json, &Json), at: Time) {
         let order = self.next_order;
-        let row = self.steps.entry(step.clone()).or_insert_with(|| StepRun::new(at, order));
+        let mut row = self.steps.get(step).cloned().unwrap_or_else(|| StepRun::new(at, order));
         row.in_doubt |= row.started && matches!(row.stage, Stage::Failed { .. });
         self.next_order += usize::from(row.begin(attempt, order, read, at));
+        self.steps.insert_mut(step.clone(), row);
     }
 
     fn begin_entry(&mut self, entry: &EntryKey, attempt: u32, read: (&Json, &Json), at: Time) {
@@ -207,7 +208,7 @@ impl Run {
 
     fn set(&mut self, step: &Path, stage: Stage, at: Time) {
         let (order, goes_back) = (self.next_order, self.unwind.is_some());
-        let row = self.steps.entry(step.clone()).or_insert_with(|| {
+        let mut row = self.steps.get(step).cloned().unwrap_or_else(|| {
             self.next_order += 1;
             StepRun::new(at, order)
         });
@@ -215,6 +216,7 @@ impl Run {
         // asked about on the way back, it does not fail a second time
         let at = if goes_back && row.stage == stage { row.at } else { at };
         row.end(stage, at, goes_back);
+        self.steps.insert_mut(step.clone(), row);
     }
 
     fn set_entry(&mut self, entry: &EntryKey, stage: Stage, at: Time) {

@@ -55,6 +55,11 @@ pub(super) fn iteration_is_over(run: &Run, looped: &Path, iteration: &Path) -> b
     Walk::new(run, &checked).inside(steps, iteration, step.on_error) == Walked::Over
 }
 
+/// Whether any of these steps has a finalizer, however deep. Most scopes have none, and each is walked at every turn.
+fn has_finalizers(steps: &[Step]) -> bool {
+    steps.iter().any(|step| !step.finally.is_empty() || inside(step).is_some_and(has_finalizers))
+}
+
 /// How a walk over a scope came out.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Walked {
@@ -180,6 +185,9 @@ impl<'r, 'c> Walk<'r, 'c> {
             Walked::Busy => return Walked::Busy,
             Walked::Failed if on_error == OnError::Fail => return Walked::Failed,
             Walked::Failed | Walked::Over => self.out.failed.truncate(before),
+        }
+        if !has_finalizers(steps) {
+            return Walked::Over;
         }
         match lists::finalizer(self.run, scope) {
             Listed::Clear => Walked::Over,

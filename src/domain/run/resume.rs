@@ -244,7 +244,9 @@ pub(super) fn follow(run: &mut Run, path: &Path) {
     // a loop that stopped for what is tried again asks its `until` anew
     run.stopped.retain(|looped, _| !path.is_of(looped));
     if holds_steps {
-        run.steps.retain(|of, _| !of.is_of(path));
+        for of in run.steps.clone().keys().filter(|of| of.is_of(path)) {
+            run.steps.remove_mut(of);
+        }
         run.items.retain(|of, _| !of.is_of(path));
         run.stopped.retain(|of, _| !of.is_of(path));
         run.calls.retain(|of, _| !of.is_of(path));
@@ -255,7 +257,7 @@ pub(super) fn follow(run: &mut Run, path: &Path) {
         if has_asked(run, path) {
             (run.ask, run.approval, run.denied) = (None, None, None);
         }
-        run.steps.remove(path);
+        run.steps.remove_mut(path);
         return;
     }
     let Some(row) = run.steps.get_mut(path) else { return };
@@ -268,7 +270,7 @@ pub(super) fn follow(run: &mut Run, path: &Path) {
             row.stage = Stage::Started;
             row.forgiven = row.attempts;
         }
-        Stage::Done { changed: false, .. } | Stage::Skipped => drop(run.steps.remove(path)),
+        Stage::Done { changed: false, .. } | Stage::Skipped => drop(run.steps.remove_mut(path)),
         Stage::Started | Stage::Done { .. } | Stage::Disproved => {}
     }
 }

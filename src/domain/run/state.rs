@@ -13,6 +13,7 @@ use super::{
 use crate::domain::{
     base::{
         id::{EtcdId, IncidentId, RunId},
+        shared::SharedMap,
         time::Time,
     },
     etcd::{evidence::Quiesced, loss::Loss},
@@ -178,7 +179,7 @@ pub struct Run {
     /// How many records there are: who decided upon an older run looks again.
     pub version: u64,
     /// Steps that have begun, by path.
-    pub steps: BTreeMap<Path, StepRun>,
+    pub steps: SharedMap<Path, StepRun>,
     /// Entries that have begun.
     pub entries: BTreeMap<EntryKey, StepRun>,
     /// The items of loops that have begun.
@@ -240,7 +241,7 @@ impl Run {
             started_at: at,
             at,
             version: 1,
-            steps: BTreeMap::new(),
+            steps: SharedMap::new_sync(),
             entries: BTreeMap::new(),
             items: BTreeMap::new(),
             stopped: BTreeMap::new(),
@@ -302,10 +303,12 @@ impl Run {
 
     /// Whether anything of a scope has begun.
     pub fn has_begun(&self, scope: &Path) -> bool {
-        fn touches<T>(map: &BTreeMap<Path, T>, scope: &Path) -> bool {
-            map.range(scope..).next().is_some_and(|(path, _)| path.is_in(scope))
+        fn touches<T>(first: Option<(&Path, T)>, scope: &Path) -> bool {
+            first.is_some_and(|(path, _)| path.is_in(scope))
         }
-        touches(&self.steps, scope) || touches(&self.items, scope) || touches(&self.calls, scope)
+        touches(self.steps.range(scope..).next(), scope)
+            || touches(self.items.range(scope..).next(), scope)
+            || touches(self.calls.range(scope..).next(), scope)
     }
 
     /// Whether it waits for an answer, and has changed nothing of the cluster.

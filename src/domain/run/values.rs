@@ -18,10 +18,32 @@ use crate::domain::rules::{
 
 /// The names that the steps of a scope see: `run`, `params`, `steps`, registers, loop variables.
 pub fn names(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
+    names_of(run, scope, &|_| true)
+}
+
+/// [`names`] without the steps that this text of expressions cannot read: late in a run there are hundreds.
+pub fn names_for(run: &Run, scope: &Path, source: &str) -> BTreeMap<String, Value> {
+    let Some(read) = steps_in(source) else { return names(run, scope) };
+    names_of(run, scope, &|step| {
+        read.contains(&step.name.as_str())
+            || step.register.as_ref().is_some_and(|register| source.contains(register))
+    })
+}
+
+/// Each `NAME` of a `steps.NAME.`; `None` where `steps` stands there in any other way, and so may mean any.
+fn steps_in(source: &str) -> Option<Vec<&str>> {
+    let found = source.match_indices("steps").map(|(at, word)| {
+        let (name, _) = source[at + word.len()..].strip_prefix('.')?.split_once('.')?;
+        name.bytes().all(|byte| byte == b'_' || byte.is_ascii_alphanumeric()).then_some(name)
+    });
+    found.collect()
+}
+
+fn names_of(run: &Run, scope: &Path, is_read: &dyn Fn(&Step) -> bool) -> BTreeMap<String, Value> {
     let mut seen = Names::new(&run.plan.params);
     let mut at = Path::root();
     let mut steps = run.plan.steps.as_slice();
-    seen.level(run, steps, &at);
+    seen.level(run, steps, &at, is_read);
     for seg in scope.segs() {
         let Some(step) = steps.iter().find(|step| *step.name == *seg.name) else { break };
         at = at.step(Arc::clone(&seg.name));
@@ -33,7 +55,7 @@ pub fn names(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
         }
         steps = inside(step).unwrap_or_default();
         // an inner step's name hides an outer one's: outer first, inner last
-        seen.level(run, steps, &at);
+        seen.level(run, steps, &at, is_read);
     }
     seen.finish(run)
 }
@@ -49,8 +71,8 @@ impl<'r> Names<'r> {
         Self { params, steps: BTreeMap::new(), out: BTreeMap::new() }
     }
 
-    fn level(&mut self, run: &Run, steps: &[Step], scope: &Path) {
-        for step in steps {
+    fn level(&mut self, run: &Run, steps: &[Step], scope: &Path, is_read: &dyn Fn(&Step) -> bool) {
+        for step in steps.iter().filter(|step| is_read(step)) {
             let path = scope.step(step.name.as_str());
             let Some(value) = step_value(run, step, &path) else { continue };
             if let (Some(register), Some(output)) = (&step.register, value.get("output")) {

@@ -110,7 +110,7 @@ impl Draft {
         source: &str,
         not_before: Time,
     ) -> Option<Bindings> {
-        let mut values = values::names(run, &at.map_or_else(Path::root, At::scope));
+        let mut values = values::names_for(run, &at.map_or_else(Path::root, At::scope), source);
         values.insert("cluster".into(), bindings::cluster_value(self.cell.inventory()));
         if reads_the_cluster(source)
             && let Some(look) = self.look_since(run, not_before)?

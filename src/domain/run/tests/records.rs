@@ -132,6 +132,32 @@ fn a_loop_tells_the_outputs_of_what_is_over_and_the_items_that_failed() {
 }
 
 #[test]
+fn an_expression_sees_each_step_that_it_may_read_however_it_is_spelt() {
+    let mut run = begin(
+        "
+    - {name: a, do.it: {}}
+    - {name: b, do.it: {}, register: kept}
+",
+    );
+    does(&mut run, "a", true);
+    does(&mut run, "b", true);
+    let seen = |source| values::names_for(&run, &at(""), source);
+    for source in [
+        "steps.b.output.n + steps.a.output.n",
+        "has(steps.a) && steps.b.output.n > 0",
+        "steps['a'].output",
+        "steps . a.output",
+        "steps. a .output",
+        "steps.exists(s, s.size() > 0)",
+        "'a' in steps",
+    ] {
+        assert!(seen(source)["steps"].get("a").is_some(), "{source}");
+    }
+    assert!(seen("steps.b.output")["steps"].get("a").is_none());
+    assert_eq!(shown(seen("${kept.n}").get("kept")), r#"{"n":1}"#);
+}
+
+#[test]
 fn a_called_playbook_sees_its_own_names_and_its_caller_sees_its_output() {
     let steps = "
     - name: before
