@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use super::{
-    bed::{Bed, QUORUM, Setup, three},
+    bed::{Bed, QUORUM, Setup, shipped, three},
     by_hand::run_with,
     laws::look_at,
     rest::small,
 };
 use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind},
+    domain::{
+        inventory::Mode,
+        rules::action::ErrorKind,
+        run::{path::Path, state::Run},
+    },
     sim::{Ask, Fault, State, Wrong},
 };
 
@@ -195,6 +199,51 @@ async fn a_look_that_misses_a_member_does_not_stand_for_it_until_the_run_ends() 
     bed.target.heal_looks();
     let run = bed.until_rest(900).await;
     assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
+}
+
+/// Rows: E19, E25.
+#[tokio::test(start_paused = true)]
+async fn looks_that_miss_everybody_at_the_question_and_at_the_yes_do_not_void_it() {
+    let bed = Bed::seen(three(), waiting_before_the_question()).await;
+    let blink = async || {
+        bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
+        bed.pass(12).await;
+        bed.target.heal_looks();
+    };
+    bed.lose_majority().await;
+    until_done(&bed, "joiners.each[m3].unit").await;
+    blink().await;
+    let run = bed.until_asked().await;
+    bed.pass(1).await;
+    tokio::join!(blink(), bed.approve(&run, None)).1.unwrap();
+    let run = bed.until_rest(900).await;
+    assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
+}
+
+/// The shipped rebuild, with five seconds between its last check and its question.
+fn waiting_before_the_question() -> Setup {
+    let (mut files, ask) = (shipped(), "    - name: ask\n");
+    let wait = "    - {name: later, wait: {until: 'true', for: 5s, timeout: 1m}}\n";
+    files[2].1 = files[2].1.replace(ask, &[wait, ask].concat());
+    Setup { rules: Some(files), ..Setup::new(Mode::Propose) }
+}
+
+async fn until_done(bed: &Bed, step: &str) {
+    let path: Path = step.parse().unwrap();
+    let is_done = |run: &Run| run.steps.get(&path).is_some_and(|row| row.output().is_some());
+    bed.until(300, step, async |bed| bed.runs().await.iter().any(is_done)).await;
+}
+
+/// It is known to be down, and not any more that its data is gone.
+/// Rows: E7, E25.
+#[tokio::test(start_paused = true)]
+async fn nobody_is_taken_down_on_readings_that_would_void_the_yes() {
+    let bed = blind_at_the_fence().await;
+    bed.target.set("m2", State::Unreachable);
+    bed.target.set("m3", State::Unreachable);
+    bed.target.heal_looks();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("too little is seen of it: 2 of 3 voters are down"), "{end}");
 }
 
 /// Rows: E7.

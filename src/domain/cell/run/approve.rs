@@ -78,7 +78,12 @@ impl Draft {
     /// Asks who has to say yes, or takes the answer.
     fn consent(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Consent {
         let not_before = self.asked_for(run, at);
-        let Some(look) = self.look_since(run, not_before) else { return Consent::Later };
+        // the yes to another question is none to this one
+        let answer = run.approval.as_ref().filter(|_| has_asked(run, at));
+        let approved = answer.map(|yes| yes.digest.as_str());
+        let Some(look) = self.look_for_consent(run, at, not_before, approved) else {
+            return Consent::Later;
+        };
         let Some(look) = look else {
             let text = "the cluster could not be looked at";
             self.fail_unstarted(run, at, Failure::new(ErrorKind::Unavailable, text));
@@ -86,8 +91,6 @@ impl Draft {
         };
         let chosen = Self::chosen(run);
         let digest = self.digest(run, &look, chosen.as_ref());
-        // the yes to another question is none to this one
-        let answer = run.approval.as_ref().filter(|_| has_asked(run, at));
         let asked = match answer {
             Some(yes) if yes.digest != digest => {
                 // not a member is fenced for an approval of something else
@@ -316,7 +319,7 @@ impl Draft {
     }
 
     /// What an approval is bound to, as it is now.
-    fn digest(&self, run: &Run, look: &Observation, chosen: Option<&Choice>) -> String {
+    pub(super) fn digest(&self, run: &Run, look: &Observation, chosen: Option<&Choice>) -> String {
         let version = |name: &MemberName, readings: &MemberEvidence| {
             let readings = run.quiesced.get(name).unwrap_or(readings);
             let version = readings.client.value().map(|status| status.version.clone());

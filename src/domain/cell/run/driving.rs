@@ -6,10 +6,7 @@ use std::{
 };
 
 use crate::domain::{
-    base::{
-        id::{MemberName, RunId},
-        time::Time,
-    },
+    base::{id::RunId, time::Time},
     cell::effect::Place,
     etcd::observation::Observation,
     rules::{action::Call, expr::Value},
@@ -34,8 +31,8 @@ pub struct Driving {
     pub(super) seen_until: Time,
     /// How often a step was begun anew because that was too long ago.
     pub(super) begun_anew: BTreeMap<Path, u8>,
-    /// Members that are about to be quiesced, and that a look has missed.
-    pub(super) missed: BTreeMap<MemberName, Missed>,
+    /// What a look was not good enough for.
+    pub(super) missed: BTreeMap<Need, Missed>,
     /// How often a call came too late to begin.
     pub(super) late: BTreeMap<Place, u32>,
     /// The time of the last step, where that left the run at work.
@@ -66,6 +63,15 @@ pub(super) struct RunObservation {
     /// When it came in.
     pub(super) at: Time,
     pub(super) look: Option<Arc<Observation>>,
+}
+
+/// What a step needs a look for that misses nobody.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    /// Its question, or the answer to that.
+    Consent(Path),
+    /// The readings of the member that it quiesces.
+    Readings(Path),
 }
 
 /// The wait for a look that shows a member.

@@ -19,7 +19,7 @@ mod gist;
 mod incidental;
 pub mod listing;
 mod loss;
-mod quiesce;
+mod missed;
 mod readings;
 mod step;
 

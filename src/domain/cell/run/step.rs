@@ -208,7 +208,7 @@ impl Draft {
             Ok(by) => by,
             Err(moved) => return moved,
         };
-        let quiesced = match action.traits.quiesces.then(|| self.quiesced_by(run, call)) {
+        let quiesced = match action.traits.quiesces.then(|| self.quiesced_by(run, at, call)) {
             Some(Ok(quiesced)) => quiesced,
             Some(Err(moved)) => return moved,
             None => None,

@@ -1,0 +1,121 @@
+//! Looks that a run is bound to: that of a question, that of its answer, and the one whose readings stand for a member
+//! from when it is stopped, masked or moved.
+//!
+//! One that has missed a voter would void the yes or keep the verdict unknown, and a rebuild might learn that only with
+//! its survivor stopped. So it waits for a better one.
+
+use std::time::Duration;
+
+use super::{
+    Draft, Moved, POLL,
+    cancel::gives_back,
+    driving::{Missed, Need},
+    readings::MaybeLook,
+};
+use crate::domain::{
+    base::{id::MemberName, time::Time},
+    etcd::{
+        evidence::{DataState, MemberEvidence},
+        observation::Observation,
+        verdict::MemberState,
+    },
+    rules::action::Call,
+    run::{state::Run, todo::At},
+};
+
+/// How long looks may miss a member: longer than a container that keeps crashing is in doubt.
+const MISSED_MAX: Duration = Duration::from_secs(20);
+
+/// Whether a look tells too little of a voter: not whether it lives, or of a dead one neither that it has its data nor
+/// that it is gone for good.
+fn is_missed(state: &MemberState) -> bool {
+    let has_fate = state.data == Some(DataState::Present) || state.permanence.is_some();
+    state.voter && !state.quiesced && state.alive.is_none_or(|alive| !alive && !has_fate)
+}
+
+impl Draft {
+    /// The look for a question, or for taking the yes to this digest; `None`: come again.
+    pub(super) fn look_for_consent(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        not_before: Time,
+        approved: Option<&str>,
+    ) -> Option<MaybeLook> {
+        let need = Need::Consent(at.path.clone());
+        let look = self.look_until(run, &need, not_before, |draft, look| {
+            !look.judgement.members.values().any(is_missed)
+                || approved.is_some_and(|digest| draft.has_digest(run, look, digest))
+        })?;
+        self.cell.driving.missed.remove(&need);
+        Some(look)
+    }
+
+    /// The readings of the member that a call is about to stop, mask or move; nothing where the run quiesced it
+    /// already. `Err`: come again.
+    pub(super) fn quiesced_by(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        call: &Call,
+    ) -> Result<Option<(MemberName, Box<MemberEvidence>)>, Moved> {
+        let member = call.text("member").map(MemberName::from);
+        let Some(member) = member.filter(|member| !run.quiesced.contains_key(member)) else {
+            return Ok(None);
+        };
+        let shows =
+            |look: &Observation| !look.judgement.members.get(&member).is_some_and(is_missed);
+        let need = Need::Readings(at.path.clone());
+        let look = self.look_until(run, &need, self.fresh(), |_, look| shows(look)).ok_or(false)?;
+        let will_do = |look: &Observation| {
+            let is_same = |digest| self.has_digest(run, look, digest);
+            shows(look) || (!look.judgement.is_unknown() && run.passed_digest().is_none_or(is_same))
+        };
+        if gives_back(run) && !look.as_deref().is_some_and(will_do) {
+            let seen = look.as_ref().map_or("no look comes in", |look| &look.judgement.reason);
+            let why = format!("{member} was not taken down, for too little is seen of it: {seen}");
+            self.cancel(run.id, &why);
+            return Err(true);
+        }
+        let missed = self.cell.driving.missed.get_mut(&need);
+        if missed.and_then(|missed| missed.next.take()).is_some() {
+            // what was asked before this step is as old as the wait was long
+            self.take_up();
+            return Err(true);
+        }
+        let readings = look.and_then(|look| look.evidence.members.get(&member).cloned());
+        Ok(readings.map(|readings| (member, Box::new(readings))))
+    }
+
+    fn has_digest(&self, run: &Run, look: &Observation, digest: &str) -> bool {
+        self.digest(run, look, Self::chosen(run).as_ref()) == digest
+    }
+
+    /// The first look that is good, or the last one when the time is up; `None`: come again. Only a run that is about to
+    /// destroy data waits.
+    fn look_until(
+        &mut self,
+        run: &Run,
+        need: &Need,
+        not_before: Time,
+        is_good: impl Fn(&Self, &Observation) -> bool,
+    ) -> Option<MaybeLook> {
+        let next = self.cell.driving.missed.get(need).and_then(|missed| missed.next);
+        if next.is_some_and(|next| !self.is_time(next)) {
+            return None;
+        }
+        let look = self.look_since(run, next.map_or(not_before, |next| next.max(not_before)))?;
+        if !gives_back(run) || look.as_ref().is_some_and(|look| is_good(self, look)) {
+            return Some(look);
+        }
+        let (now, next) = (self.now, self.now.after(POLL));
+        let missed = self.cell.driving.missed.entry(need.clone());
+        let missed = missed.or_insert(Missed { since: now, next: None });
+        if now.since(missed.since) >= MISSED_MAX {
+            return Some(look);
+        }
+        missed.next = Some(next);
+        self.wake_at(next);
+        None
+    }
+}
