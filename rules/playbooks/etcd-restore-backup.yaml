@@ -112,6 +112,10 @@ spec:
             expect:
               that: '!steps.fence_proof.output.running && steps.fence_proof.output.data != "present"'
               message: "${m} runs or has data although it was fenced: somebody else is at work on it."
+    - name: held
+      expect:
+        that: 'chosen.member in steps.fence.output'
+        message: "The host of ${chosen.member}, where the backup would be restored, did not answer when it was to be fenced."
     - name: fenced
       expect:
         that: 'chosen.others.all(m, m in steps.fence.output || etcd.members[m].permanence == "attested")'
@@ -120,7 +124,7 @@ spec:
       expect:
         that: >-                # even one: without data it counts by its own `initial-cluster`
           chosen.others.all(m, m in steps.fence.output
-            || !(has(steps.joiners.output.each[m]) || m in steps.joiners.output.unchecked))
+            || !(m in steps.ask.output.reachable || has(steps.joiners.output.each[m]) || m in steps.joiners.output.unchecked))
         message: >-
           Hosts that answered in this run could not be fenced, and their members could begin a second cluster. Not fenced:
           ${chosen.others.filter(m, !(m in steps.fence.output)).map(m, m + " on " + hosts.of_member(m)).join(", ")}.

@@ -3,7 +3,10 @@
 //! The run is the fold of these ([`super::apply::apply`]); nothing else changes it. A step is named
 //! by its path: `rejoin[m2].add`.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -108,6 +111,9 @@ pub struct Ask {
     /// Every command that follows, where they are shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<String>,
+    /// The members whose hosts answered then: nobody was told to power these off.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub reachable: BTreeSet<MemberName>,
     /// When the question expires.
     pub until: Time,
 }

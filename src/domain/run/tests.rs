@@ -250,6 +250,7 @@ fn asked(path: &str) -> RunEvent {
         digest: "d".into(),
         why: None,
         gist: None,
+        reachable: [].into(),
         survivor,
         show,
         loss,

@@ -155,15 +155,45 @@ async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_que
         let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
         bed.target.back_up("m1");
         bed.stop_majority(3600).await;
-        for member in ["m1", "m2", "m3"] {
-            bed.target.set(member, State::Gone);
-        }
         drop(bed.target.clone().fail_from("host.service.look", fails_from, ErrorKind::Tool));
-        look_at(&bed).await;
-        run_with(&bed, "etcd-restore-backup", &[], &[]).await.unwrap();
+        order_restore(&bed).await;
         assert_void_without_m3(&bed).await;
         assert!(!was_called(&bed, "etcd.restore", "m1"));
     }
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn a_host_that_answers_at_the_question_alone_has_to_be_fenced() {
+    let bed = Bed::seen(three(), waiting_before_the_question()).await;
+    bed.stop_majority(3600).await;
+    bed.target.set("m3", State::Unreachable);
+    bed.alert(QUORUM, &[], true).await;
+    until_done(&bed, "joiners.each[m2].unit").await;
+    bed.target.set("m3", State::Gone);
+    assert_void_without_m3(&bed).await;
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_backup_is_restored_on_a_member_that_was_not_fenced() {
+    let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
+    bed.target.back_up("m2");
+    bed.stop_majority(3600).await;
+    order_restore(&bed).await;
+    let run = bed.until_asked().await;
+    bed.target.set("m2", State::Unreachable);
+    bed.approve(&run, None).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("m2, where the backup would be restored"), "{end}");
+}
+
+async fn order_restore(bed: &Bed) {
+    for member in ["m1", "m2", "m3"] {
+        bed.target.set(member, State::Gone);
+    }
+    look_at(bed).await;
+    run_with(bed, "etcd-restore-backup", &[], &[]).await.unwrap();
 }
 
 /// The host of m3 falls silent between the question and the yes.

@@ -1,6 +1,6 @@
 //! Where a run asks, and where it looks once more before it cannot go back.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{Draft, Moved, gist, listing};
 use crate::domain::{
@@ -48,8 +48,13 @@ impl Draft {
     /// `approve`: passes once a person, or in mode `auto` the guards, said yes.
     pub(super) fn approve_step(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Moved {
         match self.consent(run, at, show) {
-            Consent::Given(digest) => {
-                self.done(run, at, &Value::map([("digest", Value::str(digest))]));
+            Consent::Given { digest, mut reachable } => {
+                let ask = run.ask.iter().filter(|(step, _)| *step == at.path);
+                reachable.extend(ask.flat_map(|(_, ask)| ask.reachable.iter().cloned()));
+                let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
+                let output =
+                    [("digest", Value::str(digest)), ("reachable", Value::list(reachable))];
+                self.done(run, at, &Value::map(output));
                 true
             }
             Consent::Asked => true,
@@ -69,7 +74,7 @@ impl Draft {
             return Ok(());
         }
         match self.consent(run, at, &[Show::Evidence, Show::Loss, Show::Commands]) {
-            Consent::Given(_) => Ok(()),
+            Consent::Given { .. } => Ok(()),
             Consent::Asked => Err(true),
             Consent::Later => Err(false),
         }
@@ -104,7 +109,7 @@ impl Draft {
             None => self.who_decides(run, &look, chosen.as_ref()),
         };
         match asked {
-            Ok(None) => return Consent::Given(digest),
+            Ok(None) => return Consent::Given { digest, reachable: reachable(&look) },
             Ok(Some(Person { why })) => {
                 let mut ask = self.question(run, at, &look, chosen.as_ref(), (digest, show));
                 ask.why = why;
@@ -201,6 +206,7 @@ impl Draft {
             loss: self.loss_of(chosen),
             evidence,
             gist: Some(gist),
+            reachable: reachable(look),
             commands: listing::commands_left(run, &at.path, &self.cell, look, self.now),
             until: self.now.after(self.approval_timeout(run)),
         };
@@ -344,8 +350,8 @@ impl Draft {
 
 /// How a question stands.
 enum Consent {
-    /// The answer is yes; to this digest.
-    Given(String),
+    /// The answer is yes; to this digest, and while the hosts of these members answer.
+    Given { digest: String, reachable: BTreeSet<MemberName> },
     /// Something was written down: the question, or why there is none.
     Asked,
     /// It needs a look first.
@@ -400,6 +406,13 @@ fn always_asks(step: &Step) -> bool {
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_) => false,
         }
+}
+
+/// The members whose hosts answer.
+fn reachable(look: &Observation) -> BTreeSet<MemberName> {
+    let answers = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+    let members = look.evidence.members.iter().filter(|(_, one)| answers(&one.host));
+    members.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether a person was shown what is against the run.

@@ -105,7 +105,7 @@ fn controls() -> Vec<Key> {
         one_of("wait", Form::Keys(wait), "Waits until a condition holds."),
         one_of("expect", Form::Keys(expect), "Fails unless a condition holds now."),
         one_of("record", Form::Keys(record), "Writes into the journal."),
-        one_of("approve", Form::Keys(vec![show]), "Where the run asks a person; in mode `auto` it passes if the guards do."),
+        one_of("approve", Form::Keys(vec![show]), "Where the run asks a person; in mode `auto` it passes if the guards do. Its `output.reachable` lists the members whose hosts answered at the question or at the yes."),
         one_of("call", Form::Keys(call), "Runs the steps of another playbook, and waits for its `verify`."),
     ]
 }

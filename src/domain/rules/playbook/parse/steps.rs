@@ -330,7 +330,8 @@ impl Parser<'_, '_> {
             }
             "approve" => {
                 self.laws.approved |= always;
-                (self.approve(value, around), None)
+                let output = Type::record([("reachable", Type::list(Type::Str))]);
+                (self.approve(value, around), Some(Gives::new(output, [])))
             }
             _ => {
                 let (kind, gives) = self.call(value, scope, (around, always), on_error);
