@@ -28,8 +28,13 @@ impl Cell {
         let listed = row.and_then(|row| row.voters.members.get(member));
         let readings = look.and_then(|look| look.evidence.members.get(member));
         let is_seen = readings.is_some_and(|one| {
-            let is_gone = one.data.value().is_some_and(|data| data.state != DataState::Present);
-            one.process.value().is_some() || is_gone
+            // without data it begins an empty cluster, unless it is held down: by its host, or as a pod by its set
+            let host = look.and_then(|look| look.evidence.hosts.get(&one.host));
+            let state = look.and_then(|look| look.judgement.members.get(member));
+            let is_held =
+                host.is_none_or(|host| host.reachable) || state.is_some_and(|it| it.quiesced);
+            let gone = one.data.value().filter(|data| data.state != DataState::Present);
+            one.process.value().is_some() || gone.is_some_and(|data| is_held || data.unopened)
         });
         !is_seen && listed.is_some_and(|listed| !listed.never_started())
     }
