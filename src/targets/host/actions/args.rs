@@ -69,9 +69,9 @@ impl Action for SetArgs {
         Box::pin(async move {
             let (call, places, before) = (on.call.clone(), on.places()?, before.clone());
             service::make_data_dir(on.member()?).await?;
-            let mut done = blocking(move |_| set_args(&call, &places, &before)).await?;
+            let done = blocking(move |_| set_args(&call, &places, &before)).await?;
             mask::take_over(on).await?;
-            done.changed |= hand_over(on).await?;
+            hand_over(on).await?;
             Ok(done)
         })
     }
@@ -188,14 +188,14 @@ fn set_args(call: &Call, places: &Places, before: &Value) -> Result<Done, Failur
     }
     keep_anothers(places, before, &wanted)?;
     let path = places.args_file();
-    let changed = in_force(&path)?.as_ref() != Some(&wanted);
-    if changed {
+    if in_force(&path)?.as_ref() != Some(&wanted) {
         let lines: Vec<String> =
             wanted.iter().map(|(name, value)| format!("--{name}={value}")).collect();
         files::write_atomic(&path, &(lines.join("\n") + "\n"))?;
     }
     let residue = Value::list(vec![Value::str(path.to_string_lossy())]);
-    Ok(Done { output: Value::map([("residue", residue)]), changed })
+    // the same ones that another run has left are this run's now: only a change arms the finalizer that resets them
+    Ok(Done { output: Value::map([("residue", residue)]), changed: true })
 }
 
 /// Keeps what stood there before this run came, where a person put it there. The file itself does not

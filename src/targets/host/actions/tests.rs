@@ -237,7 +237,8 @@ async fn an_empty_member_starts_only_to_join_a_cluster() {
     bench.set_args("initial-cluster-state", "new").await.unwrap();
     assert_eq!(bench.act("host.service.start").await.unwrap_err().kind, ErrorKind::Invalid);
     assert!(bench.set_args("initial-cluster-state", "existing").await.unwrap().changed);
-    assert!(!bench.set_args("initial-cluster-state", "existing").await.unwrap().changed);
+    let left = bench.set_args("initial-cluster-state", "existing").await.unwrap();
+    assert!(left.changed, "what is found in force has to be reset, too");
     bench.act("host.service.start").await.unwrap();
     assert_eq!(
         fs::read_to_string(bench.path("args")).unwrap(),
