@@ -72,6 +72,7 @@ mod survivors;
 mod systemd;
 mod targets;
 mod unasked;
+mod unheard;
 mod unstartable;
 mod users;
 mod vantages;
