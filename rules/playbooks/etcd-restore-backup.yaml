@@ -112,6 +112,10 @@ spec:
             expect:
               that: '!steps.fence_proof.output.running && steps.fence_proof.output.data != "present"'
               message: "${m} runs or has data although it was fenced: somebody else is at work on it."
+          - name: was_fenced          # a look that misses it has the mask skipped, too
+            expect:
+              that: 'has(steps.fence_mask.output)'
+              message: "${m} was not seen to be gone for good when it was to be fenced, and could begin a second cluster. Nothing was restored: see that its host answers, and run this again."
     - name: held
       expect:
         that: 'chosen.member in steps.fence.output'
@@ -203,6 +207,8 @@ spec:
         in: 'chosen.others.filter(m, hosts[hosts.of_member(m)].reachable && (!has(steps.fence.output) || m in steps.fence.output))'
         as: m
         do:
+          - name: one_cluster         # where two have a leader, a person says which one lives
+            expect: {that: 'etcd.verdict != "unknown"', message: "${m} was not added: ${etcd.reason}."}
           - name: stray
             host.service.look: {member: "${m}"}
           - name: still_out           # people may have brought it back, or this journal is an old copy
