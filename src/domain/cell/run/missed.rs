@@ -17,6 +17,7 @@ use crate::domain::{
     etcd::{
         evidence::{DataState, MemberEvidence},
         observation::Observation,
+        reading::Cause,
         verdict::MemberState,
     },
     rules::action::Call,
@@ -63,8 +64,12 @@ impl Draft {
         let Some(member) = member.filter(|member| !run.quiesced.contains_key(member)) else {
             return Ok(None);
         };
-        let shows =
-            |look: &Observation| !look.judgement.members.get(&member).is_some_and(is_missed);
+        let shows = |look: &Observation| {
+            // another member's data in its place is an answer, and the playbook's to tell
+            let cause = look.evidence.members.get(&member).and_then(|one| one.data.cause());
+            cause == Some(Cause::Unearned)
+                || !look.judgement.members.get(&member).is_some_and(is_missed)
+        };
         let need = Need::Readings(at.path.clone());
         let look = self.look_until(run, &need, self.fresh(), |_, look| shows(look)).ok_or(false)?;
         let will_do = |look: &Observation| {
