@@ -119,7 +119,7 @@ spec:
     - name: held
       expect:
         that: 'chosen.member in steps.fence.output'
-        message: "The host of ${chosen.member}, where the backup would be restored, did not answer when it was to be fenced."
+        message: "The host of ${chosen.member}, where the backup would be restored, did not answer when it was to be fenced. Nothing was restored: see that it answers, and run this again."
     - name: fenced
       expect:
         that: 'chosen.others.all(m, m in steps.fence.output || etcd.members[m].permanence == "attested")'
@@ -244,6 +244,8 @@ spec:
         note: >-
           Left out, for their hosts do not answer: ${chosen.others.filter(m, !(m in steps.rejoin.output)
           && !(m in steps.rejoin.failed)).join(", ")}. When one is back, etcd-rejoin-member brings it in.
+    - name: only_cluster
+      expect: {that: 'etcd.verdict != "unknown"', message: "The restored cluster works; not done: ${etcd.reason}."}
     - name: compare
       etcd.compare:
         cluster_id: "${restored.cluster_id}"

@@ -25,7 +25,8 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
     let members = asked().map(|(name, machine)| (name.clone(), member(world, name, machine, at)));
     let hosts = asked().map(|(name, machine)| {
         let free_bytes = machine.reachable.then_some(1 << 40);
-        (host(name), HostEvidence { reachable: machine.reachable, free_bytes, machine: None })
+        let reachable = machine.reachable && machine.is_managed;
+        (host(name), HostEvidence { reachable, free_bytes, machine: None })
     });
     Evidence {
         cluster: world.cluster.clone(),
@@ -130,7 +131,8 @@ fn member(world: &World, name: &MemberName, machine: &Machine, at: Time) -> Memb
             runs.map(|(_, data)| metrics(world, data))
         }),
         process: reading(host_silence.map_or(Ok(()), Err), at, || {
-            Some(machine.process.as_ref().map(|running| process(machine, running)))
+            let found = machine.process.as_ref().map(|running| process(machine, running));
+            machine.is_managed.then_some(found)
         }),
         data: reading(host_silence.map_or(Ok(()), Err), at, || Some(data_reading(machine))),
         up: reading(Ok(()), at, || {

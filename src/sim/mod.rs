@@ -219,6 +219,13 @@ impl FakeTarget {
         self.world().set(member, state);
     }
 
+    /// Whether the service manager of a member answers looks; its host shows the data all the same.
+    pub fn set_managed(&self, member: &str, is_managed: bool) {
+        if let Some(machine) = self.world().machines.get_mut(member) {
+            machine.is_managed = is_managed;
+        }
+    }
+
     /// Something happens to any part of the cluster.
     pub fn change(&self, change: &Change) {
         match change {

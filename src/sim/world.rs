@@ -66,6 +66,8 @@ pub(super) struct Machine {
     pub(super) reachable: bool,
     /// Whether Prometheus has samples of it.
     pub(super) is_scraped: bool,
+    /// Whether its service manager answers a look.
+    pub(super) is_managed: bool,
     pub(super) process: Option<Running>,
     pub(super) data: Option<Data>,
     /// Whether the data directory itself is there.
@@ -189,6 +191,7 @@ impl World {
             let machine = Machine {
                 reachable: true,
                 is_scraped: true,
+                is_managed: true,
                 process: Some(world.running(Time(0))),
                 data: Some(data),
                 directory: true,

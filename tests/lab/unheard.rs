@@ -79,9 +79,12 @@ fn a_set_is_rebuilt_although_the_looks_at_its_fence_miss_a_pod() {
 
 /// Two of three have lost their data, with quorate in this mode.
 fn wiped(machines: &Machines<'_>, mode: &str) -> (Etcd, Quorate) {
+    wiped_with(machines, |setup| setup.set("/clusters/0/mode", json!(mode)))
+}
+
+fn wiped_with(machines: &Machines<'_>, edit: impl FnOnce(Setup) -> Setup) -> (Etcd, Quorate) {
     let etcd = Layout::of(3).by_systemd(Unit::Debian, machines).start();
-    let setup = patient(&etcd).on_machines(&etcd, machines);
-    let quorate = setup.set("/clusters/0/mode", json!(mode)).start();
+    let quorate = edit(patient(&etcd).on_machines(&etcd, machines)).start();
     await_seen(&quorate, etcd.put_many("m1", "k", 100));
     for name in ["m2", "m3"] {
         etcd.stop(name);
@@ -171,5 +174,23 @@ fn a_person_is_asked_and_warned_where_systemd_does_not_answer() {
         alert(&quorate);
         let run = await_run(&quorate, &["awaiting_approval"]);
         assert!(run["ask"].to_string().contains("powered off before you approve"), "{run:#}");
+    });
+}
+
+/// Rows: E19, E25.
+#[test]
+fn a_rebuild_asks_nobody_while_a_voter_stays_unheard() {
+    Hosts::with(3, "unheard::a_rebuild_asks_nobody_while_a_voter_stays_unheard", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = wiped_with(&machines, |setup| {
+            let setup = setup.set("/clusters/0/mode", json!("propose"));
+            gated(setup, "etcd-rebuild-hosts", "ask", r#"!hosts["h3"].reachable"#)
+        });
+        alert(&quorate);
+        await_done(&quorate, "joiners.each[m3].unit");
+        hosts.refuse_port(3, "22");
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["ask"].is_null() && run["failure"].to_string().contains("m3"), "{run:#}");
+        assert_eq!(etcd.count_keys("m1", "k"), Some(100), "the survivor still serves");
     });
 }

@@ -30,9 +30,8 @@ impl Cell {
         let is_seen = readings.is_some_and(|one| {
             // without data it begins an empty cluster, unless it is held down: by its host, or as a pod by its set
             let host = look.and_then(|look| look.evidence.hosts.get(&one.host));
-            let state = look.and_then(|look| look.judgement.members.get(member));
-            let is_held =
-                host.is_none_or(|host| host.reachable) || state.is_some_and(|it| it.quiesced);
+            let is_held = host.is_none_or(|host| host.reachable)
+                || self.state.open_run().is_some_and(|run| run.keeps_down(member));
             let gone = one.data.value().filter(|data| data.state != DataState::Present);
             one.process.value().is_some() || gone.is_some_and(|data| is_held || data.unopened)
         });

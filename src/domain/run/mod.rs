@@ -24,6 +24,7 @@ pub mod apply;
 pub mod event;
 pub mod forecast;
 mod forward;
+mod held;
 mod legal;
 pub(super) mod lists;
 pub mod next;

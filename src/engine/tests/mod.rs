@@ -13,6 +13,7 @@ mod correlation;
 mod crowd;
 mod degraded;
 mod doctor;
+mod doomed;
 mod durable;
 mod forgotten;
 mod gate;

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::{
-    bed::{Bed, QUORUM, Setup, shipped, three},
+    bed::{Bed, QUORUM, Setup, three},
     by_hand::run_with,
+    doomed::waiting_before,
     laws::look_at,
     rest::small,
 };
@@ -17,7 +18,7 @@ use crate::{
     sim::{Ask, Fault, State, Wrong},
 };
 
-fn was_called(bed: &Bed, action: &str, member: &str) -> bool {
+pub(super) fn was_called(bed: &Bed, action: &str, member: &str) -> bool {
     bed.target.calls().contains(&(action.into(), member.into()))
 }
 
@@ -165,7 +166,7 @@ async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_que
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
 async fn a_host_that_answers_at_the_question_alone_has_to_be_fenced() {
-    let bed = Bed::seen(three(), waiting_before_the_question()).await;
+    let bed = Bed::seen(three(), waiting_before(&["ask"], Mode::Propose)).await;
     bed.stop_majority(3600).await;
     bed.target.set("m3", State::Unreachable);
     bed.alert(QUORUM, &[], true).await;
@@ -188,7 +189,7 @@ async fn no_backup_is_restored_on_a_member_that_was_not_fenced() {
     assert!(end.contains("m2, where the backup would be restored"), "{end}");
 }
 
-async fn order_restore(bed: &Bed) {
+pub(super) async fn order_restore(bed: &Bed) {
     for member in ["m1", "m2", "m3"] {
         bed.target.set(member, State::Gone);
     }
@@ -234,7 +235,7 @@ async fn a_look_that_misses_a_member_does_not_stand_for_it_until_the_run_ends() 
 /// Rows: E19, E25.
 #[tokio::test(start_paused = true)]
 async fn looks_that_miss_everybody_at_the_question_and_at_the_yes_do_not_void_it() {
-    let bed = Bed::seen(three(), waiting_before_the_question()).await;
+    let bed = Bed::seen(three(), waiting_before(&["ask"], Mode::Propose)).await;
     let blink = async || {
         bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
         bed.pass(12).await;
@@ -250,15 +251,7 @@ async fn looks_that_miss_everybody_at_the_question_and_at_the_yes_do_not_void_it
     assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
 }
 
-/// The shipped rebuild, with five seconds between its last check and its question.
-fn waiting_before_the_question() -> Setup {
-    let (mut files, ask) = (shipped(), "    - name: ask\n");
-    let wait = "    - {name: later, wait: {until: 'true', for: 5s, timeout: 1m}}\n";
-    files[2].1 = files[2].1.replace(ask, &[wait, ask].concat());
-    Setup { rules: Some(files), ..Setup::new(Mode::Propose) }
-}
-
-async fn until_done(bed: &Bed, step: &str) {
+pub(super) async fn until_done(bed: &Bed, step: &str) {
     let path: Path = step.parse().unwrap();
     let is_done = |run: &Run| run.steps.get(&path).is_some_and(|row| row.output().is_some());
     bed.until(300, step, async |bed| bed.runs().await.iter().any(is_done)).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Draft, Moved, gist, listing};
+use super::{Draft, Moved, cancel::gives_back, gist, listing};
 use crate::domain::{
     base::{
         id::{EtcdId, MemberName},
@@ -129,10 +129,13 @@ impl Draft {
         look: &Observation,
         chosen: Option<&Choice>,
     ) -> Result<Option<Person>, Failure> {
-        if Mode::from(run.mode) != Mode::Auto {
+        let is_auto = Mode::from(run.mode) == Mode::Auto;
+        if is_auto || gives_back(run) {
+            self.guards(run, look, chosen, true)?;
+        }
+        if !is_auto {
             return Ok(Some(Person { why: self.against(run, false) }));
         }
-        self.guards(run, look, chosen, true)?;
         let decision = self.decision_of(run, look, chosen, false);
         let Some(reason) = decision.reason else {
             let backup = chosen.filter(|chosen| chosen.has_better_backup);
@@ -279,7 +282,7 @@ impl Draft {
 
     /// The guards that a run asks again, with what is known of the loss by now. What a person
     /// approved (loss, open loss, daily limit) is not asked again.
-    fn guards(
+    pub(super) fn guards(
         &self,
         run: &Run,
         look: &Observation,
@@ -383,7 +386,7 @@ fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> b
 }
 
 /// Whether an `approve` is sure to come after this step, in its scope or in one around it.
-fn asks_later(run: &Run, path: &Path) -> bool {
+pub(super) fn asks_later(run: &Run, path: &Path) -> bool {
     let Some(own) = run.plan.step(path) else { return false };
     let scope = path.scope();
     let beside = run.plan.step(&scope).and_then(inside).unwrap_or(&run.plan.steps);

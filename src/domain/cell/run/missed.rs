@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use super::{
     Draft, Moved, POLL,
+    approve::asks_later,
     cancel::gives_back,
     driving::{Missed, Need},
     readings::MaybeLook,
 };
 use crate::domain::{
     base::{id::MemberName, time::Time},
+    cell::effect::Place,
     etcd::{
         evidence::{DataState, MemberEvidence},
         observation::Observation,
         reading::Cause,
         verdict::MemberState,
     },
-    rules::action::Call,
+    rules::action::{Call, Failure},
     run::{state::Run, todo::At},
 };
 
@@ -45,7 +47,12 @@ impl Draft {
     ) -> Option<MaybeLook> {
         let need = Need::Consent(at.path.clone());
         let look = self.look_until(run, &need, not_before, |draft, look| {
-            !look.judgement.members.values().any(is_missed)
+            let is_settled = || {
+                look.judgement.is_majority_alive()
+                    || draft.guards(run, look, Self::chosen(run).as_ref(), true).is_ok()
+            };
+            (!look.judgement.members.values().any(is_missed)
+                && (approved.is_some() || is_settled()))
                 || approved.is_some_and(|digest| draft.has_digest(run, look, digest))
         })?;
         self.cell.driving.missed.remove(&need);
@@ -71,14 +78,31 @@ impl Draft {
                 || !look.judgement.members.get(&member).is_some_and(is_missed)
         };
         let need = Need::Readings(at.path.clone());
-        let look = self.look_until(run, &need, self.fresh(), |_, look| shows(look)).ok_or(false)?;
+        let is_good = |draft: &Self, look: &Observation| {
+            shows(look)
+                && (look.judgement.is_majority_alive()
+                    || draft.doom(run, at, &member, look).is_none())
+        };
+        let look = self.look_until(run, &need, self.fresh(), is_good).ok_or(false)?;
+        if let Some(look) = &look
+            && let Some(failure) = self.doom(run, at, &member, look)
+        {
+            self.cell.driving.under_way.remove(&Place::Step(at.path.clone()));
+            if !self.give_back(run.id, look) {
+                self.fail_unstarted(run, at, failure);
+            }
+            return Err(true);
+        }
         let will_do = |look: &Observation| {
             let is_same = |digest| self.has_digest(run, look, digest);
             shows(look) || (!look.judgement.is_unknown() && run.passed_digest().is_none_or(is_same))
         };
         if gives_back(run) && !look.as_deref().is_some_and(will_do) {
             let seen = look.as_ref().map_or("no look comes in", |look| &look.judgement.reason);
-            let why = format!("{member} was not taken down, for too little is seen of it: {seen}");
+            let why = format!(
+                "{member} was not taken down, for too little is seen of it: {seen}. See that its host or its API server answers; `quorate clusters {}` has every reading",
+                self.cell.name()
+            );
             self.cancel(run.id, &why);
             return Err(true);
         }
@@ -90,6 +114,20 @@ impl Draft {
         }
         let readings = look.and_then(|look| look.evidence.members.get(&member).cloned());
         Ok(readings.map(|readings| (member, Box::new(readings))))
+    }
+
+    /// Why the point of no return would be refused, where a member that lives is to be taken down for it. Started again
+    /// without a quorum, that one would serve nobody.
+    fn doom(
+        &self,
+        run: &Run,
+        at: &At<'_>,
+        member: &MemberName,
+        look: &Observation,
+    ) -> Option<Failure> {
+        let lives = look.judgement.members.get(member)?.alive == Some(true);
+        let is_decided = run.passed_digest().is_some() && !asks_later(run, &at.path);
+        (gives_back(run) && lives && is_decided).then(|| self.recheck(run, Some(look)).err())?
     }
 
     fn has_digest(&self, run: &Run, look: &Observation, digest: &str) -> bool {

@@ -1,0 +1,25 @@
+//! Whom a run keeps down. That is less than whom it has quiesced: the readings from before outlast a mask.
+
+use super::{
+    lists,
+    state::{Run, StepRun},
+};
+use crate::domain::{
+    base::id::MemberName,
+    rules::{action::Changes, playbook::model::StepKind},
+};
+
+impl Run {
+    /// Whether the last thing that it did to a member's service was to stop or mask it.
+    pub fn keeps_down(&self, member: &MemberName) -> bool {
+        let is_about = |row: &StepRun| row.args["member"] == member.as_str();
+        let last = lists::started(self).into_iter().find_map(|(row, at)| {
+            let StepKind::Action(call) = &at.step.kind else { return None };
+            (call.traits.changes == Changes::Service && is_about(row)).then_some((row, call))
+        });
+        last.is_some_and(|(row, call)| {
+            let may_free = |entry: &StepRun| is_about(entry) && entry.at >= row.at;
+            call.traits.quiesces && row.output().is_some() && !self.entries.values().any(may_free)
+        })
+    }
+}
