@@ -70,10 +70,10 @@ async fn silent_at_the_hold() -> Bed {
 
 /// Rows: E19.
 #[tokio::test(start_paused = true)]
-async fn no_survivor_is_stopped_where_a_guard_would_refuse_its_start() {
+async fn no_survivor_is_stopped_where_a_fenced_host_stays_silent() {
     let bed = silent_at_the_hold().await;
     let unwind = format!("{:?}", bed.until_rest(3600).await.unwind);
-    assert!(unwind.contains("step hold: ") && unwind.contains("m3"), "{unwind}");
+    assert!(unwind.contains("step hold: h-m3 does not answer any more"), "{unwind}");
     assert!(!was_called(&bed, "host.service.stop", "m1"));
 }
 

@@ -13,6 +13,7 @@ use crate::domain::{
         time::Time,
     },
     cell::{effect::Place, variables::missing},
+    etcd::observation::Observation,
     inventory::Member,
     rules::{
         action::{Done, ErrorKind, Failure},
@@ -161,19 +162,24 @@ impl Draft {
         }
         let fresh = self.fresh();
         let Some(look) = self.look_since(run, fresh).ok_or(false)? else { return Ok(()) };
+        let Some(why) = self.unheard_fence(run, &look) else { return Ok(()) };
+        self.cancel(run.id, &why);
+        Err(true)
+    }
+
+    /// What is said of a host that does not answer, where the run has fenced a member.
+    pub(super) fn unheard_fence(&self, run: &Run, look: &Observation) -> Option<String> {
         let is_unseen = |member: &&Member| {
             look.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
         };
         let fenced = run.quiesced.keys().map(MemberName::as_str);
         let mut fenced = fenced.filter_map(|name| self.cell.inventory().member(name));
-        let Some(Member { name, host, .. }) = fenced.find(is_unseen) else { return Ok(()) };
-        let why = format!(
+        let Member { name, host, .. } = fenced.find(is_unseen)?;
+        Some(format!(
             "{host} does not answer any more since {name} was fenced there, and people may have built a cluster on it. \
              Bring it back. If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
              {name}; the next one goes on without it"
-        );
-        self.cancel(run.id, &why);
-        Err(true)
+        ))
     }
 
     /// Before the first change of a run that was taken up, and before it takes a member down: what it has expected since

@@ -22,7 +22,7 @@ use crate::domain::{
         reading::Cause,
         verdict::MemberState,
     },
-    rules::action::{Call, Failure},
+    rules::action::{Call, ErrorKind, Failure},
     run::{state::Run, todo::At},
 };
 
@@ -127,7 +127,13 @@ impl Draft {
     ) -> Option<Failure> {
         let lives = look.judgement.members.get(member)?.alive == Some(true);
         let is_decided = run.passed_digest().is_some() && !asks_later(run, &at.path);
-        (gives_back(run) && lives && is_decided).then(|| self.recheck(run, Some(look)).err())?
+        if !(gives_back(run) && lives && is_decided) {
+            return None;
+        }
+        match self.unheard_fence(run, look) {
+            Some(why) => Some(Failure::new(ErrorKind::RefusedByGuard, why)),
+            None => self.recheck(run, Some(look)).err(),
+        }
     }
 
     fn has_digest(&self, run: &Run, look: &Observation, digest: &str) -> bool {
