@@ -41,40 +41,8 @@ spec:
       expect:
         that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
         message: "Where ${params.member} is to run, an etcd of another cluster serves, or one that does not let quorate in. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
-    - name: mounted         # else it would join on the disk below the mount point, and fill that
-      expect:
-        that: '!has(etcd.members[params.member].unmounted)'
-        message: "${params.member} is not added: ${etcd.members[params.member].unmounted}. Nothing was changed. Mount that volume."
-    - name: unit
-      host.service.look: {member: "${params.member}"}
-    - name: writable
-      expect:
-        that: '!has(steps.unit.output.unwritable)'
-        message: "${params.member} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
-    - name: own_machine
-      expect:
-        that: >-
-          !steps.unit.output.running || !has(steps.unit.output.owner)
-          || !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
-        message: "What runs on the host of ${params.member} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
-    - name: own_etcd
-      expect:
-        that: '!has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere'
-        message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
-    - name: startable
-      expect:
-        that: '!has(steps.unit.output.unstartable)'
-        message: "${params.member} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
-    - name: joinable
-      expect:
-        that: '!has(steps.unit.output.unjoinable)'
-        message: "${params.member} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
-    - name: nobodys
-      expect:
-        that: >-
-          (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
-          && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
-        message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins."
+    - name: place
+      call: {playbook: etcd-check-place, with: {member: "${params.member}", new: true}}
     # A change commits under the voters that it changes: enough must live before it, and after it. Each removal counts
     # again by itself, and is refused where it would cost the quorum.
     - name: arithmetic
@@ -121,6 +89,10 @@ spec:
       expect:
         that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
         message: "Where ${params.member} is to run, another etcd answers by now. Nothing was changed."
+    - name: place_now
+      call:
+        playbook: etcd-check-place
+        with: {member: "${params.member}", new: true, database: "${(steps.leader.output.map(v, steps.leader.output[v].save.bytes) + [0])[0]}"}
 
     # Started on an empty directory it would be a cluster of its own. Where its host cannot keep it from that, nobody
     # could take the old one's place, which stays as it is then.
@@ -156,7 +128,7 @@ spec:
       when: '(!has(etcd.voters) && !etcd.members[params.member].follows) || !(params.member in etcd.voters)'
       etcd.data_out: {member: "${params.member}", to: old}
     - name: kept
-      when: 'has(steps.unit.output.data) && steps.unit.output.data == "present"'
+      when: 'has(steps.place_now.output.unit.data) && steps.place_now.output.unit.data == "present"'
       record:
         note: "What was in the data directory of ${params.member} is kept in ${steps.old_data.output.path}."
     - name: led_again       # who joins has to catch up with somebody

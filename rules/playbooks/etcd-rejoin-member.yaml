@@ -35,51 +35,12 @@ spec:
         message: >-
           Where ${params.member} is to run, ${etcd.members[params.member].taken}. Nothing was changed. Ask whose it is.
           If it is to stay, take ${params.member} out of `etcd.members`; else stop it, then ${params.member} joins.
-    - name: mounted         # else it would join on the disk below the mount point, and fill that
-      expect:
-        that: >-
-          !has(etcd.members[params.member].unmounted)
-          || (has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
-        message: >-
-          ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Nothing was
-          changed. Mount that volume, or the one that takes its place; then ${params.member} joins. If its data is to
-          lie where the directory is now, say that the old one is gone: `quorate attest`.
     - name: others
       expect:
         that: 'etcd.voters.all(v, v == params.member || (has(etcd.members[v].alive) && etcd.members[v].alive))'
         message: "Until all voters are there etcd takes no new member. Nothing was changed. Bring back who is down, then ${params.member} joins."
-    - name: unit
-      host.service.look: {member: "${params.member}"}
-    - name: writable
-      expect:
-        that: '!has(steps.unit.output.unwritable)'
-        message: "${params.member} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
-    - name: own_machine
-      expect:
-        that: >-
-          !steps.unit.output.running || !has(steps.unit.output.owner)
-          || !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
-        message: "What runs on the host of ${params.member} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
-    - name: own_etcd
-      expect:
-        that: >-
-          !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
-          || (has(etcd.members[params.member].id) && steps.unit.output.owner == etcd.members[params.member].id)
-        message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
-    - name: startable
-      expect:
-        that: '!has(steps.unit.output.unstartable)'
-        message: "${params.member} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
-    - name: joinable
-      expect:
-        that: '!has(steps.unit.output.unjoinable)'
-        message: "${params.member} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
-    - name: nobodys
-      expect:
-        that: >-
-          (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
-          && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
-        message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins again."
+    - name: place
+      call: {playbook: etcd-check-place, with: {member: "${params.member}"}}
     - name: database
       etcd.space: {}
       retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
@@ -96,6 +57,10 @@ spec:
       expect:
         that: '!has(etcd.members[params.member].taken)'
         message: "Where ${params.member} is to run, ${etcd.members[params.member].taken} by now. Nothing was changed."
+    - name: place_now
+      call:
+        playbook: etcd-check-place
+        with: {member: "${params.member}", database: "${has(steps.database.output) ? steps.database.output.bytes : 0}"}
 
     # A learner that never started is taken as it is. A voter that never did counts against the quorum, and the
     # place of a learner that ran is not for one that has forgotten all.
@@ -130,7 +95,7 @@ spec:
         - etcd.data_in: {member: "${params.member}", from: old}
           when: '!(params.member in etcd.voters)'
     - name: kept
-      when: 'has(steps.unit.output.data) && steps.unit.output.data == "present"'
+      when: 'has(steps.place_now.output.unit.data) && steps.place_now.output.unit.data == "present"'
       record:
         note: "The old data of ${params.member} is kept in ${steps.old_data.output.path}. Where the cluster was rebuilt without this member, it was compared with nothing and may hold what counts as lost."
     - name: led_again       # who joins has to catch up with somebody; while it can, the run makes way for the repair of an outage

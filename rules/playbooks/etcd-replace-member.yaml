@@ -43,38 +43,8 @@ spec:
           .filter(m, has(hosts[hosts.of_member(m)].reachable) && hosts[hosts.of_member(m)].reachable)
         as: m
         do:
-          - name: unit
-            host.service.look: {member: "${m}"}
-          - name: writable
-            expect:
-              that: '!has(steps.unit.output.unwritable)'
-              message: "${m} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
-          - name: own_machine
-            expect:
-              that: >-
-                !steps.unit.output.running || !has(steps.unit.output.owner)
-                || !etcd.voters.exists(v, v != m && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
-              message: "What runs on the host of ${m} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
-          - name: own_etcd
-            expect:
-              that: >-
-                !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
-                || (has(etcd.members[m].id) && steps.unit.output.owner == etcd.members[m].id)
-              message: "On the host of ${m} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
-          - name: startable
-            expect:
-              that: '!has(steps.unit.output.unstartable)'
-              message: "${m} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
-          - name: joinable
-            expect:
-              that: '!has(steps.unit.output.unjoinable)'
-              message: "${m} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
-          - name: nobodys
-            expect:
-              that: >-
-                (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
-                && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
-              message: "The unit of ${m} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it is replaced."
+          - name: place
+            call: {playbook: etcd-check-place, with: {member: "${m}"}}
     # A change commits under the voters that it changes: enough must live before it, and after it. Of several, each asks
     # for no more than the one before; each counts again by itself, and is refused where it would cost the quorum.
     - name: arithmetic
@@ -122,6 +92,15 @@ spec:
                     message: "${j} could not join: ${steps.its_room.output.lacks}. Nothing was changed."
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: units_now
+      foreach:
+        in: 'steps.units.output.map(m, m)'
+        as: m
+        do:
+          - name: place_now
+            call:
+              playbook: etcd-check-place
+              with: {member: "${m}", database: "${(steps.leader.output.map(v, steps.leader.output[v].save.bytes) + [0])[0]}"}
 
     # Started on an empty directory it would be a cluster of its own. Where its host cannot keep it from that (a disk
     # that became read-only, a systemd that reloads too slowly) it could not join again either: it keeps its place.
@@ -167,7 +146,7 @@ spec:
             when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
             etcd.data_out: {member: "${m}", to: old}
           - name: kept
-            when: 'has(steps.units.output[m].unit.data) && steps.units.output[m].unit.data == "present"'
+            when: 'has(steps.units_now.output[m].place_now.unit.data) && steps.units_now.output[m].place_now.unit.data == "present"'
             record:
               note: "The old data of ${m} is kept in ${steps.old_data.output.path}; the cluster does not need it."
     - name: led_again       # who joins has to catch up with somebody

@@ -48,6 +48,18 @@ spec:
     - name: ask
       approve: {show: [evidence, commands]}
 
+    - name: now                  # the question may have stood for an hour
+      host.service.look: {member: "${params.member}"}
+    - name: as_it_was
+      expect:
+        that: >-
+          steps.now.output.running && !has(steps.now.output.forces) && !has(steps.now.output.unstartable)
+          && (!has(steps.now.output.masked) || !steps.now.output.masked || has(steps.now.output.left_by))
+          && (!has(steps.now.output.hangs_on) || steps.now.output.hangs_on != "disk")
+          && !has(etcd.members[params.member].replaced)
+        message: >-
+          Since the question ${params.member} was stopped or masked, or its unit, its data or its disk has changed. Nothing was
+          stopped. Ask who is at work on it; the next attempt says what stands against a restart.
     - name: others               # one that votes counts, also where clients cannot reach it
       expect:
         that: >-
@@ -64,7 +76,7 @@ spec:
       when: 'has(steps.state.output.left_by)'
       host.service.unmask: {member: "${params.member}"}
     - name: kill                 # only one that a signal stopped: nobody can tell it to end
-      when: 'steps.state.output.hangs'
+      when: 'has(steps.now.output) ? steps.now.output.hangs : steps.state.output.hangs'
       host.service.kill: {member: "${params.member}"}
       undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
     - name: killed

@@ -81,6 +81,13 @@ spec:
     - name: ask
       approve: {show: [evidence, loss, commands]}
 
+    - name: place_now           # people may have been at its unit or its disk while the question stood; else see `held`
+      when: 'hosts[hosts.of_member(chosen.member)].reachable'
+      host.service.look: {member: "${chosen.member}"}
+    - name: can_still_start
+      expect:
+        that: '!has(steps.place_now.output.unstartable) && !has(steps.place_now.output.unwritable) && !has(etcd.members[chosen.member].unmounted)'
+        message: "By now ${chosen.member} could not be started on what is restored: look at its service and its disk. Nothing was changed."
     - name: still_lost
       expect:
         that: 'etcd.verdict in ["lost", "single"] && etcd.voters.all(m, has(etcd.members[m].permanence))'

@@ -40,6 +40,7 @@ mod kills;
 mod kubelets;
 mod leaderless;
 mod losses;
+mod meanwhile;
 mod members;
 mod moved;
 mod nodes;

@@ -172,7 +172,7 @@ async fn a_run_that_had_changed_nothing_is_asked_all_that_it_expected_again() {
     let run = bed.until_rest(900).await;
     assert_eq!((run.plan.playbook.as_str(), run.state()), ("etcd-rejoin-member", "succeeded"));
     let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
-    let last = journal.iter().position(|entry| entry.body.contains("\"step\":\"nobodys\""));
+    let last = journal.iter().position(|entry| entry.body.contains("\"step\":\"place.nobodys\""));
     let removed = bed.target.effects_of("etcd.member_remove");
     let bed = start_on(bed, before, &journal[..=last.unwrap()], None).await;
     assert_eq!(bed.until_rest(900).await.state(), "cancelled");

@@ -62,8 +62,9 @@ const OF_NODES: [&str; 9] = [
 ];
 
 /// Playbooks that only others call: their cases are those of the callers.
-pub(super) const CALLED: [&str; 5] = [
+pub(super) const CALLED: [&str; 6] = [
     "etcd-check-joiners",
+    "etcd-check-place",
     "etcd-join-member",
     "etcd-join-pod",
     "etcd-make-writable",

@@ -1,0 +1,64 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
+# Called by the playbooks that bring one member into a cluster that works: before their question, and again after the
+# yes. A question may stand for an hour, in which people swap a disk or turn the member off.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: etcd-check-place
+  description: Fail unless a member could join on its host, and nobody else is at work there.
+spec:
+  destroys: nothing
+  params:
+    member: {type: string, required: true}
+    new: {type: bool, default: false}             # it never ran there: nothing on that host is its own
+    database: {type: int, default: 0, min: 0}     # bytes that it will be sent, where that is known
+  timeout: 10m
+  steps:
+    - name: mounted         # else it would join on the disk below the mount point, and fill that
+      expect:
+        that: >-
+          !has(etcd.members[params.member].unmounted)
+          || (!params.new && has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
+        message: >-
+          ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Nothing was
+          changed. Mount that volume, or the one that takes its place; then ${params.member} joins.${params.new ? ""
+          : " If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`."}
+    - name: unit
+      host.service.look: {member: "${params.member}"}
+    - name: writable
+      expect:
+        that: '!has(steps.unit.output.unwritable)'
+        message: "${params.member} could not join: ${steps.unit.output.unwritable}. Nothing was changed. Mend or replace that disk."
+    - name: own_machine
+      expect:
+        that: >-
+          !steps.unit.output.running || !has(steps.unit.output.owner)
+          || !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == steps.unit.output.owner)
+        message: "What runs on the host of ${params.member} is another voter (${steps.unit.output.owner}). Nothing was changed. Look where its `address` leads."
+    - name: own_etcd
+      expect:
+        that: >-
+          !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
+          || (!params.new && has(etcd.members[params.member].id) && steps.unit.output.owner == etcd.members[params.member].id)
+        message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
+    - name: startable
+      expect:
+        that: '!has(steps.unit.output.unstartable)'
+        message: "${params.member} could not join: ${steps.unit.output.unstartable}. Nothing was changed."
+    - name: joinable
+      expect:
+        that: '!has(steps.unit.output.unjoinable)'
+        message: "${params.member} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
+    - name: nobodys
+      expect:
+        that: >-
+          (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
+          && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
+        message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins."
+    - name: room
+      when: 'params.database > 0'
+      host.file.free_space: {member: "${params.member}", database: "${params.database}"}
+    - name: room_enough
+      expect:
+        that: '!has(steps.room.output.lacks)'
+        message: "${params.member} could not join: ${steps.room.output.lacks}. Nothing was changed."
