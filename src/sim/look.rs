@@ -28,6 +28,9 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
         let reachable = machine.reachable && machine.is_managed;
         (host(name), HostEvidence { reachable, free_bytes, machine: None })
     });
+    let led = world.memberships.keys().filter(|id| !world.blind && world.leads(**id));
+    let mut rivals: Vec<_> = led.filter_map(|id| voter_set(world, *id, at)).collect();
+    let voters = if rivals.len() == 1 { rivals.pop() } else { None };
     Evidence {
         cluster: world.cluster.clone(),
         at,
@@ -38,10 +41,10 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
         members: members.collect(),
         hosts: hosts.collect(),
         certificates: Vec::new(),
-        voters: if world.blind { None } else { voter_set(world, at) },
-        unread: None,
+        voters,
+        unread: rivals.first().map(|_| "members of two clusters have a leader each".into()),
         refused: false,
-        rivals: Vec::new(),
+        rivals,
         claims: world.claim_at(at).into_iter().collect(),
     }
 }
@@ -51,7 +54,7 @@ pub(super) fn nothing(world: &World, at: Time) -> Evidence {
     let mut seen = look(world, at);
     seen.control.iter_mut().for_each(|control| control.reachable = false);
     seen.hosts.values_mut().for_each(|host| (host.reachable, host.free_bytes) = (false, None));
-    seen.voters = None;
+    (seen.voters, seen.rivals, seen.unread) = (None, Vec::new(), None);
     let (cause, detail, took) = (Cause::Timeout, "the model answers nobody", 1);
     for member in seen.members.values_mut() {
         member.client = Reading::unknown(cause, detail, at, took);
@@ -100,8 +103,7 @@ fn index(world: &World, cluster: EtcdId, revision: i64) -> u64 {
     u64::try_from(revision - world.restored_at.get(&cluster).unwrap_or(&0)).unwrap_or(0) + 7
 }
 
-fn voter_set(world: &World, began: Time) -> Option<VoterSet> {
-    let cluster_id = world.leading()?;
+fn voter_set(world: &World, cluster_id: EtcdId, began: Time) -> Option<VoterSet> {
     let (from, _) = world.leader(cluster_id)?;
     let revision = world.machines.get(&from)?.data.as_ref()?.revision;
     let index = index(world, cluster_id, revision);

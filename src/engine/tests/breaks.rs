@@ -109,7 +109,7 @@ async fn a_run_whose_first_change_never_began_starts_nobody_in_a_pause() {
 async fn a_standstill_is_noticed_while_a_run_only_looks() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     bed.target.set("m3", State::LeftOut);
-    bed.gate.shut_after_record("\"step\":\"unit\"");
+    bed.gate.shut_after_record("\"step\":\"place.unit\"");
     bed.alert("etcdMembersDown", &[], true).await;
     bed.gate.shuts().await;
     bed.pass(1).await;

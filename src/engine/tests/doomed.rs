@@ -11,13 +11,13 @@ use crate::{
     sim::{Ask, Fault, State, Wrong},
 };
 
-/// The shipped playbooks, which wait for five seconds before each of these steps.
+/// The shipped playbooks, which wait before each of these steps until their last look is too old.
 pub(super) fn waiting_before(steps: &[&str], mode: Mode) -> Setup {
     let mut files = shipped();
     for (_, text) in &mut files {
         for (step, end) in steps.iter().flat_map(|step| [(step, ' '), (step, '\n')]) {
             let next = format!("\n    - name: {step}{end}");
-            let wait = "wait: {until: 'true', for: 5s, timeout: 1m}";
+            let wait = "wait: {until: 'true', for: 7s, timeout: 1m}";
             *text = text.replace(&next, &format!("\n    - {{name: before_{step}, {wait}}}{next}"));
         }
     }
