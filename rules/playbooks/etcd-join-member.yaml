@@ -25,6 +25,14 @@ spec:
           etcd.members[params.member].held
           || !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
         message: "${params.member} has data, and was not added: etcd-rejoin-member asks before it puts that aside."
+    - name: lies                # a run that is resumed begins here, and of one that is held the readings are old
+      host.service.look: {member: "${params.member}"}
+    - name: still_empty
+      expect:
+        that: 'steps.lies.output.data != "present"'
+        message: >-
+          ${params.member} has data again, and was not added: on that it would be a cluster of its own, or is one. Ask who put it
+          there and whether it took writes. To have it join, stop it and move that data aside
     - name: add
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a

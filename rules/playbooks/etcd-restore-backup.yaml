@@ -68,6 +68,20 @@ spec:
           - name: log
             when: 'steps.lies.output.data == "present"'
             etcd.log: {member: "${m}"}
+    - name: all_gone            # data that was moved holds more than any backup; so may a database or a log alone
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].permanence) && etcd.members[m].permanence == "data_gone")'
+        as: m
+        do:
+          - name: not_moved
+            expect:
+              that: >-
+                m in steps.logs.output && [steps.logs.output[m].lies].all(l, !has(l.repointed) && !has(l.owner)
+                  && !(has(l.database) && l.database) && !(has(l.concealed) && l.concealed))
+              message: >-
+                The data of ${m} may only have been moved: its unit names another directory, is masked or could not be read, or a
+                part of the data is there. If so, put `data_dir` and `wal_dir` right. If it is lost:
+                `quorate attest ${cluster.name} ${m} --gone --reason …`. Nothing was changed.
 
     - name: space
       host.file.free_space: {member: "${chosen.member}", database: "${chosen.bytes}"}
@@ -123,6 +137,12 @@ spec:
             expect:
               that: 'has(steps.fence_mask.output)'
               message: "${m} was not seen to be gone for good when it was to be fenced, and could begin a second cluster. Nothing was restored: see that its host answers, and run this again."
+          - name: same_place          # data that was moved while the question stood is not gone
+            expect:
+              that: >-
+                !has(steps.fence_proof.output.repointed) || steps.fence_data.output.had_data
+                || (has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
+              message: "The data of ${m} may only have been moved: ${steps.fence_proof.output.repointed}."
     - name: held
       expect:
         that: 'chosen.member in steps.fence.output'

@@ -136,9 +136,9 @@ spec:
                     || steps.units.output.exists(b, b != v && steps.units.output[b].next.running
                       && has(steps.units.output[b].next.data) && steps.units.output[b].next.data != 'present')))}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
-          - name: still_wanted       # it may have waited for its turn
+          - name: still_wanted       # it may have waited for its turn, or for a yes
             expect:
-              that: '!has(etcd.members[m].permanence) && !has(etcd.members[m].replaced)'
+              that: '!has(etcd.members[m].permanence) && !has(etcd.members[m].replaced) && etcd.members[m].data == "present"'
               message: "${m} is not started: it was given up meanwhile, or its data was replaced."
           - name: unblock            # a run that nobody knows any more stopped it, and never came to take its data out
             when: 'has(steps.unit.output.left_by)'

@@ -1,12 +1,13 @@
-//! What people do to a host while a question stands. The yes was for the host as it had been.
+//! What people do to a host while a question stands or a run is parked. What was read before is of the host as it had been.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
     members::{change, patient},
     roles::{approve, propose},
     story::{CLUSTER, await_run, await_seen, await_verdict, cli, cluster, identities, pids},
+    unheard::DROP_INS,
 };
 
 /// What is done, and what takes it back.
@@ -41,6 +42,42 @@ impl<'a> Bed<'a> {
         assert!(run["past_return"].is_null(), "{run:#}");
         assert_eq!(pids(&self.etcd), running);
         type_in(back);
+    }
+
+    /// A run that has parked because the unit of this host did not start; by now it would.
+    fn park(&self, n: u8, playbook: &[&str]) -> String {
+        let (shell, file) = (self.machines.shell(), format!("{DROP_INS}/spoil.conf"));
+        shell.write_file(n, &file, "[Service]\nExecStartPre=/bin/false\n");
+        shell.run(n, "systemctl daemon-reload");
+        approve(&self.quorate, &propose(&self.quorate, playbook));
+        let run = await_run(&self.quorate, &["parked"]);
+        shell.run(n, &format!("rm {file} && systemctl daemon-reload"));
+        run["id"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    fn resume(&self, id: &str, until: &str) -> Value {
+        cli(&self.quorate, &["resume", id, "--reason", "it is mended"]);
+        await_run(&self.quorate, &[until])
+    }
+
+    fn save_on(&self, n: u8) {
+        let from = &self.etcd.member("m1").client;
+        self.machines
+            .shell()
+            .run(n, &format!("etcdctl --endpoints {from} snapshot save /srv/saved"));
+    }
+
+    /// People put what was saved in the member's place, as a cluster of its own.
+    fn restore_on(&self, n: u8) {
+        let member = self.etcd.member(&format!("m{n}"));
+        let (data, peer) = (member.data.display(), &member.peer);
+        let line = format!(
+            "etcdutl snapshot restore /srv/saved --data-dir /srv/new --name m{n} --initial-cluster m{n}={peer} \
+             --initial-advertise-peer-urls {peer} && rm -rf {data}/member && mkdir -p {data} && mv /srv/new/member {data}/ \
+             && chown etcd: {data} && chown -R etcd: {data}/member"
+        );
+        self.machines.shell().run(n, &line);
     }
 
     fn lose(&self, name: &str) {
@@ -95,7 +132,83 @@ fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
             REPOINTED,
             "m1 has changed since the question",
         );
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[1], MASKED, "Somebody has masked m1");
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[3], REPOINTED, "m3 may only have been moved");
         bed.lose("m1");
         bed.assert_refused(&["etcd-restore-backup"], &[1, 2, 3], REPOINTED, "step can_still_start");
+        bed.assert_refused(
+            &["etcd-restore-backup"],
+            &[3],
+            REPOINTED,
+            "m3 may only have been moved",
+        );
+        machines.shell().run(3, REPOINTED[0]);
+        let unasked = propose(&bed.quorate, &["etcd-restore-backup"]);
+        assert!(
+            unasked["failure"].to_string().contains("m3 may only have been moved"),
+            "{unasked:#}"
+        );
+    });
+}
+
+/// Rows: E6, E7, E21.
+#[test]
+fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
+    let test = "meanwhile::no_member_is_started_on_data_that_people_have_restored_meanwhile";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.save_on(3);
+        bed.etcd.stop("m3");
+        await_verdict(&bed.quorate, "degraded");
+        let asked = propose(&bed.quorate, &["etcd-start-members"]);
+        bed.restore_on(3);
+        approve(&bed.quorate, &asked);
+        await_run(&bed.quorate, &["cancelled"]);
+        assert_eq!(bed.etcd.pid("m3"), None);
+
+        bed.lose("m3");
+        let id = bed.park(3, &["etcd-replace-member", "--set", "member=m3"]);
+        bed.restore_on(3);
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("m3 has data again"), "{run:#}");
+        assert_eq!(bed.etcd.pid("m3"), None);
+
+        // the directory is root's then
+        let data = bed.etcd.member("m3").data.display();
+        shell.run(3, &format!("mv {data} /srv/aside && mkdir {data}"));
+        bed.resume(&id, "succeeded");
+    });
+}
+
+/// Rows: E7, E21.
+#[test]
+fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
+    let test = "meanwhile::a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        bed.save_on(2);
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        let id = bed.park(1, &["etcd-rebuild-hosts"]);
+        bed.restore_on(2);
+        machines.shell().run(
+            2,
+            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
+        );
+        eventually(GENEROUS, "m2 takes a write", || bed.etcd.put("m2", "by", "hand").is_ok());
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("no second one is started"), "{run:#}");
+        assert_eq!(bed.etcd.pid("m1"), None);
+        cli(&bed.quorate, &["abandon", &id, "--reason", "m2 stays"]);
+        eventually(GENEROUS, "people are told to keep m1 down", || {
+            cli(&bed.quorate, &["runs", &id])
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains("mask m1, for any start")
+        });
     });
 }

@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-const DROP_INS: &str = "/etc/systemd/system/etcd.service.d";
+pub(crate) const DROP_INS: &str = "/etc/systemd/system/etcd.service.d";
 
 /// Has runs wait before a step until this holds, in a step `gate`.
 fn gated(setup: Setup, playbook: &str, before: &str, until: &str) -> Setup {

@@ -91,6 +91,15 @@ impl Cell {
         if !self.is_in(run, member) {
             return Leftover { what, commands: member_commands(run, self, member.as_str(), now) };
         }
+        let rival = self.look().and_then(|look| Draft::rival(run, look));
+        if let Some(rival) = rival.filter(|set| !set.members.contains_key(member)) {
+            let what = format!(
+                "{what}; {} takes writes in a cluster without it: mask {member}, for any start of it would make a second one, \
+                 and keep its data until it is decided which one stays",
+                rival.from
+            );
+            return Leftover { what, commands: Vec::new() };
+        }
         let data = self.look().and_then(|look| look.judgement.members.get(member)?.data);
         if matches!(data, Some(DataState::Empty | DataState::Missing)) {
             let what = format!(

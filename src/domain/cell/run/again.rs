@@ -13,10 +13,10 @@ use crate::domain::{
         time::Time,
     },
     cell::{effect::Place, variables::missing},
-    etcd::observation::Observation,
+    etcd::{evidence::VoterSet, observation::Observation},
     inventory::Member,
     rules::{
-        action::{Done, ErrorKind, Failure},
+        action::{Changes, Done, ErrorKind, Failure},
         playbook::model::{ActionCall, Step, StepKind},
     },
     run::{
@@ -167,6 +167,34 @@ impl Draft {
         Err(true)
     }
 
+    /// The start of a rebuilt cluster is not tried again beside one that people have built since. `Err`: come again.
+    pub(super) fn may_start_again(&mut self, run: &Run, at: &At<'_>) -> Result<(), Moved> {
+        if run.past_return.as_ref() != Some(&at.path) || run.built.is_none() {
+            return Ok(());
+        }
+        let look = self.look_since(run, self.fresh()).ok_or(false)?;
+        let Some(other) = look.as_ref().and_then(|look| Self::rival(run, look)) else {
+            return Ok(());
+        };
+        let why = format!(
+            "{} takes writes in a cluster that this run did not build, so no second one is started. If that one is to \
+             stay, mask the rebuilt member, which any boot would start, and abandon this run; else stop that one and resume",
+            other.from
+        );
+        self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
+        Err(true)
+    }
+
+    /// A cluster with a leader that is not the one which the run has built. One that was forced keeps the id.
+    pub(in crate::domain::cell) fn rival<'l>(
+        run: &Run,
+        look: &'l Observation,
+    ) -> Option<&'l VoterSet> {
+        let (built, chosen) = (run.built?, Self::chosen(run)?);
+        let mut led = look.evidence.voters.iter().chain(&look.evidence.rivals);
+        led.find(|set| set.cluster_id != built || !set.members.contains_key(&chosen.member))
+    }
+
     /// What is said of a host that does not answer, where the run has fenced a member.
     pub(super) fn unheard_fence(&self, run: &Run, look: &Observation) -> Option<String> {
         let is_unseen = |member: &&Member| {
@@ -191,7 +219,14 @@ impl Draft {
         call: &ActionCall,
     ) -> Result<(), Moved> {
         let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster());
-        if !self.cell.driving.is_taken_up || !changes(at.step) {
+        // where the playbook has no question of its own, all that it expects has come before ours
+        let was_asked = || {
+            run.approval.is_some()
+                && run.passed_digest().is_none()
+                && !run.has_changed(Changes::is_of_cluster)
+                && !self.cell.aim_of(run).about.is_of_kubernetes()
+        };
+        if !changes(at.step) || !(self.cell.driving.is_taken_up || was_asked()) {
             return Ok(());
         }
         let rows =
@@ -212,7 +247,8 @@ impl Draft {
         if last.is_some() && !call.traits.fences {
             return Ok(());
         }
-        let fresh = self.fresh();
+        let fresh =
+            run.approval.iter().map(|yes| yes.at).fold(self.fresh(), Time::max).min(self.now);
         for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
             let (StepKind::Expect { that, .. }, Stage::Done { .. }) = (&step.kind, &row.stage)
             else {

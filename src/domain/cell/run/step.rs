@@ -68,6 +68,7 @@ impl Draft {
             StepKind::Action(call) => {
                 let may = self.may_approach(run, call).and_then(|()| self.may_go_on(run, at, call));
                 let may = may.and_then(|()| self.may_pass_return(run, at));
+                let may = may.and_then(|()| self.may_start_again(run, at));
                 let may = may.and_then(|()| self.may_change(run, at, call));
                 match may.and_then(|()| self.may_fence(run, at, call)) {
                     Ok(()) => self.prepare(run, at, call),
