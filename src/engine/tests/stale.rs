@@ -114,9 +114,9 @@ async fn a_repair_that_is_taken_up_from_an_old_journal_leaves_healthy_voters_alo
 async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it_goes_on() {
     let stray = "rejoin[m2].stray";
     let (bed, ..) = repaired(three(), &["m2", "m3"]).await;
-    // the last four looks are two at each member that joins
+    // the last six looks are three at each member that joins
     let nth =
-        bed.target.calls().iter().filter(|(action, _)| action == "host.service.look").count() - 3;
+        bed.target.calls().iter().filter(|(action, _)| action == "host.service.look").count() - 5;
     let target = three().fail("host.service.look", u32::try_from(nth).unwrap(), ErrorKind::Tool);
     let (bed, before, journal) = repaired(target, &["m2", "m3"]).await;
     let run = bed.runs().await.swap_remove(0);

@@ -152,7 +152,7 @@ async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_qu
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
 async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_question() {
-    for fails_from in [2, u32::MAX] {
+    for fails_from in [3, u32::MAX] {
         let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;
         bed.target.back_up("m1");
         bed.stop_majority(3600).await;
