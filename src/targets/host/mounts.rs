@@ -6,7 +6,6 @@
 //! look at the data to tell.
 
 use std::{
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -72,12 +71,11 @@ pub(crate) fn is_read_only(dir: &Path) -> bool {
     found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
-/// Whether a file system that nobody has used yet is mounted there, or root has made what `is_own` to one member.
-pub(super) fn is_unused(dir: &Path, is_own: bool) -> bool {
+/// Whether a file system that nobody has used yet is mounted there.
+pub(super) fn is_new_volume(dir: &Path) -> bool {
     let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));
     let is_no_data = |entry: &PathBuf| entry.ends_with("lost+found") || entry.ends_with(".quorate");
-    let is_roots = is_own && dir.metadata().is_ok_and(|found| found.uid() == 0 && found.gid() == 0);
-    (is_roots || both.is_some_and(|(here, around)| here != around))
+    both.is_some_and(|(here, around)| here != around)
         && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
 }
 

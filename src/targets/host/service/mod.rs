@@ -408,11 +408,9 @@ pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let above_log = member.wal_dir.as_deref().and_then(Path::parent);
     let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
     for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
-        let (at, is_own) = (dir.to_owned(), dir == member.data_dir);
-        if files::blocking(move |_| {
-            Ok(!files::exists(&at)? || super::mounts::is_unused(&at, is_own))
-        })
-        .await?
+        let at = dir.to_owned();
+        if files::blocking(move |_| Ok(!files::exists(&at)? || super::mounts::is_new_volume(&at)))
+            .await?
         {
             systemd::make_for(unit, dir).await?;
         }
