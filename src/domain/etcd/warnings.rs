@@ -13,7 +13,7 @@ use super::{
 };
 use crate::domain::{
     base::{id::MemberName, time::Time},
-    inventory::Etcd,
+    inventory::{Etcd, Member, Service},
 };
 
 /// What a warning is about: a closed list, the label of `quorate_cluster_warnings`.
@@ -187,7 +187,7 @@ fn members(inventory: &Etcd, look: &Observation) -> impl Iterator<Item = Warning
         let unknown = is_unknown.then(|| unknown(name, listed, look));
         let unstarted = listed.never_started() && !listed.learner;
         let unstarted = unstarted.then(|| format!("{name}: {}", never_started(listed)));
-        [spelling, unknown, unstarted]
+        [spelling, member.and_then(|member| misnamed(member, listed)), unknown, unstarted]
     });
     all.flatten().map(|text| Warning { about: Concern::Members, text })
 }
@@ -224,6 +224,15 @@ fn spelling(name: &MemberName, peer: &str, listed: &ListedMember) -> Option<Stri
              {peer}: write `peer: {first}`",
             listed.id
         )
+    })
+}
+
+/// A join names the member as the inventory does. Commands may give it that name, as those for k3s do.
+fn misnamed(member: &Member, listed: &ListedMember) -> Option<String> {
+    let (name, own) = (&member.name, &listed.name);
+    let keeps_its_own = matches!(member.service, Service::Systemd(_) | Service::StaticPod(_));
+    (keeps_its_own && !own.is_empty() && own != name.as_str()).then(|| {
+        format!("{name} runs with --name={own}, and could not join again under another: write `name: {own}` in `etcd.members`")
     })
 }
 

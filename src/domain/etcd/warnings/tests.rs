@@ -129,3 +129,13 @@ fn a_certificate_is_due_before_it_ends_and_not_long_before() {
     assert!(due(30, 2) && !due(30, 4));
     assert!(due(365, 0));
 }
+
+#[test]
+fn another_name_is_told_unless_commands_start_the_member() {
+    let (mut inventory, mut case) = (inventory(), healthy());
+    let listed = Arc::make_mut(&mut case.evidence.voters.as_mut().unwrap().members);
+    listed.get_mut("m3").unwrap().name = "etcd3".into();
+    assert_eq!(of(&inventory, &case), Vec::<String>::new());
+    inventory.members[2].service = Service::StaticPod("/etcd.yaml".into());
+    assert!(of(&inventory, &case)[0].contains("write `name: etcd3`"));
+}
