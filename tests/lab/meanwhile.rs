@@ -134,6 +134,7 @@ fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
         );
         bed.assert_refused(&["etcd-rebuild-hosts"], &[1], MASKED, "Somebody has masked m1");
         bed.assert_refused(&["etcd-rebuild-hosts"], &[3], REPOINTED, "m3 may only have been moved");
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[3], MASKED, "m3 may only have been moved");
         bed.lose("m1");
         bed.assert_refused(&["etcd-restore-backup"], &[1, 2, 3], REPOINTED, "step can_still_start");
         bed.assert_refused(
@@ -174,9 +175,8 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
         assert!(run["parked"].to_string().contains("m3 has data again"), "{run:#}");
         assert_eq!(bed.etcd.pid("m3"), None);
 
-        // the directory is root's then
         let data = bed.etcd.member("m3").data.display();
-        shell.run(3, &format!("mv {data} /srv/aside && mkdir {data}"));
+        shell.run(3, &format!("mv {data}/member /srv/aside"));
         bed.resume(&id, "succeeded");
     });
 }
@@ -208,7 +208,7 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
                 .split_whitespace()
                 .collect::<Vec<_>>()
                 .join(" ")
-                .contains("mask m1, for any start")
+                .contains("for on what was restored it would be a second one")
         });
     });
 }

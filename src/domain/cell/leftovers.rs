@@ -91,12 +91,10 @@ impl Cell {
         if !self.is_in(run, member) {
             return Leftover { what, commands: member_commands(run, self, member.as_str(), now) };
         }
-        let rival = self.look().and_then(|look| Draft::rival(run, look));
-        if let Some(rival) = rival.filter(|set| !set.members.contains_key(member)) {
+        if self.is_passed_by(run, member) {
             let what = format!(
-                "{what}; {} takes writes in a cluster without it: mask {member}, for any start of it would make a second one, \
-                 and keep its data until it is decided which one stays",
-                rival.from
+                "{what}; another cluster than this run's has taken writes since: keep {member} from starting, also at a boot, \
+                 for on what was restored it would be a second one. Keep its data until it is decided which one stays"
             );
             return Leftover { what, commands: Vec::new() };
         }
@@ -109,6 +107,18 @@ impl Cell {
         }
         let what = format!("{what}; its data is the cluster's: start it, and move nothing");
         Leftover { what, commands: start_commands(run, self, member.as_str()) }
+    }
+
+    /// Whether this is the survivor of a run, and a cluster was read since that the run did not build. One that was forced
+    /// keeps its id.
+    fn is_passed_by(&self, run: &Run, member: &MemberName) -> bool {
+        let start = run.past_return.as_ref().and_then(|path| run.steps.get(path));
+        let Some((built, start)) = run.built.zip(start) else { return false };
+        let now = self.look().and_then(|look| look.evidence.voters.as_ref());
+        let last = self.sight.observed.as_deref().filter(|row| row.at > start.started_at);
+        let read = now.or_else(|| last.map(|row| &row.voters));
+        Draft::chosen(run).is_some_and(|chosen| chosen.member == *member)
+            && read.is_some_and(|set| set.cluster_id != built || !set.members.contains_key(member))
     }
 
     /// Whether a member is in the cluster that the run left: its survivor, or a voter of its list.

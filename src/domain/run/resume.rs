@@ -208,7 +208,12 @@ fn begins_anew(run: &Run, unit: &Path, leaf: &Path) -> Vec<Path> {
     if !finalizers.iter().any(|(_, row)| row.stage == Stage::Skipped) {
         return vec![cleaned];
     }
-    finalizers.into_iter().map(|(key, _)| key.step.clone()).chain([leaf.clone()]).collect()
+    finalizers
+        .into_iter()
+        .map(|(key, _)| key.step.clone())
+        .chain([leaf.clone()])
+        .chain(looks_before(run, leaf))
+        .collect()
 }
 
 /// The loop or call of this scope that a step stands in: as a whole it looks again.

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::{
-    bed::{Bed, QUORUM, Setup, shipped, three},
+    bed::{Bed, QUORUM, Setup, said, shipped, three},
     unsure::{order_restore, until_done, was_called},
 };
 use crate::{
     domain::{inventory::Mode, rules::action::ErrorKind},
+    engine::commands::Order,
     sim::{Ask, Fault, State, Wrong},
 };
 
@@ -87,6 +88,19 @@ async fn a_host_that_is_back_in_time_is_waited_for_across_a_restart() {
     assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
 }
 
+/// Rows: E19.
+#[tokio::test(start_paused = true)]
+async fn a_survivor_that_was_masked_before_a_restart_is_not_stopped_for_nothing() {
+    let bed = Bed::seen(three(), waiting_before(&["stop"], Mode::Auto)).await;
+    bed.lose_majority().await;
+    until_done(&bed, "hold").await;
+    bed.target.set("m3", State::Unreachable);
+    let bed = bed.crash().await;
+    let unwind = format!("{:?}", bed.until_rest(3600).await.unwind);
+    assert!(unwind.contains("step stop: h-m3 does not answer any more"), "{unwind}");
+    assert!(!was_called(&bed, "host.service.stop", "m1"));
+}
+
 /// Its service manager answers while it is blocked for the survivor's copy and freed again, and at no other step.
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
@@ -161,4 +175,20 @@ async fn a_restore_is_no_success_beside_those_that_it_left_out_and_that_have_a_l
     let run = bed.until_rest(900).await;
     let end = format!("{:?} {:?}", run.parked, run.finished);
     assert!(end.contains("step only_cluster: "), "{end}");
+}
+
+/// Rows: E6, E21.
+#[tokio::test(start_paused = true)]
+async fn a_join_that_failed_at_its_add_looks_for_data_again_when_it_is_resumed() {
+    let target = three().fail("etcd.member_add_learner", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let run = bed.until_rest(900).await;
+    bed.target.set("m3", State::Old);
+    bed.target.set("m3", State::Stopped);
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.pass(5).await;
+    let parked = format!("{:?}", bed.until_rest(900).await.parked);
+    assert!(parked.contains("m3 has data again") && !bed.target.runs("m3"), "{parked}");
 }

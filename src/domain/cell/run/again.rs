@@ -13,7 +13,7 @@ use crate::domain::{
         time::Time,
     },
     cell::{effect::Place, variables::missing},
-    etcd::{evidence::VoterSet, observation::Observation},
+    etcd::observation::Observation,
     inventory::Member,
     rules::{
         action::{Changes, Done, ErrorKind, Failure},
@@ -173,26 +173,19 @@ impl Draft {
             return Ok(());
         }
         let look = self.look_since(run, self.fresh()).ok_or(false)?;
-        let Some(other) = look.as_ref().and_then(|look| Self::rival(run, look)) else {
-            return Ok(());
-        };
+        let Some(own) = Self::chosen(run).map(|chosen| chosen.member) else { return Ok(()) };
+        // nobody has joined yet, so whom another one follows is not ours, whatever the ids
+        let mut members = look.iter().flat_map(|look| &look.evidence.members);
+        let led = members.find(|(name, one)| {
+            **name != own && one.client.value().is_some_and(|status| status.leader.is_some())
+        });
+        let Some((other, _)) = led else { return Ok(()) };
         let why = format!(
-            "{} takes writes in a cluster that this run did not build, so no second one is started. If that one is to \
-             stay, mask the rebuilt member, which any boot would start, and abandon this run; else stop that one and resume",
-            other.from
+            "{other} has a leader in a cluster that this run did not add it to, so no second one is started. If that one is to \
+             stay, abandon this run, and unless {own} serves in it keep {own} from starting, also at a boot; else stop that one and resume"
         );
         self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
         Err(true)
-    }
-
-    /// A cluster with a leader that is not the one which the run has built. One that was forced keeps the id.
-    pub(in crate::domain::cell) fn rival<'l>(
-        run: &Run,
-        look: &'l Observation,
-    ) -> Option<&'l VoterSet> {
-        let (built, chosen) = (run.built?, Self::chosen(run)?);
-        let mut led = look.evidence.voters.iter().chain(&look.evidence.rivals);
-        led.find(|set| set.cluster_id != built || !set.members.contains_key(&chosen.member))
     }
 
     /// What is said of a host that does not answer, where the run has fenced a member.

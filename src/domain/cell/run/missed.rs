@@ -68,7 +68,13 @@ impl Draft {
         call: &Call,
     ) -> Result<Option<(MemberName, Box<MemberEvidence>)>, Moved> {
         let member = call.text("member").map(MemberName::from);
-        let Some(member) = member.filter(|member| !run.quiesced.contains_key(member)) else {
+        let need = Need::Readings(at.path.clone());
+        let is_open = |member: &MemberName| {
+            !run.quiesced.contains_key(member)
+                || self.cell.driving.missed.contains_key(&need)
+                || self.may_be_spared(run, at, member)
+        };
+        let Some(member) = member.filter(is_open) else {
             return Ok(None);
         };
         let shows = |look: &Observation| {
@@ -77,7 +83,6 @@ impl Draft {
             cause == Some(Cause::Unearned)
                 || !look.judgement.members.get(&member).is_some_and(is_missed)
         };
-        let need = Need::Readings(at.path.clone());
         let is_good = |draft: &Self, look: &Observation| {
             shows(look)
                 && (look.judgement.is_majority_alive()
@@ -134,6 +139,16 @@ impl Draft {
             Some(why) => Some(Failure::new(ErrorKind::RefusedByGuard, why)),
             None => self.recheck(run, Some(look)).err(),
         }
+    }
+
+    /// Whether a member that is masked still serves, and by the last look would be stopped for nothing.
+    fn may_be_spared(&self, run: &Run, at: &At<'_>, member: &MemberName) -> bool {
+        let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        look.is_some_and(|look| {
+            let serves =
+                look.evidence.members.get(member).is_some_and(|one| one.client.value().is_some());
+            serves && self.doom(run, at, member, look).is_some()
+        })
     }
 
     fn has_digest(&self, run: &Run, look: &Observation, digest: &str) -> bool {
