@@ -99,7 +99,7 @@ fn a_member_that_is_masked_during_the_question_is_left_alone() {
         let machines = Machines::boot_all(hosts);
         let bed = Bed::on(&machines);
         let refused = |playbook, said| {
-            bed.assert_refused(&[playbook, "--set", "member=m3"], &[3], MASKED, said)
+            bed.assert_refused(&[playbook, "--set", "member=m3"], &[3], MASKED, said);
         };
         let id = identities(&bed.etcd)["m3"].0;
         bed.etcd.pause("m3");
