@@ -40,6 +40,14 @@ spec:
           - name: unknown
             record:
               note: "Before anybody was fenced, it could not be read whether ${m} can join: ${steps.each.why[m]}."
+    - name: unmounted       # the word ends with the old cluster: the join is told by this
+      foreach:
+        in: 'params.members.filter(m, has(etcd.members[m].unmounted) && has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")'
+        as: m
+        do:
+          - name: given_up
+            record:
+              note: "${m} was attested, so it joins where its directory is now, although the volume that held its data is not mounted there."
     - name: learners
       foreach:
         in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner && !(m in params.members))'

@@ -23,6 +23,14 @@ spec:
           ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Nothing was
           changed. Mount that volume, or the one that takes its place; then ${params.member} joins.${params.new ? ""
           : " If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`."}
+    - name: unmounted       # the word ends with the old member: the join is told by this
+      foreach:
+        in: '[params.member].filter(m, has(etcd.members[m].unmounted) && has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")'
+        as: m
+        do:
+          - name: given_up
+            record:
+              note: "${m} was attested, so it joins where its directory is now, although the volume that held its data is not mounted there."
     - name: unit
       host.service.look: {member: "${params.member}"}
     - name: writable
@@ -62,3 +70,17 @@ spec:
       expect:
         that: '!has(steps.room.output.lacks)'
         message: "${params.member} could not join: ${steps.room.output.lacks}. Nothing was changed."
+    - name: alone           # people have forced it to be, and the flag does no harm until it has company
+      on_error: continue
+      foreach:
+        in: 'etcd.voters.filter(v, size(etcd.voters) == 1 && etcd.members[v].host != "" && hosts[etcd.members[v].host].reachable)'
+        as: v
+        do:
+          - name: voter
+            host.service.look: {member: "${v}"}
+    - name: unforced
+      expect:
+        that: '!has(steps.alone.output) || !steps.alone.output.exists(v, has(steps.alone.output[v].voter.forces))'
+        message: >-
+          ${steps.alone.output.map(v, v + " has --force-new-cluster (" + steps.alone.output[v].voter.forces + ")").join("")}: its next
+          start would throw ${params.member} out again. Nothing was changed. Take the flag out and restart it; then ${params.member} joins.

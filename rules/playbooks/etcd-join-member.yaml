@@ -17,6 +17,7 @@ spec:
     peers: {type: string, default: ""}            # its peer URLs as etcd listed them; else the inventory's
     max_lag: {type: int, default: 100, min: 0}    # revisions it may lack when it is promoted
     on_trial: {type: bool, default: false}        # whether a caller that turns back takes out even a voter that works
+    unmounted: {type: bool, default: false}       # whether the volume that its data lay on was given up
   timeout: 1h
   steps:
     - name: emptied             # a caller holds the member whose directory it emptied
@@ -33,6 +34,14 @@ spec:
         message: >-
           ${params.member} has data again, and was not added: on that it would be a cluster of its own, or is one. Ask who put it
           there and whether it took writes. To have it join, stop it and move that data aside
+    - name: mounted             # else it would join on the disk below the mount point, and the next mount would hide its data
+      expect:
+        that: >-
+          params.unmounted || !has(etcd.members[params.member].unmounted)
+          || (has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
+        message: >-
+          ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Mount that volume, or the one
+          that takes its place. If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`
     - name: add
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a

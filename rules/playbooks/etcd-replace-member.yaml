@@ -164,6 +164,7 @@ spec:
                 member: "${m}"
                 source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
                 max_lag: "${params.max_lag}"
+                unmounted: "${m in steps.units_now.output[m].place_now.unmounted}"
     - name: joined
       expect:
         that: 'params.member in etcd.voters'        # also where only its last step was answered too late

@@ -143,7 +143,7 @@ spec:
                 (!has(steps.fence_proof.output.repointed) && !(has(steps.fence_proof.output.concealed) && steps.fence_proof.output.concealed))
                 || steps.fence_data.output.had_data
                 || (has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")
-              message: "The data of ${m} may only have been moved: ${has(steps.fence_proof.output.repointed) ? steps.fence_proof.output.repointed : 'somebody has masked its unit'}."
+              message: "The data of ${m} may only have been moved: ${has(steps.fence_proof.output.repointed) ? steps.fence_proof.output.repointed : 'somebody has masked its unit'}. Ask who did it. If the data is lost: `quorate attest`."
     - name: held
       expect:
         that: 'chosen.member in steps.fence.output'
@@ -265,7 +265,12 @@ spec:
           - name: join
             call:
               playbook: etcd-join-member
-              with: {member: "${m}", source: "${chosen.member}", peers: "${chosen.peers[m]}", max_lag: "${params.max_lag}"}
+              with:
+                member: "${m}"
+                source: "${chosen.member}"
+                peers: "${chosen.peers[m]}"
+                max_lag: "${params.max_lag}"
+                unmounted: "${m in steps.joiners.output.unmounted}"
     - name: left_out
       when: 'chosen.others.exists(m, !(m in steps.rejoin.output) && !(m in steps.rejoin.failed))'
       record:

@@ -6,6 +6,8 @@
 //! look at the data to tell.
 
 use std::{
+    fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -71,12 +73,22 @@ pub(crate) fn is_read_only(dir: &Path) -> bool {
     found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
 }
 
-/// Whether a file system that nobody has used yet is mounted there.
-pub(super) fn is_new_volume(dir: &Path) -> bool {
+/// Whether a file system that nobody has used yet is mounted there, or root has made what `is_own` to one member.
+pub(super) fn is_unused(dir: &Path, is_own: bool) -> bool {
     let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));
     let is_no_data = |entry: &PathBuf| entry.ends_with("lost+found") || entry.ends_with(".quorate");
-    both.is_some_and(|(here, around)| here != around)
+    let is_roots = is_own && dir.metadata().is_ok_and(|found| found.uid() == 0 && found.gid() == 0);
+    let is_awaited =
+        || fs::read_to_string("/etc/fstab").is_ok_and(|table| lacks_mount(&table, dir));
+    ((is_roots && !is_awaited()) || both.is_some_and(|(here, around)| here != around))
         && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
+}
+
+/// Whether this fstab(5) has a volume for the directory that is not mounted: then it is root's to keep the member out.
+fn lacks_mount(table: &str, dir: &Path) -> bool {
+    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut points = entries.filter_map(|line| line.split_whitespace().nth(1));
+    points.any(|point| dir.starts_with(point) && !may_be_mounted(Path::new(point)))
 }
 
 /// Whether something is mounted there, or that cannot be told.
@@ -144,8 +156,6 @@ fn differ(a: Option<u64>, b: Option<u64>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
     use crate::targets::testing::{mk_cluster, no_tools};
 
@@ -188,6 +198,16 @@ mod tests {
         assert!(wal.contains("/log/m2/wal") && wal.contains("`wal_dir`"), "{wal}");
         let member = &said(&[("/x/m2/data/member", at(2, 2))])[0];
         assert!(member.contains("mount that file system at /x/m2/data instead"), "{member}");
+    }
+
+    /// Rows: E7.
+    #[test]
+    fn a_bare_mount_point_is_known_by_the_table_of_file_systems() {
+        let dir = tempfile::tempdir().unwrap();
+        let entry = format!("/dev/sdb {} ext4", dir.path().display());
+        assert!(lacks_mount(&entry, &dir.path().join("data")));
+        assert!(!lacks_mount(&format!("/dev/sda / ext4\n#{entry}"), dir.path()));
+        assert!(!lacks_mount("proc /proc proc", Path::new("/proc")));
     }
 
     #[tokio::test]

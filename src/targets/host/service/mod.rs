@@ -337,10 +337,18 @@ pub(super) struct Settings {
 /// Reads them, for this run.
 pub(super) async fn settings(member: &Member, run: RunId) -> Result<Settings, Failure> {
     if let Service::Systemd(unit) = &member.service {
-        return systemd::settings(unit, run).await;
+        return systemd::settings(unit, member, run).await;
     }
     let (masked, left_by) = (masked(&member.service, STATUS).await?, left_by(member, run).await?);
-    Ok(Settings { masked, left_by, ..Settings::default() })
+    let unjoinable = static_pod::name(member).await.and_then(|name| misnamed(member, &name));
+    Ok(Settings { masked, left_by, unjoinable, ..Settings::default() })
+}
+
+/// A join names the member as the inventory does, and an etcd ends that does not find itself named.
+fn misnamed(member: &Member, name: &str) -> Option<String> {
+    (name != member.name.as_str()).then(|| {
+        format!("it is started with --name={name}: write `name: {name}` in `etcd.members`")
+    })
 }
 
 /// Whether its manager has started this process a moment ago, in the place of one that crashed.
@@ -408,9 +416,11 @@ pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     let above_log = member.wal_dir.as_deref().and_then(Path::parent);
     let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
     for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
-        let at = dir.to_owned();
-        if files::blocking(move |_| Ok(!files::exists(&at)? || super::mounts::is_new_volume(&at)))
-            .await?
+        let (at, is_own) = (dir.to_owned(), dir == member.data_dir);
+        if files::blocking(move |_| {
+            Ok(!files::exists(&at)? || super::mounts::is_unused(&at, is_own))
+        })
+        .await?
         {
             systemd::make_for(unit, dir).await?;
         }

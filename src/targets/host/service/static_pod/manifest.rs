@@ -30,6 +30,13 @@ impl Manifest {
         self.0["metadata"]["name"].as_str().unwrap_or_default()
     }
 
+    /// The `--name` of etcd, unless the kubelet fills that in.
+    pub(super) fn member_name(&self) -> Option<String> {
+        let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;
+        let name = force::setting_among(&argv(etcd), &variables(etcd), "name", |_| None);
+        name.filter(|name| !name.is_empty() && !name.contains('$'))
+    }
+
     /// Where it would be told to start as a cluster of its own, if it would. A script is not looked into.
     pub(super) fn forces(&self, home: &Path) -> Option<String> {
         let mut containers = items(&self.0["spec"]["containers"]);

@@ -32,7 +32,7 @@ use crate::{
     domain::{
         base::id::RunId,
         etcd::evidence::Process,
-        inventory::Member,
+        inventory::{Member, Service},
         rules::action::{ErrorKind, Failure},
     },
     targets::host::{
@@ -126,6 +126,12 @@ pub(super) async fn says(member: &Member, home: &Path, limit: Duration) -> Resul
 /// Where a start would tell it to be a cluster of its own.
 pub(super) async fn forces(home: &Path) -> Result<Option<String>, Failure> {
     Ok(looked(home, STATUS, Folder::own).await?.forces(home))
+}
+
+/// Its `--name`, where it is a static pod and that can be read.
+pub(super) async fn name(member: &Member) -> Option<String> {
+    let Service::StaticPod(home) = &member.service else { return None };
+    looked(home, STATUS, Folder::own).await.ok()?.member_name()
 }
 
 /// Puts its manifest in use, or a copy with these arguments.

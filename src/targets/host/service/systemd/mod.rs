@@ -22,7 +22,7 @@ use self::{
     next_start::NextStart,
     running::Last,
 };
-use super::{COMMAND, STATUS, Says, Settings, Verb};
+use super::{COMMAND, STATUS, Says, Settings, Verb, misnamed};
 use crate::{
     domain::{
         base::id::RunId,
@@ -368,12 +368,18 @@ pub(super) async fn masked(unit: &Unit, limit: Duration) -> Result<bool, Failure
 }
 
 /// With one question: each is a program that has to be started.
-pub(super) async fn settings(unit: &Unit, run: RunId) -> Result<Settings, Failure> {
+pub(super) async fn settings(
+    unit: &Unit,
+    member: &Member,
+    run: RunId,
+) -> Result<Settings, Failure> {
     let shown = show(unit, STATUS).await?;
     let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
     let refused = arguments::possible(unit, &shown).await.err().filter(|_| !shown.is_masked());
+    let next = shown.clone();
+    let name = files::blocking(move |_| Ok(NextStart::of(next, "").name())).await?;
     Ok(Settings {
-        unjoinable: refused.map(|failure| failure.message),
+        unjoinable: refused.map(|failure| failure.message).or_else(|| misnamed(member, &name?)),
         masked: Some(shown.is_masked() || by.is_some()),
         concealed: shown.is_masked(),
         restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())

@@ -67,6 +67,13 @@ impl NextStart {
         })
     }
 
+    /// Its `--name`, where nothing stands between the unit and etcd that could give it another.
+    pub(super) fn name(&self) -> Option<String> {
+        let named =
+            force::setting_among(&self.argv, &self.environment, "name", |file| self.read(file));
+        named.filter(|name| self.sees_as_we_do() && !matches!(name.as_str(), "" | "true"))
+    }
+
     /// The certificate and the key with which it would call its peers.
     pub(super) fn peer_identity(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let file = |setting| {
