@@ -1,6 +1,10 @@
 //! A cluster loses its quorum while a run about one member is parked.
 
-use super::bed::{Bed, QUORUM, Setup, said, three};
+use super::{
+    bed::{Bed, QUORUM, Setup, said, three},
+    doomed::waiting_before,
+    unsure::until_done,
+};
 use crate::{
     domain::{
         inventory::Mode,
@@ -43,6 +47,7 @@ async fn until_rebuilt(bed: &Bed) {
     bed.until(1800, "it is rebuilt", rebuilt).await;
     let runs = bed.runs().await;
     assert_eq!(ended(&runs[1]), ("etcd-rebuild-hosts", Some(Outcome::Succeeded)));
+    bed.until(1800, "m3, which was out, joins", async |bed| bed.target.voters().len() == 3).await;
     assert_eq!((bed.target.voters().len(), held(bed)), (3, 0));
 }
 
@@ -85,4 +90,43 @@ async fn a_restart_whose_member_does_not_come_up_keeps_no_lost_quorum_from_being
     assert_eq!(ended(&bed.runs().await[0]), ("etcd-restart-member", Some(Outcome::Failed)));
     bed.target.heal("host.service.start");
     bed.until(900, "m2 is started", async |bed| bed.target.runs("m2")).await;
+}
+
+/// `m2` ends after this step of the join of `m3`.
+async fn lost_after(done: &str, next: &str) -> Bed {
+    let bed = Bed::seen(three(), waiting_before(&[next], Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    until_done(&bed, &format!("join[m3].again.{done}")).await;
+    bed.pass(2).await;
+    bed.target.set("m2", State::Stopped);
+    bed.alert(QUORUM, &[], true).await;
+    bed
+}
+
+/// Rows: A5, E6, E21.
+#[tokio::test(start_paused = true)]
+async fn a_join_keeps_no_voter_down_that_ends_meanwhile() {
+    for (done, next) in [
+        ("mounted", "add"),
+        ("add", "args"),
+        ("unmask", "start_learner"),
+        ("start_learner", "caught_up"),
+    ] {
+        let bed = lost_after(done, next).await;
+        bed.until(100, next, async |bed| bed.target.runs("m2")).await;
+        bed.alert(QUORUM, &[], false).await;
+        bed.until(3600, next, async |bed| bed.target.voters().len() == 3).await;
+    }
+}
+
+/// Rows: E11, E21.
+#[tokio::test(start_paused = true)]
+async fn a_join_whose_promotion_may_count_is_left_to_a_person_and_ends_at_once_on_their_word() {
+    let bed = lost_after("one_cluster", "promote").await;
+    let run = bed.until_rest(3600).await;
+    bed.pass(300).await;
+    assert_eq!((bed.target.runs("m2"), held(&bed)), (false, 1));
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(30, "m2 is started", async |bed| bed.target.runs("m2")).await;
 }

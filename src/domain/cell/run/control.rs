@@ -10,11 +10,11 @@ use crate::domain::{
     base::{id::PlaybookName, time::Time},
     cell::{effect::Place, variables::missing},
     rules::{
-        action::{ErrorKind, Failure},
+        action::{Changes, ErrorKind, Failure},
         bindings::Bindings,
         expr::{EvalError, Expr, Template, Value},
         playbook::{
-            model::{Arg, StepKind},
+            model::{Arg, Destroys, StepKind},
             params::Param,
         },
     },
@@ -22,7 +22,7 @@ use crate::domain::{
         event::RunEvent,
         next::VERIFY_TIMEOUT,
         plan::{ITEMS_MAX, Plan},
-        state::Run,
+        state::{Run, Unwind},
         todo::At,
     },
 };
@@ -235,7 +235,20 @@ impl Draft {
     ) -> Option<Result<bool, Failure>> {
         let wait = Wait::At(place.clone());
         let extra = [("self", itself.clone())];
-        match self.reread(run, Some(at), &wait, when, [Duration::ZERO, limit, POLL], &extra) {
+        // who votes is not told before the quorum is back, and the repair of that waits for this run
+        let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_given_up)
+            && run.plan.destroys != Destroys::Data
+            && run.has_changed(|what| what == Changes::Membership)
+            && self.cell.look().is_some_and(|look| look.judgement.known_quorum() == Some(false));
+        let read = if waits_in_vain {
+            match self.truth(run, Some(at), when, self.fresh(), &extra)? {
+                Ok(is_needed) => return Some(Ok(is_needed)),
+                Err(error) => Read::Late(format!("{} is not known", missing(&error))),
+            }
+        } else {
+            self.reread(run, Some(at), &wait, when, [Duration::ZERO, limit, POLL], &extra)
+        };
+        match read {
             Read::Later => None,
             Read::True => Some(Ok(true)),
             Read::False => Some(Ok(false)),
