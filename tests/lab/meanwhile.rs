@@ -176,7 +176,7 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
         assert_eq!(bed.etcd.pid("m3"), None);
 
         let data = bed.etcd.member("m3").data.display();
-        shell.run(3, &format!("mv {data}/member /srv/aside"));
+        shell.run(3, &format!("mv {data} /srv/aside && mkdir {data}"));
         bed.resume(&id, "succeeded");
     });
 }
@@ -201,6 +201,11 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
         eventually(GENEROUS, "m2 takes a write", || bed.etcd.put("m2", "by", "hand").is_ok());
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("no second one is started"), "{run:#}");
+        machines.shell().run(1, "! systemctl start etcd");
+        await_verdict(&bed.quorate, "single");
+        bed.etcd.stop("m2");
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("m2 has data again"), "{run:#}");
         assert_eq!(bed.etcd.pid("m1"), None);
         cli(&bed.quorate, &["abandon", &id, "--reason", "m2 stays"]);
         eventually(GENEROUS, "people are told to keep m1 down", || {
@@ -210,5 +215,62 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
                 .join(" ")
                 .contains("for on what was restored it would be a second one")
         });
+    });
+}
+
+/// Rows: E7, E25.
+#[test]
+fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up() {
+    let test = "meanwhile::nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        let data = bed.etcd.member("m3").data.display();
+        let (unmount, mount) = (format!("umount {data}"), format!("mount --bind /mnt {data}"));
+        bed.etcd.stop("m3");
+        shell.run(3, &format!("mount -t tmpfs volume /mnt && mv {data}/member /mnt && {mount} && systemctl start etcd"));
+        for key in ["on", "its volume"] {
+            await_seen(&bed.quorate, bed.etcd.put_many("m3", key, 1));
+        }
+        bed.lose("m3");
+        let replace = ["etcd-replace-member", "--set", "member=m3"];
+        let id = bed.park(3, &replace);
+        shell.run(3, &unmount);
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("where its data never lay"), "{run:#}");
+        cli(&bed.quorate, &["attest", CLUSTER, "m3", "--gone", "--reason", "its disk is scrapped"]);
+        bed.resume(&id, "succeeded");
+    });
+}
+
+/// Rows: E6, E8.
+#[test]
+fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
+    let test =
+        "meanwhile::nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m3");
+        let renamed = ["echo ETCD_NAME=third >>/etc/default/etcd", REPOINTED[1]];
+        bed.assert_refused(
+            &["etcd-replace-member", "--set", "member=m3"],
+            &[3],
+            renamed,
+            "--name=third",
+        );
+        bed.lose("m2");
+        let rejoin_after = |line: &str| {
+            shell.run(1, &format!("{line} && systemctl restart etcd"));
+            let revision = Some(bed.etcd.put_many("m1", "alone", 1));
+            eventually(GENEROUS, "it is read", || {
+                cluster(&bed.quorate)["last_seen"]["revision"].as_i64() >= revision
+            });
+            propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m3"])
+        };
+        let run = rejoin_after("echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd");
+        assert!(run["failure"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
+        approve(&bed.quorate, &rejoin_after(REPOINTED[1]));
+        await_run(&bed.quorate, &["succeeded"]);
     });
 }

@@ -85,7 +85,7 @@ impl Cell {
             let is_listed = self.sight.observed.as_deref().is_some_and(|list| list.at >= row.at);
             match traits.member(&row.args) {
                 Some(member) if !votes(run, look, member) => {
-                    joins |= is_open || run.unwind.is_none()
+                    joins |= is_open || run.unwind.is_none();
                 }
                 // after a promotion that no list has shown, nobody knows who votes
                 None if !traits.is_final && !is_listed => return false,

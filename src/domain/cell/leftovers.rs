@@ -117,8 +117,11 @@ impl Cell {
         let now = self.look().and_then(|look| look.evidence.voters.as_ref());
         let last = self.sight.observed.as_deref().filter(|row| row.at > start.started_at);
         let read = now.or_else(|| last.map(|row| &row.voters));
+        // a later run lists only whom it has restored or emptied
+        let mut later = self.state.runs.values().filter(|one| one.started_at > run.started_at);
+        let mut is_ours = |id| id == built || later.any(|one| one.built == Some(id));
         Draft::chosen(run).is_some_and(|chosen| chosen.member == *member)
-            && read.is_some_and(|set| set.cluster_id != built || !set.members.contains_key(member))
+            && read.is_some_and(|set| !is_ours(set.cluster_id) || !set.members.contains_key(member))
     }
 
     /// Whether a member is in the cluster that the run left: its survivor, or a voter of its list.

@@ -30,6 +30,15 @@ use crate::domain::{
 /// that: only what it denies for this long is wrong.
 const SCRAPES: Duration = Duration::from_mins(3);
 
+const ANOTHERS: &str = "another member's data";
+
+impl Reading<Data> {
+    /// Whether it is unknown for the data of another member that stands there.
+    pub fn is_anothers(&self) -> bool {
+        matches!(&self.answer, Answer::Unknown { detail, .. } if detail.starts_with(ANOTHERS))
+    }
+}
+
 impl Vantages {
     /// What is said of a member that serves at this moment.
     pub fn of_serving(
@@ -295,7 +304,7 @@ fn strange(
 ) -> Option<(Cause, String)> {
     let data = reading.value().filter(|data| data.state == DataState::Present)?;
     if let Some(owner) = data.owner.filter(|owner| id.is_some_and(|id| id != *owner)) {
-        let said = format!("another member's data ({owner}) is there instead");
+        let said = format!("{ANOTHERS} ({owner}) is there instead");
         return Some((Cause::Unearned, said));
     }
     match known {

@@ -192,3 +192,21 @@ async fn a_join_that_failed_at_its_add_looks_for_data_again_when_it_is_resumed()
     let parked = format!("{:?}", bed.until_rest(900).await.parked);
     assert!(parked.contains("m3 has data again") && !bed.target.runs("m3"), "{parked}");
 }
+
+/// Rows: E7, E21.
+#[tokio::test(start_paused = true)]
+async fn a_start_is_not_resumed_while_a_fenced_host_is_silent_unless_that_is_given_up() {
+    let target = three().fail("host.service.start", 1, ErrorKind::Tool);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(900).await;
+    assert!(format!("{:?}", run.parked).contains("build no other until m1"), "{:?}", run.parked);
+    bed.target.set("m3", State::Unreachable);
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.pass(30).await;
+    let parked = format!("{:?}", bed.until_rest(900).await.parked);
+    assert!(parked.contains("h-m3 does not answer") && !bed.target.runs("m1"), "{parked}");
+    bed.attest("m3", 3600).await.unwrap();
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.until(60, "m1 is started", async |bed| bed.target.runs("m1")).await;
+}

@@ -17,6 +17,7 @@ use crate::domain::{
     inventory::Member,
     rules::{
         action::{Changes, Done, ErrorKind, Failure},
+        expr::Value,
         playbook::model::{ActionCall, Step, StepKind},
     },
     run::{
@@ -167,27 +168,6 @@ impl Draft {
         Err(true)
     }
 
-    /// The start of a rebuilt cluster is not tried again beside one that people have built since. `Err`: come again.
-    pub(super) fn may_start_again(&mut self, run: &Run, at: &At<'_>) -> Result<(), Moved> {
-        if run.past_return.as_ref() != Some(&at.path) || run.built.is_none() {
-            return Ok(());
-        }
-        let look = self.look_since(run, self.fresh()).ok_or(false)?;
-        let Some(own) = Self::chosen(run).map(|chosen| chosen.member) else { return Ok(()) };
-        // nobody has joined yet, so whom another one follows is not ours, whatever the ids
-        let mut members = look.iter().flat_map(|look| &look.evidence.members);
-        let led = members.find(|(name, one)| {
-            **name != own && one.client.value().is_some_and(|status| status.leader.is_some())
-        });
-        let Some((other, _)) = led else { return Ok(()) };
-        let why = format!(
-            "{other} has a leader in a cluster that this run did not add it to, so no second one is started. If that one is to \
-             stay, abandon this run, and unless {own} serves in it keep {own} from starting, also at a boot; else stop that one and resume"
-        );
-        self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
-        Err(true)
-    }
-
     /// What is said of a host that does not answer, where the run has fenced a member.
     pub(super) fn unheard_fence(&self, run: &Run, look: &Observation) -> Option<String> {
         let is_unseen = |member: &&Member| {
@@ -243,17 +223,21 @@ impl Draft {
         let fresh =
             run.approval.iter().map(|yes| yes.at).fold(self.fresh(), Time::max).min(self.now);
         for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
-            let (StepKind::Expect { that, .. }, Stage::Done { .. }) = (&step.kind, &row.stage)
+            let (StepKind::Expect { that, message }, Stage::Done { .. }) = (&step.kind, &row.stage)
             else {
                 continue;
             };
             let expected = At { path: path.clone(), step };
-            if self.truth(run, Some(&expected), that, fresh, &[]).ok_or(false)? == Ok(true) {
+            let truth = self.truth(run, Some(&expected), that, fresh, &[]).ok_or(false)?;
+            if truth == Ok(true) {
                 continue;
             }
+            let said = self.text(run, &expected, message).ok_or(false)?.ok();
+            let said = said.as_ref().and_then(Value::as_str).filter(|_| truth == Ok(false));
             let why = format!(
-                "what step {path} had found before the run was taken up again is not so any more, or not known. \
-                 Look at the cluster: people may have done the rest"
+                "what step {path} had found is not so any more, or not known. \
+                 Look at the cluster: people may have done the rest{}",
+                said.map(|said| format!(". {said}")).unwrap_or_default()
             );
             if run.past_return.is_none() {
                 self.cancel(run.id, &why);

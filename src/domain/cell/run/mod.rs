@@ -21,6 +21,7 @@ pub mod listing;
 mod loss;
 mod missed;
 mod readings;
+mod rivals;
 mod step;
 
 use std::time::Duration;
@@ -142,8 +143,9 @@ impl Draft {
             Todo::ResolveEntry(key, at, entry) => self.resolve_entry(run, key, &at, entry),
             Todo::Unwind(outcome, failure) => self.unwind(run, outcome, failure),
             Todo::Park(parking) => {
-                let idle = self.cell.idle_voters().map(|idle| format!("{idle}. "));
-                let (why, armed) = (idle.unwrap_or_default() + &parking.why, parking.armed);
+                let said = [self.cell.idle_voters(), self.may_come_up(run), Some(parking.why)];
+                let said: Vec<String> = said.into_iter().flatten().collect();
+                let (why, armed) = (said.join(". "), parking.armed);
                 self.record(run.id, RunEvent::RunParked { why, armed });
                 true
             }

@@ -9,7 +9,10 @@ use std::time::{Duration, Instant};
 use super::{args::args_of, data::restored, mask, stop::ENDINGS};
 use crate::{
     domain::{
-        base::{id::EtcdId, time::Time},
+        base::{
+            id::{EtcdId, RunId},
+            time::Time,
+        },
         etcd::evidence::{DataState, Process},
         inventory::{Member, Service},
         rules::{
@@ -58,7 +61,7 @@ impl Start {
                 optional(
                     "masked",
                     ArgType::Word(&["refuse", "unmask"]),
-                    "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps.",
+                    "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps. A service that does not come up is masked again.",
                 ),
                 optional(
                     "ended_by",
@@ -100,7 +103,7 @@ impl Action for Start {
     }
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
-        Box::pin(start(on))
+        if unmasks(on) { Box::pin(unmask_and_start(on)) } else { Box::pin(start(on)) }
     }
 
     fn probe<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Probed> {
@@ -282,12 +285,35 @@ async fn is_by_another_hand(process: &Process, wanted_at: Time) -> Result<bool, 
     blocking(move |_| Ok(force::joins(&own) != Some(true))).await
 }
 
+/// One that does not come up is masked again: a boot would start it at any later time, beside whatever people have built by then.
+async fn unmask_and_start(on: On<'_>) -> Result<Done, Failure> {
+    let member = on.member()?;
+    mask::lift(on, service::masked(&member.service, STATUS).await?).await?;
+    let failure = match start(on).await {
+        Ok(done) => return Ok(done),
+        Err(failure) => failure,
+    };
+    let said = match mask_again(member, on.call.run).await {
+        Ok(false) => return Err(failure),
+        Ok(true) => "It is masked again: `resume` lifts that".to_owned(),
+        Err(why) => format!("It could not be masked again: {}", why.message),
+    };
+    let message = format!("{}. {said}", failure.message.trim_end_matches('.'));
+    Err(Failure { message, ..failure })
+}
+
+async fn mask_again(member: &Member, run: RunId) -> Result<bool, Failure> {
+    let is_up = matches!(says(member, STATUS).await?, Says::Runs(one) if stays(member, &one).await?.is_some());
+    // no kubelet heeds a mask
+    if is_up || matches!(member.service, Service::StaticPod(_)) {
+        return Ok(false);
+    }
+    service::mask(member, None, run).await
+}
+
 async fn start(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let began = Instant::now();
-    if unmasks(on) {
-        mask::lift(on, service::masked(&member.service, STATUS).await?).await?;
-    }
     let process = running(member, &places).await?;
     let args = args_of(&places).await?.unwrap_or_default();
     let joins = args.get("initial-cluster-state").is_some_and(|state| state == "existing");
