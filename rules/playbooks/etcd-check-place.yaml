@@ -70,17 +70,9 @@ spec:
       expect:
         that: '!has(steps.room.output.lacks)'
         message: "${params.member} could not join: ${steps.room.output.lacks}. Nothing was changed."
-    - name: alone           # people have forced it to be, and the flag does no harm until it has company
-      on_error: continue
-      foreach:
-        in: 'etcd.voters.filter(v, size(etcd.voters) == 1 && etcd.members[v].host != "" && hosts[etcd.members[v].host].reachable)'
-        as: v
-        do:
-          - name: voter
-            host.service.look: {member: "${v}"}
-    - name: unforced
+    - name: unforced        # the flag does no harm until an only voter has company
       expect:
-        that: '!has(steps.alone.output) || !steps.alone.output.exists(v, has(steps.alone.output[v].voter.forces))'
+        that: 'size(etcd.voters) > 1 || !has(etcd.members[etcd.voters[0]].forces)'
         message: >-
-          ${steps.alone.output.map(v, v + " has --force-new-cluster (" + steps.alone.output[v].voter.forces + ")").join("")}: its next
-          start would throw ${params.member} out again. Nothing was changed. Take the flag out and restart it; then ${params.member} joins.
+          ${etcd.voters[0]} has --force-new-cluster (${etcd.members[etcd.voters[0]].forces}): its next start would throw
+          ${params.member} out again. Nothing was changed. Take the flag out and restart it; then ${params.member} joins.

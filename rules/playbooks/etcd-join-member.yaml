@@ -42,6 +42,12 @@ spec:
         message: >-
           ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Mount that volume, or the one
           that takes its place. If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`
+    - name: unforced
+      expect:
+        that: '!has(etcd.members[params.source].forces) || size(etcd.voters) > 1'
+        message: >-
+          ${params.source} has --force-new-cluster (${etcd.members[params.source].forces}): its next start would throw
+          ${params.member} out again. Take the flag out and restart it
     - name: add
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a

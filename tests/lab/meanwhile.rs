@@ -14,6 +14,7 @@ use crate::{
 const MASKED: [&str; 2] = ["systemctl mask etcd", "systemctl unmask etcd"];
 const REPOINTED: [&str; 2] =
     ["echo ETCD_DATA_DIR=/srv/etcd >>/etc/default/etcd", "sed -i '$d' /etc/default/etcd"];
+const FORCED: [&str; 2] = ["echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd", REPOINTED[1]];
 
 struct Bed<'a> {
     quorate: Quorate,
@@ -259,6 +260,12 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
             renamed,
             "--name=third",
         );
+        bed.assert_refused(
+            &["etcd-replace-member", "--set", "member=m3"],
+            &[3],
+            FORCED,
+            "it has --force-new-cluster",
+        );
         bed.lose("m2");
         let rejoin_after = |line: &str| {
             shell.run(1, &format!("{line} && systemctl restart etcd"));
@@ -268,9 +275,34 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
             });
             propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m3"])
         };
-        let run = rejoin_after("echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd");
+        let run = rejoin_after(FORCED[0]);
         assert!(run["failure"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
-        approve(&bed.quorate, &rejoin_after(REPOINTED[1]));
+        approve(&bed.quorate, &rejoin_after(FORCED[1]));
         await_run(&bed.quorate, &["succeeded"]);
+    });
+}
+
+/// People had prepared a recovery by hand.
+/// Rows: E8.
+#[test]
+fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
+    let test = "meanwhile::a_rebuild_gives_no_company_to_a_member_that_has_the_flag";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        shell.run(1, FORCED[0]);
+        shell.run(3, FORCED[0]);
+        approve(&bed.quorate, &propose(&bed.quorate, &["etcd-rebuild-hosts"]));
+        let run = await_run(&bed.quorate, &["parked"]);
+        assert!(run["parked"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
+        let id = run["id"].as_str().unwrap();
+        shell.run(1, &format!("{} && systemctl restart etcd", FORCED[1]));
+        let run = bed.resume(id, "parked");
+        assert!(run["parked"].to_string().contains("m3 does not join: it has --force"), "{run:#}");
+        shell.run(3, FORCED[1]);
+        bed.resume(id, "succeeded");
     });
 }

@@ -40,7 +40,7 @@ impl Cell {
         let run = self
             .state
             .open_run()
-            .filter(|run| run.parked.is_some() && look.judgement.known_quorum() == Some(false))?;
+            .filter(|run| run.parked.is_some() && look.judgement.lacks_quorum())?;
         if self.may_end_unasked(run, look) && (may_turn_back(run) || self.only_joins(run, look)) {
             return None;
         }
@@ -159,7 +159,7 @@ impl Draft {
     pub(super) fn end_if_blocking(&mut self) {
         self.end_if_nobody_is_needed();
         let Some(look) = self.cell.sight.look.clone() else { return };
-        if look.judgement.known_quorum() != Some(false) {
+        if !look.judgement.lacks_quorum() {
             self.cell.sight.without_quorum = None;
             return;
         }

@@ -182,6 +182,7 @@ fn member_value(state: &MemberState) -> Value {
     fields.extend(state.revision.map(|revision| ("revision", Value::Int(revision))));
     fields.extend(state.data.map(|data| ("data", Value::str(data.label()))));
     fields.extend(state.unmounted.as_ref().map(|why| ("unmounted", Value::str(why.as_str()))));
+    fields.extend(state.forces.as_ref().map(|place| ("forces", Value::str(place.as_str()))));
     fields.extend(state.taken.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
     fields.extend(state.replaced.as_ref().map(|why| ("replaced", Value::str(why.as_str()))));
     fields.extend(state.permanence.map(|class| ("permanence", Value::str(class.label()))));

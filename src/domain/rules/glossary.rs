@@ -59,6 +59,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.members[NAME].revision", "The revision of its store, by its own word."),
     ("etcd.members[NAME].hash", "No look reads it: it is always unknown. `etcd.compare` gives hashes."),
     ("etcd.members[NAME].data", "What its data directory holds."),
+    ("etcd.members[NAME].forces", "Where it has `--force-new-cluster`, if it runs and has."),
     ("etcd.members[NAME].unmounted", "Why its data directory is not where its data lay, if it is not."),
     ("etcd.members[NAME].taken", "Who else serves in its place, if anybody."),
     ("etcd.members[NAME].may_run", "Whether its process is shown or anything answers in its place, if only the peer port."),

@@ -124,6 +124,7 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
         ("hash", Type::Int),
         ("data", Type::Word(DATA)),
         ("unmounted", Type::Str),
+        ("forces", Type::Str),
         ("taken", Type::Str),
         ("replaced", Type::Str),
         ("may_run", Type::Bool),

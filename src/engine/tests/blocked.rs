@@ -130,3 +130,26 @@ async fn a_join_whose_promotion_may_count_is_left_to_a_person_and_ends_at_once_o
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(30, "m2 is started", async |bed| bed.target.runs("m2")).await;
 }
+
+/// Its verdict is `single` whether or not it lives.
+/// Rows: A5, E21.
+#[tokio::test(start_paused = true)]
+async fn a_join_keeps_no_only_voter_down() {
+    let bed = Bed::seen(three(), waiting_before(&["caught_up"], Mode::Auto)).await;
+    let lost = ["m2", "m3"];
+    lost.iter().for_each(|name| bed.target.set(name, State::Unreachable));
+    bed.alert(QUORUM, &[], true).await;
+    bed.pass(30).await;
+    for name in lost {
+        bed.attest(name, 3600).await.unwrap();
+    }
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    assert_eq!(bed.until_rest(900).await.state(), "succeeded");
+    bed.pass(600).await;
+    bed.target.set("m2", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "m2 joins", async |bed| bed.target.runs("m2")).await;
+    bed.target.set("m1", State::Stopped);
+    bed.alert(QUORUM, &[], true).await;
+    bed.until(120, "m1 is started", async |bed| bed.target.runs("m1")).await;
+}

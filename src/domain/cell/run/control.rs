@@ -239,7 +239,7 @@ impl Draft {
         let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_given_up)
             && run.plan.destroys != Destroys::Data
             && run.has_changed(|what| what == Changes::Membership)
-            && self.cell.look().is_some_and(|look| look.judgement.known_quorum() == Some(false));
+            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
         let read = if waits_in_vain {
             match self.truth(run, Some(at), when, self.fresh(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),

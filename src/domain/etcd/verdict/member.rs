@@ -20,8 +20,8 @@ use crate::domain::{
     },
     etcd::{
         evidence::{
-            Attestation, DataState, ListedMember, MemberEvidence, Observed, Permanence, Status,
-            VoterSet,
+            Attestation, Data, DataState, ListedMember, MemberEvidence, Observed, Permanence,
+            Status, VoterSet,
         },
         reading::{Answer, Cause, Vantage},
     },
@@ -141,6 +141,7 @@ pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> MemberObs
         revision: None,
         data: None,
         unmounted: None,
+        forces: None,
         taken: None,
         replaced: None,
         may_run: false,
@@ -210,7 +211,6 @@ pub(super) fn see(
     let found = readings.data.value();
     let data = found.map(|data| data.state);
     let data = if amnesia.is_some() { Some(DataState::Empty) } else { data };
-    let proves = found.and_then(|data| data.proves);
     let state =
         MemberState {
             id: listed.map(|listed| listed.id).or_else(|| own_id(readings)),
@@ -235,13 +235,14 @@ pub(super) fn see(
             revision: revision(readings),
             data,
             unmounted: current.data.unmounted().map(str::to_owned),
+            forces: current.process.value().and_then(|it| it.as_ref()?.forces.clone()),
             taken: place::taken(readings, listed, context.set, context.observed),
             replaced: amnesia.or_else(|| memory?.replaced(revision(readings))),
             may_run: answers(readings) || matches!(readings.process.value(), Some(Some(_))),
             stranded: false,
             data_back: is_back,
             closed: place::is_closed(readings),
-            permanence: dead.then(|| permanence(data, proves, &context)).flatten(),
+            permanence: dead.then(|| permanence(data, found, &context)).flatten(),
             quiesced: context.before.is_some(),
             why,
         };
@@ -479,12 +480,12 @@ fn current_attestation<'a>(context: &Context<'a>) -> Option<&'a Attestation> {
 /// as is known of the place where it was.
 fn permanence(
     data: Option<DataState>,
-    proves: Option<Permanence>,
+    found: Option<&Data>,
     context: &Context<'_>,
 ) -> Option<Permanence> {
     match (current_attestation(context), data) {
         (Some(_), _) => Some(Permanence::Attested),
-        (None, Some(DataState::Missing | DataState::Empty)) => proves,
+        (None, Some(DataState::Missing | DataState::Empty)) => found?.proves,
         (None, Some(DataState::Present) | None) => None,
     }
 }

@@ -126,6 +126,9 @@ pub struct MemberState {
     /// Why its data directory is not where its data lay, if it is not: that volume may yet be mounted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmounted: Option<String>,
+    /// Where it has `--force-new-cluster`, if it runs and has.
+    #[serde(skip)]
+    pub forces: Option<String>,
     /// Who else serves in its place, where the cluster has no voter there that ever came up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken: Option<String>,
@@ -203,7 +206,8 @@ impl Judgement {
     pub fn is_in_question(&self) -> bool {
         match self.quorum {
             Quorum::Lost { .. } | Quorum::LeaderlessAlive | Quorum::Unknown => true,
-            Quorum::Forming | Quorum::Single | Quorum::Healthy | Quorum::Degraded { .. } => false,
+            Quorum::Single => self.lacks_quorum(),
+            Quorum::Forming | Quorum::Healthy | Quorum::Degraded { .. } => false,
         }
     }
 
@@ -251,19 +255,14 @@ impl Judgement {
     pub fn lacks_quorum(&self) -> bool {
         match self.quorum {
             Quorum::LeaderlessAlive | Quorum::Lost { .. } => true,
-            Quorum::Healthy
-            | Quorum::Degraded { .. }
-            | Quorum::Single
-            | Quorum::Forming
-            | Quorum::Unknown => false,
+            Quorum::Single => self.is_only_voter_down(),
+            Quorum::Healthy | Quorum::Degraded { .. } | Quorum::Forming | Quorum::Unknown => false,
         }
     }
 
     /// Whether there is a quorum, where that is known. A single voter that is down has none.
     pub fn known_quorum(&self) -> Option<bool> {
-        let is_down = |name| self.members.get(name).is_some_and(|it| it.alive == Some(false));
-        let is_over = matches!(self.quorum, Quorum::Single) && self.voters.iter().all(is_down);
-        (self.has_quorum() || self.lacks_quorum() || is_over).then(|| self.has_quorum())
+        (self.has_quorum() || self.lacks_quorum()).then(|| self.has_quorum())
     }
 
     /// Whether most of the voters live; those that a run quiesced count as they did before.

@@ -400,8 +400,14 @@ async fn ended(member: &Member) -> String {
 /// an empty cluster.
 async fn must_join(member: &Member, process: &Process) -> Result<(), Failure> {
     let own = process.clone();
-    if blocking(move |_| Ok(force::joins(&own))).await? != Some(false) {
-        return Ok(());
+    let (joins, forces) =
+        blocking(move |_| Ok((force::joins(&own), force::flagged(own).forces))).await?;
+    if joins != Some(false) {
+        let Some(why) = service::joiner::objection(member, None, forces) else { return Ok(()) };
+        return Err(Failure::new(
+            ErrorKind::Conflict,
+            format!("{} does not join: {why}", member.name),
+        ));
     }
     let message = format!(
         "{} (process {}) has no data and was not told to join: its start command has to give etcd, last, what it is given itself. See `service` and `args` in the inventory. Until it is stopped it may acknowledge writes that the cluster never gets: look into the data that is kept of it",

@@ -6,6 +6,7 @@
 pub(super) mod blank;
 mod command;
 mod holder;
+pub(super) mod joiner;
 mod static_pod;
 pub(super) mod systemd;
 
@@ -330,7 +331,7 @@ pub(super) struct Settings {
     pub(super) disabled: Option<bool>,
     /// What is to be said where it last ended with an error of its own.
     pub(super) failed: Option<String>,
-    /// Why it could not be given the arguments with which it joins.
+    /// Why it could not join, or must not.
     pub(super) unjoinable: Option<String>,
 }
 
@@ -340,15 +341,8 @@ pub(super) async fn settings(member: &Member, run: RunId) -> Result<Settings, Fa
         return systemd::settings(unit, member, run).await;
     }
     let (masked, left_by) = (masked(&member.service, STATUS).await?, left_by(member, run).await?);
-    let unjoinable = static_pod::name(member).await.and_then(|name| misnamed(member, &name));
+    let unjoinable = static_pod::unjoinable(member).await;
     Ok(Settings { masked, left_by, unjoinable, ..Settings::default() })
-}
-
-/// A join names the member as the inventory does, and an etcd ends that does not find itself named.
-fn misnamed(member: &Member, name: &str) -> Option<String> {
-    (name != member.name.as_str()).then(|| {
-        format!("it is started with --name={name}: write `name: {name}` in `etcd.members`")
-    })
 }
 
 /// Whether its manager has started this process a moment ago, in the place of one that crashed.

@@ -128,10 +128,11 @@ pub(super) async fn forces(home: &Path) -> Result<Option<String>, Failure> {
     Ok(looked(home, STATUS, Folder::own).await?.forces(home))
 }
 
-/// Its `--name`, where it is a static pod and that can be read.
-pub(super) async fn name(member: &Member) -> Option<String> {
+/// Why it must not join, where it is a static pod whose manifest can be read.
+pub(super) async fn unjoinable(member: &Member) -> Option<String> {
     let Service::StaticPod(home) = &member.service else { return None };
-    looked(home, STATUS, Folder::own).await.ok()?.member_name()
+    let own = looked(home, STATUS, Folder::own).await.ok()?;
+    super::joiner::objection(member, own.member_name(), own.forces(home))
 }
 
 /// Puts its manifest in use, or a copy with these arguments.

@@ -22,7 +22,7 @@ use self::{
     next_start::NextStart,
     running::Last,
 };
-use super::{COMMAND, STATUS, Says, Settings, Verb, misnamed};
+use super::{COMMAND, STATUS, Says, Settings, Verb, joiner::objection};
 use crate::{
     domain::{
         base::id::RunId,
@@ -377,9 +377,15 @@ pub(super) async fn settings(
     let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
     let refused = arguments::possible(unit, &shown).await.err().filter(|_| !shown.is_masked());
     let next = shown.clone();
-    let name = files::blocking(move |_| Ok(NextStart::of(next, "").name())).await?;
+    let (name, forces) = files::blocking(move |_| {
+        let next = NextStart::of(next, "");
+        Ok((next.name(), next.forces()))
+    })
+    .await?;
     Ok(Settings {
-        unjoinable: refused.map(|failure| failure.message).or_else(|| misnamed(member, &name?)),
+        unjoinable: refused
+            .map(|failure| failure.message)
+            .or_else(|| objection(member, name, forces)),
         masked: Some(shown.is_masked() || by.is_some()),
         concealed: shown.is_masked(),
         restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())
