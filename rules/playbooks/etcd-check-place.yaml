@@ -63,6 +63,12 @@ spec:
           (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
           && (!has(steps.unit.output.disabled) || !steps.unit.output.disabled)
         message: "The unit of ${params.member} is masked or disabled: somebody wants it off, or is at work on it. Ask who did it and why; unmasked and enabled, it joins."
+    - name: quota           # one member that is over its own has all refuse writes
+      expect:
+        that: '!has(steps.unit.output.quota) || params.database <= steps.unit.output.quota || (has(etcd.alarms) && "NOSPACE" in etcd.alarms)'
+        message: >-
+          The database has ${params.database} bytes, and ${params.member} allows ${steps.unit.output.quota}: with it the cluster would
+          take no writes. Nothing was changed. Give it the --quota-backend-bytes of the others.
     - name: room
       when: 'params.database > 0'
       host.file.free_space: {member: "${params.member}", database: "${params.database}"}

@@ -71,6 +71,8 @@ spec:
       finally:                  # an orphan learner would block every later add
         - etcd.member_remove: {id: "${has(self.output) ? self.output.id : etcd.members[params.member].id}"}
           when: 'etcd.members[params.member].learner'
+    - name: listed              # a learner keeps naming a leader that is gone: it is known as one before it runs
+      wait: {until: 'has(etcd.members[params.member].started)', timeout: 1m, poll: 250ms}
     - name: args
       host.service.set_args:
         member: "${params.member}"

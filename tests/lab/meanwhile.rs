@@ -10,6 +10,8 @@ use crate::{
     unheard::DROP_INS,
 };
 
+const REPLACE: [&str; 3] = ["etcd-replace-member", "--set", "member=m3"];
+
 /// What is done, and what takes it back.
 const MASKED: [&str; 2] = ["systemctl mask etcd", "systemctl unmask etcd"];
 const REPOINTED: [&str; 2] =
@@ -170,7 +172,7 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
         assert_eq!(bed.etcd.pid("m3"), None);
 
         bed.lose("m3");
-        let id = bed.park(3, &["etcd-replace-member", "--set", "member=m3"]);
+        let id = bed.park(3, &REPLACE);
         bed.restore_on(3);
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("m3 has data again"), "{run:#}");
@@ -234,8 +236,7 @@ fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_
             await_seen(&bed.quorate, bed.etcd.put_many("m3", key, 1));
         }
         bed.lose("m3");
-        let replace = ["etcd-replace-member", "--set", "member=m3"];
-        let id = bed.park(3, &replace);
+        let id = bed.park(3, &REPLACE);
         shell.run(3, &unmount);
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("where its data never lay"), "{run:#}");
@@ -254,18 +255,20 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
         let (bed, shell) = (Bed::on(&machines), machines.shell());
         bed.lose("m3");
         let renamed = ["echo ETCD_NAME=third >>/etc/default/etcd", REPOINTED[1]];
-        bed.assert_refused(
-            &["etcd-replace-member", "--set", "member=m3"],
-            &[3],
-            renamed,
-            "--name=third",
+        bed.assert_refused(&REPLACE, &[3], renamed, "--name=third");
+        bed.assert_refused(&REPLACE, &[3], FORCED, "it has --force-new-cluster");
+        let data = bed.etcd.member("m3").data.display();
+        let bare = format!(
+            "install -d -o root -g root {data} && echo /dev/sdb {data} ext4 noauto >>/etc/fstab"
         );
         bed.assert_refused(
-            &["etcd-replace-member", "--set", "member=m3"],
+            &REPLACE,
             &[3],
-            FORCED,
-            "it has --force-new-cluster",
+            [&bare, "sed -i '$d' /etc/fstab"],
+            "/etc/fstab has a volume",
         );
+        let small = ["echo ETCD_QUOTA_BACKEND_BYTES=4096 >>/etc/default/etcd", REPOINTED[1]];
+        bed.assert_refused(&REPLACE, &[3], small, "m3 allows 4096");
         bed.lose("m2");
         let rejoin_after = |line: &str| {
             shell.run(1, &format!("{line} && systemctl restart etcd"));

@@ -16,7 +16,7 @@ use crate::domain::{
     base::{id::MemberName, time::Time},
     etcd::{
         ended::Unled,
-        evidence::{Evidence, Observed},
+        evidence::{Evidence, Observed, VoterSet},
         observation::Observation,
         warnings::{Concern, Warning, diverged, warnings},
     },
@@ -285,14 +285,15 @@ impl Draft {
         Observation::judge(evidence, &self.cell.quiesced(), self.cell.known(), self.now)
     }
 
-    /// Takes in a look of a run that has promoted or removed somebody. The leader may be lost before the cell's own next
-    /// look: a voter with the only data would be known as a learner, or a learner as a voter that has forgotten all.
+    /// Takes in a look of a run that has changed the members. The leader may be lost before the cell's own next look: a voter
+    /// with the only data would be known as a learner, or a learner, which keeps naming a dead leader, would be believed.
     pub(super) fn keep_new_voters(&mut self, look: &Observation) {
         let read = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
         let is_news = read.zip(self.cell.sight.observed.as_ref()).is_some_and(|(read, row)| {
-            let is_new = |id| row.voters.voters().all(|(_, known)| known.id != id);
-            let are_fewer = read.voters().count() < row.voters.voters().count();
-            read.began >= row.at && (are_fewer || read.voters().any(|(_, one)| is_new(one.id)))
+            let roles = |set: &VoterSet| -> Vec<_> {
+                set.members.values().map(|one| (one.id, one.learner)).collect()
+            };
+            read.began >= row.at && roles(read) != roles(&row.voters)
         });
         if is_news {
             self.observe(&mut look.clone());

@@ -12,7 +12,7 @@ use crate::{
         run::{event::Outcome, state::Run},
     },
     engine::commands::Order,
-    sim::State,
+    sim::{Moment, State},
 };
 
 const ADD: &str = "etcd.member_add_learner";
@@ -152,4 +152,19 @@ async fn a_join_keeps_no_only_voter_down() {
     bed.target.set("m1", State::Stopped);
     bed.alert(QUORUM, &[], true).await;
     bed.until(120, "m1 is started", async |bed| bed.target.runs("m1")).await;
+}
+
+/// A learner keeps naming a leader that is gone: who does not know it as one never calls the quorum lost.
+/// Rows: E11, E12.
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_remembered_as_one_before_it_is_started() {
+    let target = three().halt("host.service.start", 1, Moment::Before);
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.target.halted().await;
+    bed.target.set("m2", State::Stopped);
+    bed.pass(20).await;
+    let row = bed.handle.state().cell("c1").unwrap().sight.observed.clone();
+    assert!(row.unwrap().voters.members["m3"].learner);
 }

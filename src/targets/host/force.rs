@@ -71,10 +71,27 @@ pub(super) fn setting_among(
     let parse = |text: &str| serde_yaml::from_str::<serde_yaml::Value>(text).ok();
     // we refuse a file that has a key twice, as `>>` leaves it; etcd takes the last one
     let last = || text.lines().rfind(|line| line.starts_with(&format!("{name}:")));
-    parse(&text).or_else(|| parse(last()?))?.get(name)?.as_str().map(str::to_owned)
+    let config = parse(&text).or_else(|| parse(last()?))?;
+    let said = config.get(name)?;
+    said.as_str().map(str::to_owned).or_else(|| Some(said.as_i64()?.to_string()))
 }
 
-/// The same where there is no configuration file.
+/// How many bytes of database a start with these would allow; nothing where that cannot be read, or there is no limit.
+pub(super) fn quota(
+    argv: &[String],
+    environment: &[String],
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<i64> {
+    const DEFAULT: i64 = 2 << 30;
+    let said = setting_among(argv, environment, "quota-backend-bytes", read);
+    let bytes = match said {
+        Some(said) => said.parse().ok()?,
+        None => config_file(argv, environment).is_none().then_some(0)?,
+    };
+    (bytes >= 0).then_some(if bytes == 0 { DEFAULT } else { bytes })
+}
+
+/// [`setting_among`] where there is no configuration file.
 pub(super) fn given<'a>(
     argv: &'a [String],
     environment: &'a [String],

@@ -77,14 +77,21 @@ pub(crate) fn is_read_only(dir: &Path) -> bool {
 pub(super) fn is_unused(dir: &Path, is_own: bool) -> bool {
     let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));
     let is_no_data = |entry: &PathBuf| entry.ends_with("lost+found") || entry.ends_with(".quorate");
-    let is_roots = is_own && dir.metadata().is_ok_and(|found| found.uid() == 0 && found.gid() == 0);
-    let is_awaited =
-        || fs::read_to_string("/etc/fstab").is_ok_and(|table| lacks_mount(&table, dir));
-    ((is_roots && !is_awaited()) || both.is_some_and(|(here, around)| here != around))
+    ((is_own && is_roots(dir) && !awaits_volume(dir))
+        || both.is_some_and(|(here, around)| here != around))
         && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
 }
 
-/// Whether this fstab(5) has a volume for the directory that is not mounted: then it is root's to keep the member out.
+fn is_roots(dir: &Path) -> bool {
+    dir.metadata().is_ok_and(|found| found.uid() == 0 && found.gid() == 0)
+}
+
+/// Whether it is root's to keep the member out until its volume is mounted.
+pub(super) fn awaits_volume(dir: &Path) -> bool {
+    fs::read_to_string("/etc/fstab").is_ok_and(|table| lacks_mount(&table, dir)) && is_roots(dir)
+}
+
+/// Whether this fstab(5) has a volume for the directory that is not mounted.
 fn lacks_mount(table: &str, dir: &Path) -> bool {
     let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let mut points = entries.filter_map(|line| line.split_whitespace().nth(1));

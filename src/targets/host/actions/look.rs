@@ -69,6 +69,7 @@ impl ServiceLook {
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
                 ("unjoinable", Type::Str),
+                ("quota", Type::Int),
                 ("on_demand", Type::Bool),
                 ("maskable", Type::Bool),
                 ("repointed", Type::Str),
@@ -78,7 +79,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, the `quota` of its next start in bytes, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
             )
         })
     }
@@ -169,7 +170,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let is_readable = matches!(hangs, None | Some(Hang::Signal));
     let repointed = if is_readable { repointed(member).await? } else { None };
     let unstartable = unstartable(member).await.or_else(|| repointed.clone());
-    let Settings { masked, concealed, restarts, left_by, disabled, failed, unjoinable } =
+    let Settings { masked, concealed, restarts, left_by, disabled, failed, unjoinable, quota } =
         settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, Found::Runs(_)));
     let is_between = restarts && matches!(found, Found::Changes);
@@ -196,6 +197,7 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         .chain(unstartable.map(|why| ("unstartable", Value::str(why))))
         .chain(failed.map(|why| ("failed", Value::str(why))))
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
+        .chain(quota.map(|bytes| ("quota", Value::Int(bytes))))
         .chain(data);
     Ok(Done { output: Value::map(fields), changed: false })
 }

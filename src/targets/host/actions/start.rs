@@ -295,7 +295,7 @@ async fn unmask_and_start(on: On<'_>) -> Result<Done, Failure> {
     };
     let said = match mask_again(member, on.call.run).await {
         Ok(false) => return Err(failure),
-        Ok(true) => "It is masked again: `resume` lifts that".to_owned(),
+        Ok(true) => "It is masked again, which ends no start that is still under way. `resume` lifts the mask".to_owned(),
         Err(why) => format!("It could not be masked again: {}", why.message),
     };
     let message = format!("{}. {said}", failure.message.trim_end_matches('.'));

@@ -1,6 +1,14 @@
-//! Settings of its own with which a member must not join, whoever manages it.
+//! What keeps a member from joining, whoever manages it.
 
-use crate::domain::inventory::Member;
+use std::time::Duration;
+
+use crate::{
+    domain::inventory::Member,
+    targets::host::{files, mounts},
+};
+
+/// How long a disk is waited for, which may hang.
+const DISK: Duration = Duration::from_secs(3);
 
 /// What speaks against one that has this `--name`, and `--force-new-cluster` at this place.
 pub(in crate::targets::host) fn objection(
@@ -17,4 +25,14 @@ pub(in crate::targets::host) fn objection(
     // a join names it as the inventory does, and an etcd ends that does not find itself named
     let name = name.filter(|name| name != member.name.as_str())?;
     Some(format!("it is started with --name={name}: write `name: {name}` in `etcd.members`"))
+}
+
+/// Why one that does not run as root could not make its data.
+pub(super) async fn shut_out(member: &Member) -> Option<String> {
+    let dir = member.data_dir.clone();
+    let is_bare = files::looked(&member.data_dir, DISK, move |_| Ok(mounts::awaits_volume(&dir)));
+    is_bare.await.ok()?.then(|| {
+        let dir = member.data_dir.display();
+        format!("{dir} is root's, and /etc/fstab has a volume for it that is not mounted: mount that, or take it out of there")
+    })
 }

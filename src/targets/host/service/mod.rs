@@ -333,6 +333,8 @@ pub(super) struct Settings {
     pub(super) failed: Option<String>,
     /// Why it could not join, or must not.
     pub(super) unjoinable: Option<String>,
+    /// How many bytes of database it allows.
+    pub(super) quota: Option<i64>,
 }
 
 /// Reads them, for this run.
@@ -341,8 +343,7 @@ pub(super) async fn settings(member: &Member, run: RunId) -> Result<Settings, Fa
         return systemd::settings(unit, member, run).await;
     }
     let (masked, left_by) = (masked(&member.service, STATUS).await?, left_by(member, run).await?);
-    let unjoinable = static_pod::unjoinable(member).await;
-    Ok(Settings { masked, left_by, unjoinable, ..Settings::default() })
+    Ok(Settings { masked, left_by, ..static_pod::settings(member).await.unwrap_or_default() })
 }
 
 /// Whether its manager has started this process a moment ago, in the place of one that crashed.

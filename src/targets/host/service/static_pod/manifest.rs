@@ -37,6 +37,12 @@ impl Manifest {
         name.filter(|name| !name.is_empty() && !name.contains('$'))
     }
 
+    /// The quota of etcd in bytes.
+    pub(super) fn quota(&self) -> Option<i64> {
+        let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;
+        force::quota(&argv(etcd), &variables(etcd), |_| None)
+    }
+
     /// Where it would be told to start as a cluster of its own, if it would. A script is not looked into.
     pub(super) fn forces(&self, home: &Path) -> Option<String> {
         let mut containers = items(&self.0["spec"]["containers"]);

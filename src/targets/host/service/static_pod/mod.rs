@@ -128,11 +128,12 @@ pub(super) async fn forces(home: &Path) -> Result<Option<String>, Failure> {
     Ok(looked(home, STATUS, Folder::own).await?.forces(home))
 }
 
-/// Why it must not join, where it is a static pod whose manifest can be read.
-pub(super) async fn unjoinable(member: &Member) -> Option<String> {
+/// What bears on its join, where it is a static pod whose manifest can be read.
+pub(super) async fn settings(member: &Member) -> Option<super::Settings> {
     let Service::StaticPod(home) = &member.service else { return None };
     let own = looked(home, STATUS, Folder::own).await.ok()?;
-    super::joiner::objection(member, own.member_name(), own.forces(home))
+    let unjoinable = super::joiner::objection(member, own.member_name(), own.forces(home));
+    Some(super::Settings { unjoinable, quota: own.quota(), ..Default::default() })
 }
 
 /// Puts its manifest in use, or a copy with these arguments.

@@ -22,7 +22,7 @@ use self::{
     next_start::NextStart,
     running::Last,
 };
-use super::{COMMAND, STATUS, Says, Settings, Verb, joiner::objection};
+use super::{COMMAND, STATUS, Says, Settings, Verb, joiner};
 use crate::{
     domain::{
         base::id::RunId,
@@ -377,15 +377,19 @@ pub(super) async fn settings(
     let by = if shown.is_masked() { None } else { drop_in::blocked_by(&shown).await? };
     let refused = arguments::possible(unit, &shown).await.err().filter(|_| !shown.is_masked());
     let next = shown.clone();
-    let (name, forces) = files::blocking(move |_| {
+    let (name, forces, quota) = files::blocking(move |_| {
         let next = NextStart::of(next, "");
-        Ok((next.name(), next.forces()))
+        Ok((next.name(), next.forces(), next.quota()))
     })
     .await?;
+    let is_root = matches!(shown.get("User"), "" | "root");
+    let bare = if is_root { None } else { joiner::shut_out(member).await };
     Ok(Settings {
+        quota,
         unjoinable: refused
             .map(|failure| failure.message)
-            .or_else(|| objection(member, name, forces)),
+            .or_else(|| joiner::objection(member, name, forces))
+            .or(bare),
         masked: Some(shown.is_masked() || by.is_some()),
         concealed: shown.is_masked(),
         restarts: (shown.get("SubState").starts_with("auto-restart") || shown.was_restarted())

@@ -74,6 +74,12 @@ impl NextStart {
         named.filter(|name| self.sees_as_we_do() && !matches!(name.as_str(), "" | "true"))
     }
 
+    /// The same of its quota, in bytes.
+    pub(super) fn quota(&self) -> Option<i64> {
+        force::quota(&self.argv, &self.environment, |file| self.read(file))
+            .filter(|_| self.sees_as_we_do())
+    }
+
     /// The certificate and the key with which it would call its peers.
     pub(super) fn peer_identity(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let file = |setting| {
