@@ -220,3 +220,28 @@ fn a_rejoin_stops_no_etcd_of_another_cluster() {
     assert!(why.contains("not at this member's peer URL"), "{why}");
     assert_eq!((pids(&theirs), theirs.count_keys("m1", "theirs")), (running, Some(5)));
 }
+
+/// No look sees one that the inventory does not name.
+/// Rows: E23, E25.
+#[test]
+fn the_word_on_an_old_member_ends_where_its_removal_finds_it_alive() {
+    let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
+    there.names().for_each(|name| there.destroy(name));
+    let mut quorate = patient(&etcd).set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m3");
+    name_another(&mut quorate, &there);
+    let url = &etcd.member("m3").peer;
+    let asks = || cli(&quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"));
+    eventually(GENEROUS, "a word is asked for", asks);
+    attest(&quorate, &[url]);
+    alert(&quorate);
+    let asked = await_run(&quorate, &["awaiting_approval"]);
+    etcd.start("m3");
+    eventually(GENEROUS, "it is back", || etcd.put("m3", "is", "back").is_ok());
+    crate::roles::approve(&quorate, &asked);
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert!(run["failure"].to_string().contains("takes part again"), "{run:#}");
+    let revoked = quorate.cli(&["attest", CLUSTER, url, "--revoke", "--reason", "it is back"]);
+    assert!(revoked.stderr.contains("word on member"), "{}", revoked.stderr);
+}

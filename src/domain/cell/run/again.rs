@@ -9,12 +9,13 @@ use std::time::Duration;
 use super::{AGE_MAX, Draft, Moved, cancel::gives_back};
 use crate::domain::{
     base::{
-        id::{MemberName, RunId},
+        id::{EtcdId, MemberName, RunId},
         time::Time,
     },
     cell::{effect::Place, variables::missing},
     etcd::observation::Observation,
     inventory::Member,
+    journal::record::{Record, WordEnded},
     rules::{
         action::{Changes, Done, ErrorKind, Failure},
         expr::Value,
@@ -78,12 +79,34 @@ impl Draft {
         let is_return = run.is_some_and(|run| {
             run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_final)
         });
-        if !(is_return && failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard) {
+        let is_refused = failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard;
+        if is_refused {
+            self.end_word_on_spared(id, step, &failure.message);
+        }
+        if !(is_return && is_refused) {
             return self.failed_try(id, step, failure, false);
         }
         let (step, finding) = (step.clone(), failure.message.clone());
         self.record(id, RunEvent::StepDisproved { step: step.clone(), finding });
         self.record(id, RunEvent::StepFailed { step, failure, last: true });
+    }
+
+    /// A removal that finds its member alive ends the word on it: no look sees one that the inventory does not name.
+    fn end_word_on_spared(&mut self, run: RunId, step: &Path, why: &str) {
+        let Some((traits, call)) = self.stored_call(run, &Place::Step(step.clone())) else {
+            return;
+        };
+        let Some(id) = call.text("id").filter(|_| traits.is_final).and_then(EtcdId::parse) else {
+            return;
+        };
+        if let Some((member, _)) =
+            self.cell.state.attested.iter().find(|(_, word)| word.id == Some(id))
+        {
+            self.write(Record::WordEnded(WordEnded {
+                member: member.clone(),
+                why: why.to_owned(),
+            }));
+        }
     }
 
     /// That quorate or its disk stood still is a break, too. No member is taken down on an old look, and nothing
