@@ -83,6 +83,22 @@ impl<'a> Bed<'a> {
         self.machines.shell().run(n, &line);
     }
 
+    /// A rebuild that has parked at the start of m1, and a cluster that people have built on m2 since.
+    fn park_beside_theirs(&self) -> String {
+        self.save_on(2);
+        self.lose("m2");
+        self.lose("m3");
+        await_verdict(&self.quorate, "lost");
+        let id = self.park(1, &["etcd-rebuild-hosts"]);
+        self.restore_on(2);
+        self.machines.shell().run(
+            2,
+            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
+        );
+        eventually(GENEROUS, "m2 takes a write", || self.etcd.put("m2", "by", "hand").is_ok());
+        id
+    }
+
     fn lose(&self, name: &str) {
         self.etcd.stop(name);
         self.etcd.wipe(name);
@@ -191,17 +207,7 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
     Hosts::with(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
         let bed = Bed::on(&machines);
-        bed.save_on(2);
-        bed.lose("m2");
-        bed.lose("m3");
-        await_verdict(&bed.quorate, "lost");
-        let id = bed.park(1, &["etcd-rebuild-hosts"]);
-        bed.restore_on(2);
-        machines.shell().run(
-            2,
-            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
-        );
-        eventually(GENEROUS, "m2 takes a write", || bed.etcd.put("m2", "by", "hand").is_ok());
+        let id = bed.park_beside_theirs();
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("no second one is started"), "{run:#}");
         machines.shell().run(1, "! systemctl start etcd");
@@ -307,5 +313,31 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
         assert!(run["parked"].to_string().contains("m3 does not join: it has --force"), "{run:#}");
         shell.run(3, FORCED[1]);
         bed.resume(id, "succeeded");
+    });
+}
+
+/// The rebuilt one comes up after all, and its revision is the higher.
+/// Rows: E5, E21.
+#[test]
+fn a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up() {
+    let test =
+        "meanwhile::a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        let id = bed.park_beside_theirs();
+        await_verdict(&bed.quorate, "single");
+        machines.shell().run(
+            1,
+            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
+        );
+        cli(&bed.quorate, &["abandon", &id, "--reason", "m2 stays"]);
+        await_run(&bed.quorate, &["failed"]);
+        let revision = Some(bed.etcd.put_many("m1", "late", 1));
+        eventually(GENEROUS, "it is read", || {
+            cluster(&bed.quorate)["last_seen"]["revision"].as_i64() >= revision
+        });
+        let run = propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m2"]);
+        assert!(run["failure"].to_string().contains("another cluster serves"), "{run:#}");
     });
 }

@@ -315,7 +315,17 @@ impl Draft {
             let before = previous.as_deref().filter(|row| !row.is_given_up(words, self.now));
             let before = before.cloned();
             let row = Observed::sighted(before, voters.clone(), known, self.now, recoveries);
-            Observed { ways: self.cell.sight.ways.clone(), ..row }
+            // one that was read after the run began is not the one whose loss was weighed
+            let id = row.epoch.cluster_id;
+            let old = previous.as_deref().filter(|old| old.epoch.cluster_id != id);
+            let is_rebuilt = old.map_or(row.is_rebuilt, |old| {
+                self.cell
+                    .state
+                    .runs
+                    .values()
+                    .any(|run| run.built == Some(id) && old.at < run.started_at)
+            });
+            Observed { ways: self.cell.sight.ways.clone(), is_rebuilt, ..row }
         } else {
             let Some(row) = previous.as_deref() else { return };
             let unled = Unled {
@@ -393,7 +403,7 @@ impl Draft {
         let Sight { foreign, told_old, .. } = &mut self.cell.sight;
         told_old.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
-            let is_old = leads && observed.replaced == Some(*found);
+            let is_old = leads && observed.is_rebuilt && observed.replaced == Some(*found);
             if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
                 self.notes.push(Note::Foreign { member, found, ours, is_old });

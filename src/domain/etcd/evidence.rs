@@ -371,6 +371,9 @@ pub struct Observed {
     /// The id that the cluster had before this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced: Option<EtcdId>,
+    /// Whether a run of ours gave that one up for this one. Else this one only came to be read in its place.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rebuilt: bool,
     /// Another history that was seen to take writes in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<Arc<History>>,

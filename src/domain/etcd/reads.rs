@@ -68,6 +68,9 @@ impl Observed {
             forces: known.forces,
             former,
             replaced,
+            is_rebuilt: previous
+                .as_ref()
+                .is_some_and(|row| row.is_rebuilt && row.epoch.cluster_id == epoch.cluster_id),
             other: None,
             rolled_back: Vec::new(),
             absent: known.absent,
@@ -113,6 +116,7 @@ impl Observed {
             forces,
             former: _,
             replaced: _,
+            is_rebuilt: _,
             other,
             rolled_back,
             absent,
@@ -192,6 +196,7 @@ impl Observed {
             forces,
             former,
             replaced: _,
+            is_rebuilt: _,
             other: _,
             rolled_back: _,
             absent: _,

@@ -137,7 +137,9 @@ async fn a_join_whose_promotion_may_count_is_left_to_a_person_and_ends_at_once_o
 async fn a_join_keeps_no_only_voter_down() {
     let bed = Bed::seen(three(), waiting_before(&["caught_up"], Mode::Auto)).await;
     let lost = ["m2", "m3"];
-    lost.iter().for_each(|name| bed.target.set(name, State::Unreachable));
+    for name in lost {
+        bed.target.set(name, State::Unreachable);
+    }
     bed.alert(QUORUM, &[], true).await;
     bed.pass(30).await;
     for name in lost {

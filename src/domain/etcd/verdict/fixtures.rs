@@ -288,6 +288,7 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         clients: SmallMap::default(),
         forces: SmallMap::default(),
         former: SmallMap::default(),
+        is_rebuilt: false,
         replaced: None,
         other: None,
         rolled_back: Vec::new(),

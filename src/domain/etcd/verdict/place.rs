@@ -10,8 +10,8 @@ use crate::domain::{
     },
 };
 
-/// Why an etcd that answers there is taken for somebody else's. One of the cluster that this one was built in
-/// place of is not: that was given up.
+/// Why an etcd that answers there is taken for somebody else's. One of the cluster before this one is not, where
+/// a rebuild gave that up or it takes no writes.
 pub(super) fn taken(
     readings: &MemberEvidence,
     listed: Option<&ListedMember>,
@@ -27,7 +27,9 @@ pub(super) fn taken(
     };
     let (set, cluster) = (set?, status.cluster_id);
     if cluster != set.cluster_id {
-        let is_old = observed.is_some_and(|row| row.replaced == Some(cluster));
+        let is_old = observed.is_some_and(|row| {
+            row.replaced == Some(cluster) && (row.is_rebuilt || status.leader.is_none())
+        });
         return (!is_old).then(|| format!("a member of another cluster serves ({cluster})"));
     }
     // --force-new-cluster keeps the id
