@@ -4,6 +4,7 @@
 //! Ids do not tell: kubeadm's first member gets its old ones again. So a cluster of which no voter serves on the data
 //! that it had is held against what raft keeps within one history. One that was restored from a snapshot is
 //! taken as meant, unless it leaves out a voter that still has its data: a bumped revision hides how old the snapshot was.
+//! Nor where half of the voters are left out and unseen: they may only be cut off from us.
 
 use crate::domain::{
     base::id::MemberName,
@@ -116,9 +117,14 @@ fn sign(
     });
     if unwritten(status.raft_index, status.revision) < 0 {
         let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
-        let intact =
-            left_out.filter(|(name, _)| mark(name).is_some() && mark(name) == row.marks.get(*name));
-        (intact.count() > 0).then_some("it has left out a voter that still has it")
+        let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
+        if left_out.iter().any(|name| mark(name).is_some() && mark(name) == row.marks.get(*name)) {
+            return Some("it has left out a voter that still has it");
+        }
+        let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
+        let unseen = readings.filter(|one| one.data.value().is_none());
+        (unseen.count() * 2 >= then.voters().count())
+            .then_some("those that it has left out cannot be seen, and may serve on")
     } else if now.cluster_id != then.cluster_id {
         Some("it has another cluster id")
     } else if left_out.count() * 2 >= then.voters().count() {
@@ -189,6 +195,11 @@ mod tests {
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
             ("moved", led(up(100).mark("new"), &ALL), None),
             ("restored", restored().member("m2", gone(DataState::Empty)), None),
+            (
+                "beside unseen ones",
+                restored().members(&ALL[1..], &stopped().no_host()),
+                Some("may serve on"),
+            ),
             ("restored beside one", restored(), Some("still has it")),
             ("beside two", restored().member("m3", stopped().mark("wal-m3")), Some("still has it")),
             ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
