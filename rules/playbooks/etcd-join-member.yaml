@@ -139,6 +139,10 @@ spec:
       wait: {until: 'etcd.members[params.member].serving', for: 1s, timeout: 5m, poll: 500ms}
     - name: one_cluster         # as a voter it could not be taken out again
       expect: {that: 'etcd.verdict != "unknown"', message: "${params.member} was not promoted: ${etcd.reason}."}
+    - name: no_flag
+      expect:
+        that: '!has(etcd.members[params.member].forces)'
+        message: "${params.member} was not promoted: it has --force-new-cluster (${etcd.members[params.member].forces}), and once restarted would throw all others out. Take that out."
     - name: promote
       etcd.member_promote: {id: "${steps.add.output.id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}

@@ -25,6 +25,10 @@ spec:
             && etcd.members[params.member].revision + params.max_lag >= etcd.members[v].revision)
         timeout: 20m
         poll: 1s
+    - name: no_flag
+      expect:
+        that: '!has(etcd.members[params.member].forces)'
+        message: "${params.member} was not promoted: it has --force-new-cluster (${etcd.members[params.member].forces}), and once restarted would throw all others out. Take that out."
     - name: promote
       etcd.member_promote: {id: "${etcd.members[params.member].id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}

@@ -210,3 +210,15 @@ async fn a_start_is_not_resumed_while_a_fenced_host_is_silent_unless_that_is_giv
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(60, "m1 is started", async |bed| bed.target.runs("m1")).await;
 }
+
+/// Its start tells that, too, but not one whose answer was lost.
+/// Rows: E8.
+#[tokio::test(start_paused = true)]
+async fn a_learner_that_would_force_a_new_cluster_is_not_promoted() {
+    let bed = Bed::seen(three().flagged("m3"), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let parked = format!("{:?}", bed.until_rest(900).await.parked);
+    assert!(parked.contains("m3 was not promoted: it has --force-new-cluster"), "{parked}");
+    assert_eq!(bed.target.effects_of("etcd.member_promote"), 0);
+}
