@@ -46,6 +46,10 @@ impl Lineage {
             return Self::Broken(OTHER_LOG);
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
+        // it came up between two readings of this look
+        if furthest.is_none() && set.cluster_id != row.voters.cluster_id {
+            return Self::Unread;
+        }
         let goes_on = if is_of_absent(row, set) { Self::Lagging } else { Self::Unbroken };
         let Some(sign) = furthest.and_then(|status| sign(evidence, row, set, status)) else {
             return goes_on;
@@ -200,6 +204,7 @@ mod tests {
                 restored().members(&ALL[1..], &stopped().no_host()),
                 Some("may serve on"),
             ),
+            ("only just up", restored().member("m1", stopped()), Some("may have begun anew")),
             ("restored beside one", restored(), Some("still has it")),
             ("beside two", restored().member("m3", stopped().mark("wal-m3")), Some("still has it")),
             ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
