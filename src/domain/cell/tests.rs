@@ -155,7 +155,8 @@ fn a_cluster_that_was_restored_by_hand_is_never_called_an_old_one_and_is_believe
 #[test]
 fn an_old_member_that_is_back_during_an_election_is_called_old_once_that_is_over() {
     let (old, mut cell) = (EtcdId(0xbeef), seen());
-    Arc::make_mut(cell.sight.observed.as_mut().unwrap()).replaced = Some(old);
+    let row = Arc::make_mut(cell.sight.observed.as_mut().unwrap());
+    (row.replaced, row.is_rebuilt) = (Some(old), true);
     let with = |cluster| evidence().member("m3", up(40).with_id(EtcdId(13)).of_cluster(cluster));
     let election = with(old).members(&ALL[..2], &up(100));
     let led = |of| with(of).members(&ALL[..2], &up(100).leader("m1")).reads(voters(&ALL, 100));
@@ -171,7 +172,8 @@ fn an_old_member_that_is_back_during_an_election_is_called_old_once_that_is_over
 #[test]
 fn nobody_is_told_to_stop_a_third_cluster_after_a_rebuild() {
     let (old, mut cell) = (EtcdId(0xbeef), seen());
-    Arc::make_mut(cell.sight.observed.as_mut().unwrap()).replaced = Some(old);
+    let row = Arc::make_mut(cell.sight.observed.as_mut().unwrap());
+    (row.replaced, row.is_rebuilt) = (Some(old), true);
     let (run, kind) = (RunId(uuid::Uuid::nil()), FollowUpKind::OldMembers);
     let cluster_id = voters(&ALL, 100).cluster_id;
     cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
