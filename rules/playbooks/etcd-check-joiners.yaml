@@ -28,6 +28,10 @@ spec:
               note: "Before anybody was fenced, ${m} had no room to join: ${steps.disk.output.lacks}. Unless room is made, the run parks once the others have joined."
           - name: unit
             host.service.look: {member: "${m}"}
+          - name: quota         # no refusal: a full database is made smaller before anybody joins
+            when: 'has(steps.unit.output.quota) && params.database > steps.unit.output.quota'
+            record:
+              note: "Before anybody was fenced, the database had ${params.database} bytes, and ${m} allowed ${steps.unit.output.quota} (--quota-backend-bytes). With one member over its quota the cluster takes no writes."
           - name: unjoinable
             when: 'has(steps.unit.output.unjoinable)'
             record:

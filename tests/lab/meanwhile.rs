@@ -17,6 +17,7 @@ const MASKED: [&str; 2] = ["systemctl mask etcd", "systemctl unmask etcd"];
 const REPOINTED: [&str; 2] =
     ["echo ETCD_DATA_DIR=/srv/etcd >>/etc/default/etcd", "sed -i '$d' /etc/default/etcd"];
 const FORCED: [&str; 2] = ["echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd", REPOINTED[1]];
+const SMALL: [&str; 2] = ["echo ETCD_QUOTA_BACKEND_BYTES=4096 >>/etc/default/etcd", REPOINTED[1]];
 
 struct Bed<'a> {
     quorate: Quorate,
@@ -273,8 +274,7 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
             [&bare, "sed -i '$d' /etc/fstab"],
             "/etc/fstab has a volume",
         );
-        let small = ["echo ETCD_QUOTA_BACKEND_BYTES=4096 >>/etc/default/etcd", REPOINTED[1]];
-        bed.assert_refused(&REPLACE, &[3], small, "m3 allows 4096");
+        bed.assert_refused(&REPLACE, &[3], SMALL, "m3 allows 4096");
         bed.lose("m2");
         let rejoin_after = |line: &str| {
             shell.run(1, &format!("{line} && systemctl restart etcd"));
@@ -304,7 +304,11 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
         await_verdict(&bed.quorate, "lost");
         shell.run(1, FORCED[0]);
         shell.run(3, FORCED[0]);
-        approve(&bed.quorate, &propose(&bed.quorate, &["etcd-rebuild-hosts"]));
+        shell.run(2, SMALL[0]);
+        let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
+        assert!(asked.to_string().contains("m2 allowed 4096"), "{asked:#}");
+        shell.run(2, SMALL[1]);
+        approve(&bed.quorate, &asked);
         let run = await_run(&bed.quorate, &["parked"]);
         assert!(run["parked"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
         let id = run["id"].as_str().unwrap();
