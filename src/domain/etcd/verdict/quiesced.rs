@@ -29,11 +29,13 @@ pub(super) fn is_contradicted(current: &MemberEvidence, before: &MemberEvidence)
         (Some(Some(_)), Some(None) | None) => true,
         (Some(None) | None, _) => false,
     };
-    let is_blank = |readings: &MemberEvidence| {
-        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
-    };
     let started = current.process.value().and_then(|process| process.as_ref()?.started_at);
     let is_a_try = started.is_some_and(|at| at.0.abs_diff(current.process.at.0) < TRY_MS);
+    // a log that a process makes below a mount point is shown as present
+    let is_blank = |readings: &MemberEvidence| {
+        readings.data.value().is_some_and(|data| data.state != DataState::Present && !data.unopened)
+            || (is_a_try && readings.data.unmounted().is_some())
+    };
     let only_listens = is_a_try && current.peer.cause() == Some(Cause::Tls);
     let is_silent = !(current.client.has_answered()
         || (current.peer.has_answered() && !only_listens)

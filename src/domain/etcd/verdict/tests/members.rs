@@ -246,6 +246,22 @@ fn a_held_member_without_data_lives_only_once_it_has_a_log() {
     check(&during(silent()), &Quorum::LeaderlessAlive);
 }
 
+/// Rows: E5, E19.
+#[test]
+fn so_does_one_whose_volume_is_not_mounted() {
+    let mut before = stopped();
+    before.0.data = unknown(Cause::Unmounted);
+    let lives = |now| {
+        evidence().quiesced("m2", before.clone()).member("m2", now).judge().members["m2"].alive
+    };
+    let mut tried = before.clone().pid(9);
+    assert_eq!(lives(tried.clone()), Some(true), "it may have run for long");
+    let Answer::Known(process) = &mut tried.0.process.answer else { panic!("it is read") };
+    Option::as_mut(process).unwrap().started_at = Some(tried.0.process.at);
+    assert_eq!(lives(tried.clone()), Some(false));
+    assert_eq!(lives(tried.data(DataState::Present)), Some(true));
+}
+
 /// The process that is about to be stopped is not another hand, and a claim from before is no claim.
 #[test]
 fn the_process_from_before_is_no_contradiction() {
