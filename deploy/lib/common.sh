@@ -46,6 +46,12 @@ tries() {
     return 1
 }
 
+# is_unbuilt DIR: waits for whoever builds it now, as tests that run at once do; the turn is the caller's until it ends.
+is_unbuilt() {
+    mkdir -p "$QUORATE_CACHE" && exec 8>"$1.lock" || die "cannot write to $QUORATE_CACHE"
+    flock 8 && [ ! -d "$1" ]
+}
+
 # load_env: the tools' paths as exported variables, for a caller that runs them.
 load_env() {
     [ -r "$QUORATE_ENV" ] || die "$QUORATE_ENV is missing: run deploy/lib/install.sh"
