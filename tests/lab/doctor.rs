@@ -127,6 +127,11 @@ fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
         let etcd = Layout::of(2).by_systemd(Unit::Debian, &machines).start();
         let mut quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
         await_verdict(&quorate, "healthy");
+        let sshd = "/etc/ssh/sshd_config.d/closed.conf";
+        let reload = "systemctl reload ssh";
+        machines.shell().run(2, &format!("echo DenyUsers quorate >{sshd} && {reload}"));
+        await_bad(&quorate, &["h2", "takes no new one"]);
+        machines.shell().run(2, &format!("rm {sshd} && {reload}"));
         quorate.sigterm();
         hosts.cut(2);
         machines.shell().run(1, "kill -STOP $(systemctl show -P MainPID ssh)");

@@ -41,7 +41,7 @@ use crate::{
             files::{self, blocking},
             force, lock,
             places::Places,
-            remote::{Question, ask, machine},
+            remote::{Question, ask, machine, would_connect},
             service,
         },
         http::{self, Trust},
@@ -292,7 +292,13 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
     } else {
         Err(format!("is {skew} ms from ours: let both follow one time server"))
     };
-    let host_is = Finding::new(Capability::Host, host, reached(cluster, host));
+    let anew = would_connect(cluster, host).await.map_err(|failure| {
+        format!(
+            "answers over the connection that stands, and takes no new one: {}",
+            failure.message
+        )
+    });
+    let host_is = Finding::new(Capability::Host, host, anew.and_then(|()| reached(cluster, host)));
     let clock = Finding::new(Capability::Clock, host, clock);
     [host_is, clock].into_iter().chain(examined.found).collect()
 }

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::{
     Machine, Question,
     frame::LOGIN,
-    open::{Heard, Open, connect},
+    open::{Heard, Open, connect, greet},
     push,
 };
 use crate::{
@@ -32,6 +32,9 @@ use crate::{
 
 /// For how long a host that could not be reached is not tried again: a look asks it several things.
 const AGAIN: Duration = Duration::from_secs(1);
+
+/// For how long a login shows that the next one would work, too.
+const PROVEN: Duration = Duration::from_secs(10);
 
 /// Why there is no answer.
 #[derive(Debug)]
@@ -148,6 +151,20 @@ impl Link {
             *lock(&self.machine) = open.machine;
         }
         open
+    }
+
+    /// Whether another connection could be made: the one that is kept outlives its sshd, its key and its line in sudoers.
+    pub(super) async fn would_open(&self, limit: Duration) -> Result<(), Failure> {
+        if self.open().await?.since.elapsed() < PROVEN {
+            return Ok(());
+        }
+        let command = match &self.way {
+            Transport::Agent(command) => command.clone(),
+            Transport::Push(way) => push::command(way).await?,
+            Transport::Pod(_) | Transport::Local => return Ok(()),
+        };
+        // a login may take longer than an examination
+        timeout(limit, greet(&command)).await.map_or(Ok(()), |greeted| greeted.map(drop))
     }
 
     /// The machine that answered there last; `None` where it did not say which it is. What it answered stays

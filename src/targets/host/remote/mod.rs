@@ -105,6 +105,12 @@ pub(crate) async fn connect(cluster: &Cluster, host: &HostName) {
     }
 }
 
+/// Fails where a host could not be entered anew.
+pub(crate) async fn would_connect(cluster: &Cluster, host: &HostName) -> Result<(), Failure> {
+    let Some(way) = elsewhere(cluster, host) else { return Ok(()) };
+    link::to(way).would_open(cluster.probe_timeout * 2).await
+}
+
 /// A machine that runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Machine {

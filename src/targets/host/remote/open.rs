@@ -63,6 +63,8 @@ pub(super) enum Heard {
 pub(super) struct Open {
     /// The machine that answers.
     pub(super) machine: Option<Machine>,
+    /// When it did so first.
+    pub(super) since: Instant,
     to: mpsc::UnboundedSender<Told>,
     /// Who waits, by question; `None` once no answer can come any more.
     waiting: Mutex<Option<BTreeMap<u64, Waiting>>>,
@@ -219,8 +221,16 @@ impl Open {
     }
 }
 
+/// An agent that has said hello. Dropping it ends its command.
+pub(super) struct Greeted {
+    child: Child,
+    to: ChildStdin,
+    from: BufReader<ChildStdout>,
+    hello: Hello,
+}
+
 /// Starts the command and waits for the agent's first words.
-pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
+pub(super) async fn greet(command: &[String]) -> Result<Greeted, Failure> {
     let program = command.first().map_or("", String::as_str);
     let mut child = Command::new(program)
         .args(command.iter().skip(1))
@@ -247,11 +257,18 @@ pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
         return Err(refusal::of(program, code, &String::from_utf8_lossy(&complaints)));
     };
     must_be_ours(&hello)?;
+    Ok(Greeted { child, to, from, hello })
+}
+
+/// The same, and keeps the connection.
+pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
+    let Greeted { child, to, from, hello } = greet(command).await?;
     // behind aliases and jump hosts nothing else says which machine it was
     tracing::info!(machine = ?hello.machine, boot = ?hello.boot, addresses = ?hello.addresses, "an agent answers");
     let (tell, listens) = mpsc::unbounded_channel();
     let open = Arc::new(Open {
         machine: Machine::of(&hello.machine, &hello.boot),
+        since: Instant::now(),
         to: tell,
         waiting: Mutex::new(Some(BTreeMap::new())),
         next: AtomicU64::new(0),

@@ -68,6 +68,12 @@ async fn digest() -> Result<&'static str, Failure> {
     })
 }
 
+/// What starts the copy that is there.
+pub(super) async fn command(way: &[String]) -> Result<Vec<String>, Failure> {
+    let own = [format!("{DIR}/{}", digest().await?), "agent".to_owned()];
+    Ok(way.iter().cloned().chain(own).collect())
+}
+
 /// Connects to the agent by this command, which gives a shell of root's there; copies it first where it is
 /// missing. A failure says how long it holds, where that is longer than others do.
 pub(super) async fn connect_or_copy(
@@ -75,8 +81,7 @@ pub(super) async fn connect_or_copy(
 ) -> Result<Arc<Open>, (Failure, Option<Duration>)> {
     let soon_again = |failure| (failure, None);
     let digest = digest().await.map_err(soon_again)?;
-    let own = [format!("{DIR}/{digest}"), "agent".to_owned()];
-    let command: Vec<String> = way.iter().cloned().chain(own).collect();
+    let command = command(way).await.map_err(soon_again)?;
     let failure = match soon(connect(&command)).await {
         // whoever cannot be reached, or lets nobody in, is not asked twice
         Err(failure) if !matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Denied) => failure,
