@@ -31,7 +31,7 @@ spec:
           - name: quota         # no refusal: a full database is made smaller before anybody joins
             when: 'has(steps.unit.output.quota) && params.database > steps.unit.output.quota'
             record:
-              note: "Before anybody was fenced, the database had ${params.database} bytes, and ${m} allowed ${steps.unit.output.quota} (--quota-backend-bytes). With one member over its quota the cluster takes no writes."
+              note: "Before anybody was fenced, the database had ${params.database} bytes, and ${m} allowed ${steps.unit.output.quota} (--quota-backend-bytes). A full database is made smaller first; if it is still larger then, the run parks once the others have joined."
           - name: unjoinable
             when: 'has(steps.unit.output.unjoinable)'
             record:

@@ -49,6 +49,23 @@ spec:
           !has(steps.unit.output.elsewhere) || !steps.unit.output.elsewhere
           || (!params.new && has(etcd.members[params.member].id) && steps.unit.output.owner == etcd.members[params.member].id)
         message: "On the host of ${params.member} an etcd runs on data of its own, and not at this member's peer URL. Nothing was changed. Look where its `address` leads, and ask whose it is."
+    # Stopped, a cluster that people have built looks like any stale directory. --force-new-cluster keeps the id: it leaves
+    # one that lists itself alone, and beside it a majority that may have what that one lacks.
+    - name: own_keys
+      expect:
+        that: >-
+          !has(steps.unit.output.keys_of)
+          || (etcd.given_up.exists(g, g.cluster == steps.unit.output.keys_of && g.member == steps.unit.output.owner)
+            && (!has(steps.unit.output.lists) || size(steps.unit.output.lists) > 1))
+          || (steps.unit.output.keys_of == etcd.id && (!has(steps.unit.output.lists)
+            || steps.unit.output.lists.filter(id, !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == id)).size()
+              < quorum(size(steps.unit.output.lists))))
+        message: >-
+          The data of ${params.member} holds keys of ${steps.unit.output.keys_of == etcd.id
+          ? "a cluster with this one's id, most of whose members are none of its voters, as after a --force-new-cluster"
+          : "another cluster (" + steps.unit.output.keys_of + ")"}, and nobody has given that up:
+          it may have acknowledged writes that are nowhere else. Nothing was changed. Ask whose it is. If it is not needed,
+          stop ${params.member} and move `member` out of its data directory; then it joins.
     - name: startable
       expect:
         that: '!has(steps.unit.output.unstartable)'

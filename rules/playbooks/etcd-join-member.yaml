@@ -26,6 +26,9 @@ spec:
           etcd.members[params.member].held
           || !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
         message: "${params.member} has data, and was not added: etcd-rejoin-member asks before it puts that aside."
+    - name: database
+      etcd.space: {}
+      on_error: continue        # what keeps it from being read fails the next change, with its retries
     - name: lies                # a run that is resumed begins here, and of one that is held the readings are old
       host.service.look: {member: "${params.member}"}
     - name: still_empty
@@ -48,6 +51,14 @@ spec:
         message: >-
           ${params.source} has --force-new-cluster (${etcd.members[params.source].forces}): its next start would throw
           ${params.member} out again. Take the flag out and restart it
+    - name: within_quota        # one member that is over its own has all refuse writes
+      expect:
+        that: >-
+          !has(steps.database.output) || !has(steps.lies.output.quota) || steps.database.output.bytes <= steps.lies.output.quota
+          || (has(etcd.alarms) && "NOSPACE" in etcd.alarms)
+        message: >-
+          ${params.member} allows ${steps.lies.output.quota} bytes, and the database has ${steps.database.output.bytes}: with it the
+          cluster would take no writes. Give it the --quota-backend-bytes of the others
     - name: add
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       # etcd refuses an add until all voters have been connected for 5 s; an old cluster whose member was stopped a

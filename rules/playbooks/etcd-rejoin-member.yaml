@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # A member of the inventory is none of the cluster's, or was added and never came up. What its host holds is of no
-# use to the cluster: the data of a member that was removed, of another cluster, or none. It joins on an empty
-# directory; what was there is renamed to .quorate/<run>/old inside its data directory.
+# use to the cluster: the data of a member that was removed, of the cluster that a rebuild gave up, or none. It joins on an
+# empty directory; what was there is renamed to .quorate/<run>/old inside its data directory. Keys that nobody gave up are left alone.
 #
 # No voter is given up: one that ever took part is for etcd-replace-member.
 apiVersion: quorate/v1

@@ -30,6 +30,12 @@ spec:
       expect:
         that: '!has(etcd.members[params.member].replaced)'
         message: "${params.member} is not restarted: ${etcd.members[params.member].replaced}. Stop it and move that data aside: then it is replaced."
+    - name: not_forced
+      expect:
+        that: >-
+          !has(steps.state.output.lists) || size(etcd.voters) == 1
+          || etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id in steps.state.output.lists)
+        message: "${params.member} is not restarted: its data lists none of the other voters, as after a --force-new-cluster, and it would tell them to end. Ask who did that."
     - name: disk
       expect:
         that: '!has(steps.state.output.hangs_on) || steps.state.output.hangs_on != "disk"'
@@ -100,7 +106,7 @@ spec:
       timeout: 2m
     - name: serves               # it reads its database first, and then what it missed; a lost quorum is not kept waiting
       wait:
-        until: 'etcd.members[params.member].serving && etcd.members[params.member].follows || etcd.verdict == "lost"'
+        until: 'etcd.members[params.member].serving && etcd.members[params.member].follows || etcd.verdict in ["lost", "leaderless_alive"]'
         for: 3s
         timeout: 10m
         poll: 1s

@@ -212,6 +212,11 @@ spec:
       irreversible: true
       host.service.start: {member: "${chosen.member}", masked: unmask}
       timeout: 2m
+      finally:                  # masked again, it came up late and was read as the cluster: blocked, it stays down after a crash
+        - host.service.unmask: {member: "${chosen.member}", whose: ours}
+          when: >-
+            !has(self.output) && has(etcd.verdict) && etcd.verdict == "single" && has(etcd.id) && etcd.id == restored.cluster_id
+            && has(etcd.members[chosen.member].id) && etcd.members[chosen.member].id == restored.member_id
     - name: single
       wait:
         until: >-

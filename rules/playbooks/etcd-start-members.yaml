@@ -58,6 +58,19 @@ spec:
           Nobody was started, because of
           ${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m, m + ": " + steps.units.output[m].next.repointed).join("; ")}.
           If people are restoring the cluster, they start it when all hosts are done.
+    - name: forced                   # its log would pass for the best, and people have to say which cluster is meant
+      foreach:
+        in: 'steps.units.output.filter(m, size(etcd.voters) > 1 && has(steps.units.output[m].next.lists) && !has(etcd.members[m].permanence))'
+        as: m
+        do:
+          - name: not_forced
+            expect:
+              that: 'etcd.voters.exists(v, v != m && has(etcd.members[v].id) && etcd.members[v].id in steps.units.output[m].next.lists)'
+              message: >-
+                Nobody was started: the data of ${m} lists none of the other voters, as after a --force-new-cluster. It would tell them to
+                end, and each side may have writes that the other lacks. Ask who did that. If ${m} is meant, start it by hand. Else keep it from
+                starting and give it up: `quorate attest ${cluster.name} ${m} --gone --despite-data --reason …`, then
+                `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason …`.
     # Not all that was forgotten shows, as on a machine that was rolled back: then a write may stand in one log alone.
     - name: logs
       on_error: continue
@@ -145,7 +158,10 @@ spec:
             host.service.unmask: {member: "${m}"}
           - name: process            # where quorate was away meanwhile, people may have built the cluster anew without it
             when: 'm in etcd.voters'
-            host.service.start: {member: "${m}"}
+            host.service.start:
+              member: "${m}"
+              disabled: refuse
+              beside: "${etcd.voters.filter(v, v != m && has(etcd.members[v].id)).map(v, etcd.members[v].id)}"
             timeout: 90s
     - name: any_down
       expect:
@@ -194,7 +210,8 @@ spec:
       when: 'params.all'
       wait:
         until: >-
-          steps.start.output.all(m, has(etcd.members[m].follows) && etcd.members[m].follows) || etcd.verdict == "lost"
+          steps.start.output.all(m, has(etcd.members[m].follows) && etcd.members[m].follows)
+          || etcd.verdict in ["lost", "leaderless_alive"]
         timeout: 5m
         poll: 1s
   verify: >-

@@ -72,10 +72,15 @@ spec:
         etcd.members.exists(m, etcd.members[m].host != "" && etcd.members[m].learner && etcd.members[m].serving)
     # The cluster left it out, or it was added and never came up; a learner that is in the way of others is first. One
     # that runs is left alone: it may be reading the snapshot that it was sent, and is silent for as long. Until all
-    # other voters are there, etcd takes no new member.
+    # other voters are there, etcd takes no new member. The others take turns: one that is refused keeps nobody out.
     - playbook: etcd-rejoin-member
       with:
-        member: "${(etcd.members.filter(m, etcd.members[m].host != '' && hosts[etcd.members[m].host].reachable && !(has(etcd.members[m].started) && has(etcd.members[m].alive) && etcd.members[m].alive) && (!(m in etcd.voters) || !etcd.members[m].started) && etcd.members[m].learner) + etcd.members.filter(m, etcd.members[m].host != '' && hosts[etcd.members[m].host].reachable && !(has(etcd.members[m].started) && has(etcd.members[m].alive) && etcd.members[m].alive) && (!(m in etcd.voters) || !etcd.members[m].started)))[0]}"
+        member: >-
+          ${[etcd.members.filter(m, etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable
+            && !(has(etcd.members[m].started) && has(etcd.members[m].alive) && etcd.members[m].alive)
+            && (!(m in etcd.voters) || !etcd.members[m].started)
+            && etcd.voters.all(v, v == m || (has(etcd.members[v].alive) && etcd.members[v].alive)))]
+          .map(due, (due.filter(m, etcd.members[m].learner) + [due[ledger.attempts % size(due)]])[0])[0]}
       when: >-
         etcd.members.exists(m, etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable
           && !(has(etcd.members[m].started) && has(etcd.members[m].alive) && etcd.members[m].alive)

@@ -142,3 +142,23 @@ fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
         assert_eq!(left, "", "nothing of the repair is left on the machine");
     });
 }
+
+/// The one that was restarted lives and is cut off, so the verdict is not `lost`.
+/// Rows: E10.
+#[test]
+fn a_restart_does_not_wait_for_its_member_once_nobody_leads() {
+    let test = "degraded::a_restart_does_not_wait_for_its_member_once_nobody_leads";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let quorate = patient(&etcd).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        let before = etcd.pid("m3");
+        hosts.cut_peer_port(3);
+        alert_members_down(&quorate);
+        eventually(GENEROUS, "m3 is restarted", || {
+            etcd.pid("m3").is_some_and(|pid| Some(pid) != before)
+        });
+        etcd.stop("m1");
+        eventually(GENEROUS, "the run makes way", || !runs(&quorate)[0]["outcome"].is_null());
+    });
+}

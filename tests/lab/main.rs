@@ -29,6 +29,7 @@ mod failures;
 mod figures;
 mod forced;
 mod forgotten;
+mod forks;
 mod gitops;
 mod harness;
 mod healers;

@@ -50,8 +50,13 @@ impl<'a> Bed<'a> {
 
     /// A run that has parked because the unit of this host did not start; by now it would.
     fn park(&self, n: u8, playbook: &[&str]) -> String {
+        self.park_behind(n, playbook, "/bin/false")
+    }
+
+    /// The same, for what this does before etcd.
+    fn park_behind(&self, n: u8, playbook: &[&str], first: &str) -> String {
         let (shell, file) = (self.machines.shell(), format!("{DROP_INS}/spoil.conf"));
-        shell.write_file(n, &file, "[Service]\nExecStartPre=/bin/false\n");
+        shell.write_file(n, &file, format!("[Service]\nExecStartPre={first}\n"));
         shell.run(n, "systemctl daemon-reload");
         approve(&self.quorate, &propose(&self.quorate, playbook));
         let run = await_run(&self.quorate, &["parked"]);
@@ -182,6 +187,8 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
         bed.save_on(3);
         bed.etcd.stop("m3");
         await_verdict(&bed.quorate, "degraded");
+        let disabled = ["systemctl disable etcd", "systemctl enable etcd"];
+        bed.assert_refused(&["etcd-start-members"], &[3], disabled, "No member could be started");
         let asked = propose(&bed.quorate, &["etcd-start-members"]);
         bed.restore_on(3);
         approve(&bed.quorate, &asked);
@@ -291,6 +298,29 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
     });
 }
 
+/// What its unit needs takes longer than a start is waited for.
+/// Rows: E8, E22.
+#[test]
+fn a_restored_member_that_comes_up_late_is_not_left_masked() {
+    let test = "meanwhile::a_restored_member_that_comes_up_late_is_not_left_masked";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        let waits = "sh -c 'until test -e /srv/ready; do sleep 0.2; done'";
+        let id = bed.park_behind(1, &["etcd-rebuild-hosts"], waits);
+        shell.run(1, &format!("ls {DROP_INS}/zzzz-* && touch /srv/ready"));
+        await_verdict(&bed.quorate, "single");
+        shell.run(1, "systemctl kill --signal KILL etcd");
+        cli(&bed.quorate, &["abandon", &id, "--reason", "it has worked"]);
+        await_run(&bed.quorate, &["failed"]);
+        shell.run(1, "systemctl restart etcd");
+        eventually(GENEROUS, "it takes writes", || bed.etcd.put("m1", "late", "yes").is_ok());
+    });
+}
+
 /// People had prepared a recovery by hand.
 /// Rows: E8.
 #[test]
@@ -307,7 +337,6 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
         shell.run(2, SMALL[0]);
         let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
         assert!(asked.to_string().contains("m2 allowed 4096"), "{asked:#}");
-        shell.run(2, SMALL[1]);
         approve(&bed.quorate, &asked);
         let run = await_run(&bed.quorate, &["parked"]);
         assert!(run["parked"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
@@ -315,6 +344,9 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
         shell.run(1, &format!("{} && systemctl restart etcd", FORCED[1]));
         let run = bed.resume(id, "parked");
         assert!(run["parked"].to_string().contains("m3 does not join: it has --force"), "{run:#}");
+        assert!(run["parked"].to_string().contains("m2 allows 4096 bytes"), "{run:#}");
+        bed.etcd.put("m1", "still", "writable").unwrap();
+        shell.run(2, SMALL[1]);
         shell.run(3, FORCED[1]);
         bed.resume(id, "succeeded");
     });

@@ -103,7 +103,13 @@ pub(crate) fn remove(etcd: &Etcd) {
 fn add(etcd: &Etcd, more: &[&str]) -> u64 {
     let peer = &etcd.member("m3").peer;
     change(etcd, &[&["add", "m3", &format!("--peer-urls={peer}")], more].concat());
-    let listed = etcd.member_list("m1").unwrap();
+    listed_id(etcd)
+}
+
+/// The id of `m3` by the list of the others.
+#[track_caller]
+pub(crate) fn listed_id(etcd: &Etcd) -> u64 {
+    let (listed, peer) = (etcd.member_list("m1").unwrap(), &etcd.member("m3").peer);
     listed.iter().find(|one| one.peers.contains(peer)).unwrap().id
 }
 
@@ -456,6 +462,9 @@ fn a_learner_that_lacks_a_write_of_a_cluster_that_people_forced_does_not_vote() 
     await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());
     etcd.hashkv("m1", 0).expect("it has its database written first");
     etcd.names().for_each(|name| etcd.kill9(name));
+    // with the data of a majority that was forced out, neither would be added
+    etcd.wipe("m2");
+    etcd.wipe("m3");
     for flags in [&["--force-new-cluster"][..], &[]] {
         etcd.stop("m1");
         etcd.start_with("m1", flags);

@@ -103,12 +103,7 @@ impl Draft {
         let foreign = &self.cell.sight.foreign;
         let set = self.cell.look().and_then(|look| look.evidence.voters.as_ref());
         let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
-        let replaced = self
-            .cell
-            .sight
-            .observed
-            .as_ref()
-            .and_then(|row| row.replaced.filter(|_| row.is_rebuilt));
+        let replaced = self.cell.sight.observed.as_ref().and_then(|row| row.rebuilt_from());
         let are_old = foreign.values().all(|id| Some(*id) == replaced);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted(follow_up.cluster_id)).collect();

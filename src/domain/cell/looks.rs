@@ -315,17 +315,11 @@ impl Draft {
             let before = previous.as_deref().filter(|row| !row.is_given_up(words, self.now));
             let before = before.cloned();
             let row = Observed::sighted(before, voters.clone(), known, self.now, recoveries);
-            // one that was read after the run began is not the one whose loss was weighed
-            let id = row.epoch.cluster_id;
-            let old = previous.as_deref().filter(|old| old.epoch.cluster_id != id);
-            let is_rebuilt = old.map_or(row.is_rebuilt, |old| {
-                self.cell
-                    .state
-                    .runs
-                    .values()
-                    .any(|run| run.built == Some(id) && old.at < run.started_at)
-            });
-            Observed { ways: self.cell.sight.ways.clone(), is_rebuilt, ..row }
+            let row = match previous.as_deref() {
+                Some(old) => self.after(old, row),
+                None => row,
+            };
+            Observed { ways: self.cell.sight.ways.clone(), ..row }
         } else {
             let Some(row) = previous.as_deref() else { return };
             let unled = Unled {
@@ -345,6 +339,22 @@ impl Draft {
             sight.kept_at = Some(row.at);
             self.observed = Some(row);
         }
+    }
+
+    /// A row with what became of the cluster and the members of the one before.
+    fn after(&self, old: &Observed, row: Observed) -> Observed {
+        let (id, state) = (row.epoch.cluster_id, &self.cell.state);
+        // one that was read after the run began is not the one whose loss was weighed
+        let built =
+            || state.runs.values().filter(|run| run.built == Some(id) && old.at < run.started_at);
+        let is_rebuilt =
+            if old.epoch.cluster_id == id { row.is_rebuilt } else { built().next().is_some() };
+        let given_up = old.given_up_by(&row.voters, |name, member| {
+            let word = state.attested.get(name).filter(|word| word.is_given(self.now));
+            built().any(|run| run.past_return.is_some())
+                || word.is_some_and(|word| word.is_about(Some(member), Some(old.epoch)))
+        });
+        Observed { is_rebuilt, given_up, ..row }
     }
 
     /// At a start: a clock that goes on from the journal has not counted the time in between, in which clients wrote.
@@ -403,7 +413,7 @@ impl Draft {
         let Sight { foreign, told_old, .. } = &mut self.cell.sight;
         told_old.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
-            let is_old = leads && observed.is_rebuilt && observed.replaced == Some(*found);
+            let is_old = leads && observed.rebuilt_from() == Some(*found);
             if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
                 self.notes.push(Note::Foreign { member, found, ours, is_old });

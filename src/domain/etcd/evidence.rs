@@ -374,6 +374,9 @@ pub struct Observed {
     /// Whether a run of ours gave that one up for this one. Else this one only came to be read in its place.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_rebuilt: bool,
+    /// `(cluster, member)` of those that have left, and whose data nobody misses; the latest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub given_up: Vec<(EtcdId, EtcdId)>,
     /// Another history that was seen to take writes in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<Arc<History>>,

@@ -18,7 +18,11 @@ use super::{
     verdict::is_same_history,
 };
 use crate::domain::{
-    base::{id::MemberName, small::SmallMap, time::Time},
+    base::{
+        id::{EtcdId, MemberName},
+        small::SmallMap,
+        time::Time,
+    },
     inventory::Member,
 };
 
@@ -27,6 +31,8 @@ use crate::domain::{
 const KEPT_CLOSE: u32 = 8;
 /// Two reads further apart than this tell nothing of how busy the clients were.
 const TELLING: Duration = Duration::from_mins(1);
+/// Members that were given up and are remembered: those of six rebuilds of five.
+const GIVEN_UP_MAX: usize = 32;
 
 impl Observed {
     /// Folds a linearizable read and its member list into the row.
@@ -71,6 +77,7 @@ impl Observed {
             is_rebuilt: previous
                 .as_ref()
                 .is_some_and(|row| row.is_rebuilt && row.epoch.cluster_id == epoch.cluster_id),
+            given_up: Vec::new(),
             other: None,
             rolled_back: Vec::new(),
             absent: known.absent,
@@ -98,6 +105,32 @@ impl Observed {
         row
     }
 
+    /// The cluster that a run of ours gave up for this one.
+    pub fn rebuilt_from(&self) -> Option<EtcdId> {
+        self.replaced.filter(|_| self.is_rebuilt)
+    }
+
+    /// Who was given up, with those that a later list names no more: where they are too few to have acknowledged
+    /// anything alone, or that was meant.
+    pub fn given_up_by(
+        &self,
+        later: &VoterSet,
+        is_meant: impl Fn(&MemberName, EtcdId) -> bool,
+    ) -> Vec<(EtcdId, EtcdId)> {
+        let (then, cluster) = (&self.voters, self.voters.cluster_id);
+        let has_left = |one: &ListedMember| {
+            later.cluster_id != cluster || later.members.values().all(|now| now.id != one.id)
+        };
+        let are_few =
+            then.voters().filter(|(_, one)| has_left(one)).count() <= then.voters().count() / 2;
+        let left = then.members.iter().filter(|(_, one)| has_left(one));
+        let left = left.filter(|(name, one)| are_few || is_meant(name, one.id));
+        let mut all = self.given_up.clone();
+        all.extend(left.map(|(_, one)| (cluster, one.id)));
+        all.drain(..all.len().saturating_sub(GIVEN_UP_MAX));
+        all
+    }
+
     /// Whether it tells something else than an earlier row, beside how far the cluster has come.
     pub fn is_news(&self, earlier: &Self) -> bool {
         let Self {
@@ -117,6 +150,7 @@ impl Observed {
             former: _,
             replaced: _,
             is_rebuilt: _,
+            given_up: _,
             other,
             rolled_back,
             absent,
@@ -197,6 +231,7 @@ impl Observed {
             former,
             replaced: _,
             is_rebuilt: _,
+            given_up: _,
             other: _,
             rolled_back: _,
             absent: _,

@@ -8,7 +8,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 use super::expr::{Expr, HostOf, Value, Variables};
 use crate::domain::{
     api_server::verdict::{self as servers, Judgement as Servers},
-    base::time::Time,
+    base::{id::EtcdId, time::Time},
     etcd::{
         evidence::Evidence,
         loss::Loss,
@@ -146,6 +146,12 @@ pub fn etcd_value(judgement: &Judgement, survivor: Option<&str>, loss: Option<&L
             ]),
         )
     }));
+    let text = |id: EtcdId| Value::str(id.to_string());
+    fields.extend(judgement.cluster_id.map(|id| ("id", text(id))));
+    let given_up = judgement.given_up.iter();
+    let given_up =
+        given_up.map(|(of, id)| Value::map([("cluster", text(*of)), ("member", text(*id))]));
+    fields.push(("given_up", Value::list(given_up.collect())));
     fields.extend(survivor.map(|name| ("survivor", Value::str(name))));
     if let Some(loss) = loss {
         let mut bounds = vec![("lower", int(loss.lower))];

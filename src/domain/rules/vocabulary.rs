@@ -143,6 +143,8 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
             "committed",
             Type::record([("revision", Type::Int), ("index", Type::Int), ("term", Type::Int)]),
         ),
+        ("id", Type::Str),
+        ("given_up", Type::list(Type::record([("cluster", Type::Str), ("member", Type::Str)]))),
         ("survivor", Type::Str),
         (
             "loss",

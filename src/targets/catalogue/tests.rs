@@ -64,7 +64,7 @@ const GOLDEN: &[&str] = &[
     "host.service.reset_args(member) service; Rerun",
     "host.service.restart(host, service) service; Probe",
     "host.service.set_args(member, args) service; Rerun",
-    "host.service.start(member, masked?, ended_by?) service; Probe releases",
+    "host.service.start(member, masked?, disabled?, beside?, ended_by?) service; Probe releases",
     "host.service.stop(member) service; Probe quiesces fences",
     "host.service.unmask(member, whose?, blank?, hung?) service; Rerun",
     "host.static_pod.move_in(host, service) service; Probe",

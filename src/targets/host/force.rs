@@ -82,11 +82,18 @@ pub(super) fn quota(
     environment: &[String],
     read: impl Fn(&Path) -> Option<String>,
 ) -> Option<i64> {
+    const KEY: &str = "quota-backend-bytes";
     const DEFAULT: i64 = 2 << 30;
-    let said = setting_among(argv, environment, "quota-backend-bytes", read);
-    let bytes = match said {
+    let bytes = match setting_among(argv, environment, KEY, &read) {
         Some(said) => said.parse().ok()?,
-        None => config_file(argv, environment).is_none().then_some(0)?,
+        None => match config_file(argv, environment) {
+            Some(file) => {
+                let is_named =
+                    |line: &str| line.split('#').next().is_some_and(|it| it.contains(KEY));
+                (!read(Path::new(file))?.lines().any(is_named)).then_some(0)?
+            }
+            None => 0,
+        },
     };
     (bytes >= 0).then_some(if bytes == 0 { DEFAULT } else { bytes })
 }
@@ -267,6 +274,19 @@ mod tests {
     }
 
     /// Rows: E8.
+    #[test]
+    fn a_file_that_names_no_quota_has_that_of_etcd() {
+        let argv = ["etcd", "--config-file=/etc/etcd.yaml"].map(str::to_owned);
+        for (text, bytes) in [
+            (Some("name: m1\n# quota-backend-bytes: 1\n"), Some(2 << 30)),
+            (Some("quota-backend-bytes: 4096\n"), Some(4096)),
+            (Some("quota-backend-bytes: 8e9\n"), None),
+            (None, None),
+        ] {
+            assert_eq!(quota(&argv, &[], |_| text.map(str::to_owned)), bytes, "{text:?}");
+        }
+    }
+
     #[test]
     fn of_a_key_that_a_file_has_twice_the_last_counts() {
         let argv = ["etcd".to_owned(), "--config-file=etcd.yaml".to_owned()];

@@ -9,7 +9,7 @@
 use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
 
 use super::{files, places::Places, tail};
-use crate::domain::rules::action::Failure;
+use crate::domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Where it lies in a data directory.
 const DATABASE: &str = "member/snap/db";
@@ -50,11 +50,31 @@ pub(crate) fn may_hold_writes(places: &Places) -> Result<bool, Failure> {
     Ok(files::exists(&path)? && !File::open(&path).is_ok_and(is_blank))
 }
 
+/// Whether a member's database may hold a key; one that cannot be read may.
+pub(crate) fn may_hold_keys(places: &Places) -> Result<bool, Failure> {
+    let has_none = || Some(count(&open(places)?.bucket(b"key")?)? == 0);
+    Ok(may_hold_writes(places)? && has_none() != Some(true))
+}
+
+/// The members that its data lists, where they can be read. A database of 3.5 that was ahead of its log when it was
+/// forced still has some that the log has removed.
+pub(crate) fn members(places: &Places) -> Option<Vec<EtcdId>> {
+    let page = open(places)?.bucket(b"members").filter(|page| is_leaf(page))?;
+    let id = |at| EtcdId::parse(str::from_utf8(key(&page, at)?).ok()?);
+    let mut listed: Vec<EtcdId> = (0..count(&page)?).map(id).collect::<Option<_>>()?;
+    let out = tail::thrown_out(&places.wal(), &AtomicBool::new(false)).unwrap_or_default();
+    listed.retain(|id| !out.contains(id));
+    Some(listed)
+}
+
+fn open(places: &Places) -> Option<Store> {
+    Store::read(File::open(places.data_dir.join(DATABASE)).ok()?)
+}
+
 /// Whether a stopped member's database is seen to hold entries that its log does not call committed: etcd syncs that
 /// number only with the next entry, so a crash may lose it.
 pub(crate) fn is_ahead_of_log(places: &Places, stop: &AtomicBool) -> Result<bool, Failure> {
-    let store = File::open(places.data_dir.join(DATABASE)).ok().and_then(Store::read);
-    Ok(store.and_then(|store| store.applied()) > Some(tail::committed(&places.wal(), stop)?))
+    Ok(open(places).and_then(|store| store.applied()) > Some(tail::committed(&places.wal(), stop)?))
 }
 
 struct Store {

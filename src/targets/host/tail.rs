@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::files::{entries, failure};
-use crate::domain::rules::action::Failure;
+use crate::domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Where a log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +27,8 @@ const HEAD: usize = 64;
 /// What a record says of the end of its log; the others hold checksums and the member's id.
 enum Record {
     Entry(Last),
+    /// An entry by which `--force-new-cluster` has removed this member.
+    ThrownOut(Last, EtcdId),
     /// Up to where the log is committed.
     Commit(u64),
     Snapshot(Last),
@@ -38,6 +40,7 @@ struct Found {
     entry: Option<Last>,
     commit: u64,
     snapshots: Vec<Last>,
+    thrown_out: Vec<EtcdId>,
 }
 
 /// The last entry of the log in a directory; `None` where it has none.
@@ -53,6 +56,11 @@ pub(crate) fn last(dir: &Path, stop: &AtomicBool) -> Result<Option<Last>, Failur
 /// Up to where the log in a directory says that it is committed.
 pub(super) fn committed(dir: &Path, stop: &AtomicBool) -> Result<u64, Failure> {
     Ok(end(dir, stop)?.commit)
+}
+
+/// Whom a `--force-new-cluster` has removed, as far back as the last file with entries goes.
+pub(super) fn thrown_out(dir: &Path, stop: &AtomicBool) -> Result<Vec<EtcdId>, Failure> {
+    Ok(end(dir, stop)?.thrown_out)
 }
 
 fn end(dir: &Path, stop: &AtomicBool) -> Result<Found, Failure> {
@@ -94,6 +102,10 @@ fn read(path: &Path, found: &mut Found, stop: &AtomicBool) -> io::Result<()> {
         log.read_exact(&mut head[..read])?;
         match parse(&head[..read]) {
             Some(Record::Entry(last)) => found.entry = Some(last),
+            Some(Record::ThrownOut(last, id)) => {
+                found.entry = Some(last);
+                found.thrown_out.push(id);
+            }
             Some(Record::Commit(index)) => found.commit = found.commit.max(index),
             Some(Record::Snapshot(last)) => found.snapshots.push(last),
             None => {}
@@ -113,11 +125,23 @@ fn parse(mut record: &[u8]) -> Option<Record> {
     }
     number(&mut record)?; // its length
     match (of_type, fields(&mut record)?) {
-        (2, [_, term, index]) => Some(Record::Entry(Last { index, term })),
+        (2, [kind, term, index]) => {
+            let last = Last { index, term };
+            let id = forced_removal(record).filter(|_| kind == 1);
+            Some(id.map_or(Record::Entry(last), |id| Record::ThrownOut(last, id)))
+        }
         (3, [_, _, commit]) => Some(Record::Commit(commit)),
         (5, [index, term, _]) => Some(Record::Snapshot(Last { index, term })),
         _ => None,
     }
+}
+
+/// A change of the members is `4: {1: request, 2: type, 3: member}`. No client has asked for one that is forced.
+fn forced_removal(mut data: &[u8]) -> Option<EtcdId> {
+    data = data.strip_prefix(&[4 << 3 | 2])?;
+    number(&mut data)?; // its length
+    let [request, kind, member] = fields(&mut data)?;
+    (request == 0 && kind == 1).then_some(EtcdId(member))
 }
 
 /// The numbers in the first three fields of a message. One that is left out is 0, as the type of a plain entry is
@@ -225,6 +249,22 @@ mod tests {
             let last = last(dir.path(), &AtomicBool::new(false)).unwrap();
             assert_eq!(last.map(|last| (last.term, last.index)), expected);
         }
+    }
+
+    /// Rows: E4, E5.
+    #[test]
+    fn a_removal_that_was_forced_is_told_from_one_that_was_asked_for() {
+        let (dir, stop) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
+        let change = |request, kind, member| {
+            framed(vec![
+                8, 2, 16, 9, 26, 14, 8, 1, 16, 2, 24, member, 34, 6, 8, request, 16, kind, 24,
+                member,
+            ])
+        };
+        let log = [change(0, 0, 5), change(9, 1, 6), change(0, 1, 7)];
+        fs::write(dir.path().join("0-0.wal"), log.concat()).unwrap();
+        assert_eq!(thrown_out(dir.path(), &stop).unwrap(), [EtcdId(7)]);
+        assert_eq!(last(dir.path(), &stop).unwrap(), Some(Last { index: 7, term: 2 }));
     }
 
     /// Rows: E14.

@@ -42,22 +42,34 @@ pub(crate) fn mark_in(dir: &Path, stop: &AtomicBool) -> Result<Option<String>, F
     Ok(Some(hex(&mark.finalize())))
 }
 
-/// The member that a log belongs to, as etcd writes it at the head of each of its files; `None` where
-/// that cannot be read.
+/// The member that a log belongs to; `None` where that cannot be read.
 pub(crate) fn owner(dir: &Path) -> Option<EtcdId> {
+    id(dir, MEMBER)
+}
+
+/// The same of the cluster.
+pub(crate) fn cluster(dir: &Path) -> Option<EtcdId> {
+    id(dir, CLUSTER)
+}
+
+/// One of the ids that etcd writes at the head of each file of a log.
+fn id(dir: &Path, field: u64) -> Option<EtcdId> {
     let logs = entries(dir).ok()?;
     let first = logs.iter().find(|path| path.extension().is_some_and(|ext| ext == "wal"))?;
     let mut head = [0; HEAD];
     let read = File::open(first).and_then(|mut file| file.read(&mut head)).ok()?;
-    owner_in(&head[..read])
+    id_in(&head[..read], field)
 }
 
 /// Of a log's file this much is read: the two records at its head have some 40 bytes.
 const HEAD: usize = 512;
 /// The kind of the record that names the member.
 const METADATA: u64 = 1;
+/// Its fields.
+const MEMBER: u64 = 1;
+const CLUSTER: u64 = 2;
 
-fn owner_in(mut head: &[u8]) -> Option<EtcdId> {
+fn id_in(mut head: &[u8], field: u64) -> Option<EtcdId> {
     loop {
         let (frame, rest) = head.split_first_chunk::<8>()?;
         // the highest byte says how much the record was padded to whole words
@@ -65,7 +77,7 @@ fn owner_in(mut head: &[u8]) -> Option<EtcdId> {
         let padding = if frame[7] & 0x80 == 0 { 0 } else { usize::from(frame[7] & 0x7) };
         let record = rest.get(..length).filter(|record| !record.is_empty())?;
         if number(record, 1) == Some(METADATA) {
-            return number(bytes(record, 3)?, 1).map(EtcdId);
+            return number(bytes(record, 3)?, field).map(EtcdId);
         }
         head = rest.get(length + padding..)?;
     }
@@ -139,7 +151,7 @@ mod tests {
 
     /// The head of a log of etcd 3.5.16: its checksum record, then the ids of member and cluster.
     #[test]
-    fn a_log_names_the_member_that_it_belongs_to() {
+    fn a_log_names_the_member_and_the_cluster_that_it_belongs_to() {
         let log = [
             [4, 0, 0, 0, 0, 0, 0, 0x84, 8, 4, 16, 0, 0, 0, 0, 0],
             [31, 0, 0, 0, 0, 0, 0, 0x81, 8, 1, 16, 0xc3, 0xf3, 0x83, 0xed, 13],
@@ -147,11 +159,12 @@ mod tests {
             [0xb5, 0xc5, 0xf9, 0x8b, 0x86, 0x97, 1, 0, 14, 0, 0, 0, 0, 0, 0, 0x82],
         ]
         .concat();
-        assert_eq!(owner_in(&log), EtcdId::parse("2655385e771cb2eb"));
+        assert_eq!(id_in(&log, MEMBER), EtcdId::parse("2655385e771cb2eb"));
+        assert_eq!(id_in(&log, CLUSTER), EtcdId::parse("970c2fcc56acff62"));
         for end in 0..55 {
-            assert_eq!(owner_in(&log[..end]), None, "{end} bytes");
+            assert_eq!(id_in(&log[..end], MEMBER), None, "{end} bytes");
         }
-        assert_eq!(owner_in(&[0; HEAD]), None);
+        assert_eq!(id_in(&[0; HEAD], MEMBER), None);
     }
 
     #[test]

@@ -201,7 +201,7 @@ impl Draft {
         let Member { name, host, .. } = fenced.find(is_unseen)?;
         Some(format!(
             "{host} does not answer any more since {name} was fenced there, and people may have built a cluster on it. \
-             Bring it back. If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
+             Bring it back, or let quorate in again where it is denied (`quorate doctor` tells). If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
              {name}; the next one goes on without it"
         ))
     }

@@ -156,3 +156,21 @@ fn members_go_by_the_names_that_the_inventory_has_for_their_urls() {
     let (_, marks) = named([("m1", "m2"), ("m2", "m1"), ("m3", "m3")], &asked_as_before);
     assert_eq!(marks[..2], ["m1 wal-m1", "m2 wal-m2"]);
 }
+
+/// Rows: E4, E5.
+#[test]
+fn who_leaves_is_given_up_only_as_a_minority_or_on_purpose() {
+    let row = observed(&THREE, 100);
+    let count = |later: &VoterSet, is_meant| row.given_up_by(later, |_, _| is_meant).len();
+    let (two, one) = (voters(&THREE[..2], 100), voters(&THREE[..1], 100));
+    let other = VoterSet { cluster_id: EtcdId(7), ..voters(&THREE, 100) };
+    assert_eq!([count(&row.voters, true), count(&two, false)], [0, 1]);
+    assert_eq!([count(&one, false), count(&one, true)], [0, 2]);
+    assert_eq!([count(&other, false), count(&other, true)], [0, 3]);
+    let long = Observed { given_up: vec![(EtcdId(1), EtcdId(2)); GIVEN_UP_MAX], ..row.clone() };
+    let kept = long.given_up_by(&two, |_, _| false);
+    assert_eq!(
+        (kept.len(), kept[0].0, kept[GIVEN_UP_MAX - 1].0),
+        (GIVEN_UP_MAX, EtcdId(1), CLUSTER)
+    );
+}

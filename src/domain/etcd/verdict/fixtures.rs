@@ -289,6 +289,7 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         forces: SmallMap::default(),
         former: SmallMap::default(),
         is_rebuilt: false,
+        given_up: Vec::new(),
         replaced: None,
         other: None,
         rolled_back: Vec::new(),

@@ -174,6 +174,12 @@ pub struct Judgement {
     pub members: SmallMap<MemberName, MemberState>,
     /// The revision, raft index and raft term of the last linearizable read: a majority of the voters had so much.
     pub committed: Option<(i64, u64, u64)>,
+    /// The id of the cluster that was read then.
+    #[serde(skip)]
+    pub cluster_id: Option<EtcdId>,
+    /// `(cluster, member)` of those that have left, and whose data nobody misses.
+    #[serde(skip)]
+    pub given_up: Vec<(EtcdId, EtcdId)>,
     /// Why we are blind, if we are.
     pub blind: Option<String>,
     /// The kinds of alarms that stand; `None` where no member answers.

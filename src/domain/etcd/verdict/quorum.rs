@@ -100,6 +100,8 @@ pub fn judge(
     let named = |seen: &MemberObservation| leader.is_some() && seen.state.id == leader;
     Judgement {
         committed: set.map(|set| (set.revision, set.index, set.term)),
+        cluster_id: set.map(|set| set.cluster_id),
+        given_up: observed.map(|row| row.given_up.clone()).unwrap_or_default(),
         quorum,
         reason,
         leader: seen.iter().find(|(_, seen)| named(seen)).map(|(name, _)| name.clone()),

@@ -84,7 +84,7 @@ pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
         Some(holder) if election.running.contains(holder) => (
             format!("what {holder} may alone have"),
             format!(
-                "{holder} runs: see why it is not elected (`quorate run etcd-leaderless`), and restart it if it hangs"
+                "{holder} runs: see why it is not elected (`quorate run etcd-leaderless`), and restart it if it hangs. Stop whoever runs and is cut off from it: that one is not counted then"
             ),
         ),
         Some(holder) => (

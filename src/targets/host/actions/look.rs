@@ -10,6 +10,7 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
     domain::{
+        base::id::EtcdId,
         etcd::reading::Cause,
         inventory::{Service, Tls},
         rules::{
@@ -66,6 +67,8 @@ impl ServiceLook {
                 ("data", Type::Word(DATA)),
                 ("owner", ID),
                 ("database", Type::Bool),
+                ("keys_of", ID),
+                ("lists", Type::list(ID)),
                 ("unwritable", Type::Str),
                 ("unstartable", Type::Str),
                 ("unjoinable", Type::Str),
@@ -79,7 +82,7 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, the `quota` of its next start in bytes, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
+                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, the `quota` of its next start in bytes, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, of which cluster it holds keys (`keys_of`) and which members it `lists` then, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
             )
         })
     }
@@ -124,8 +127,20 @@ fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
         ("database", Value::Bool(store::may_hold_writes(places)?)),
     ];
     fields.extend(owner(&places.wal()));
+    fields.extend(origin(places)?);
     fields.extend(mounts::unwritable(places).map(|why| ("unwritable", Value::str(why))));
     Ok(fields)
+}
+
+/// Which cluster wrote the keys that lie there, and with whom. Reads files.
+fn origin(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
+    let Some(cluster) = wal::cluster(&places.wal()) else { return Ok(Vec::new()) };
+    if !store::may_hold_keys(places)? {
+        return Ok(Vec::new());
+    }
+    let text = |id: EtcdId| Value::str(id.to_string());
+    let listed = store::members(places).map(|ids| Value::list(ids.into_iter().map(text).collect()));
+    Ok([("keys_of", text(cluster))].into_iter().chain(listed.map(|ids| ("lists", ids))).collect())
 }
 
 fn owner(log: &Path) -> Option<(&'static str, Value)> {
@@ -158,12 +173,15 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
         }
         (Found::Runs(_) | Found::Down | Found::Changes, _) => None,
     };
-    let data = match &hangs {
+    let data = match hangs {
         // A disk that a process hangs on would keep us too. Whose log it is tells whether this is the right machine.
-        Some(_) => {
+        Some(hang) => {
             let log = places.wal();
-            let owner = files::looked(&places.wal(), ANSWER, move |_| Ok(owner(&log))).await;
-            owner.ok().flatten().into_iter().collect()
+            let whose = move |_: &_| {
+                let origin = if hang == Hang::Signal { origin(&places)? } else { Vec::new() };
+                Ok(owner(&places.wal()).into_iter().chain(origin).collect())
+            };
+            files::looked(&log, ANSWER, whose).await.unwrap_or_default()
         }
         None => blocking(move |_| data(&places)).await?,
     };

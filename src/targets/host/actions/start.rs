@@ -30,7 +30,7 @@ use crate::{
                 self, COMMAND, Found, POLL, STATUS, Says, Verb, YOUNG, found, must_be_unused, says,
                 seen, status, unseen,
             },
-            told, wal,
+            store, told, wal,
         },
     },
 };
@@ -62,6 +62,16 @@ impl Start {
                     "masked",
                     ArgType::Word(&["refuse", "unmask"]),
                     "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps. A service that does not come up is masked again.",
+                ),
+                optional(
+                    "disabled",
+                    ArgType::Word(&["start", "refuse"]),
+                    "start (default), or refuse: a unit that is disabled, which somebody may have done since it was last read.",
+                ),
+                optional(
+                    "beside",
+                    ArgType::List(Box::new(ArgType::Text)),
+                    "The ids of the other voters. One whose data lists none of them was forced, and would have them end.",
                 ),
                 optional(
                     "ended_by",
@@ -207,6 +217,18 @@ async fn settled(member: &Member) -> Result<Found, Failure> {
     }
 }
 
+/// Whether its data lists none of the voters that it is to run beside.
+async fn has_thrown_out(on: On<'_>) -> Result<bool, Failure> {
+    let beside = on.call.args.get("beside").and_then(Value::as_list).into_iter().flatten();
+    let beside: Vec<EtcdId> = beside.filter_map(|id| EtcdId::parse(id.as_str()?)).collect();
+    if beside.is_empty() {
+        return Ok(false);
+    }
+    let places = on.places()?;
+    let listed = blocking(move |_| Ok(store::members(&places))).await?.unwrap_or_default();
+    Ok(!listed.is_empty() && !listed.iter().any(|id| beside.contains(id)))
+}
+
 /// On data that a run restored there is nobody to throw out.
 async fn must_not_go_on_alone(on: On<'_>, places: &Places) -> Result<(), Failure> {
     let (member, at) = (on.member()?, places.clone());
@@ -311,6 +333,26 @@ async fn mask_again(member: &Member, run: RunId) -> Result<bool, Failure> {
     service::mask(member, None, run).await
 }
 
+/// Fails where its service or its data shows that people have other plans for it.
+async fn must_be_wanted(on: On<'_>) -> Result<(), Failure> {
+    let member = on.member()?;
+    let why = if let Some(why) = service::repointed(member).await? {
+        why
+    } else if on.call.text("disabled") == Some("refuse")
+        && service::settings(member, on.call.run).await?.disabled == Some(true)
+    {
+        "its unit is disabled by now, so somebody may want it off. If not, `systemctl enable` it"
+            .into()
+    } else if has_thrown_out(on).await? {
+        "its data lists none of the other voters, as after a --force-new-cluster: it would tell them to end. \
+         Ask who did that, and keep it from starting. With its data moved aside it is replaced"
+            .into()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(ErrorKind::RefusedByGuard, format!("{} is not started: {why}", member.name)))
+}
+
 async fn start(on: On<'_>) -> Result<Done, Failure> {
     let (member, places) = (on.member()?, on.places()?);
     let began = Instant::now();
@@ -333,10 +375,7 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         return Ok(started(&process, false));
     }
     must_be_unused(member).await?;
-    if let Some(why) = service::repointed(member).await? {
-        let message = format!("{} is not started: {why}", member.name);
-        return Err(Failure::new(ErrorKind::RefusedByGuard, message));
-    }
+    must_be_wanted(on).await?;
     let at = places.clone();
     let data = blocking(move |_| files::state(&at)).await?;
     if data != DataState::Present && !joins {

@@ -1,0 +1,112 @@
+//! Clusters that people have made of a member, unseen by quorate. Each side may have writes that the other lacks.
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, eventually},
+    members::{alert, await_joined, begin, change, listed_id, patient},
+    roles::propose,
+    story::{CLUSTER, await_run, await_seen, await_verdict, cli, pids, runs},
+};
+
+const FORCE: &str = "--force-new-cluster";
+
+/// `m3` runs for a while with this flag, takes a write, and is stopped; the others do not hear of it.
+#[track_caller]
+fn fork(etcd: &Etcd, quorate: &mut Quorate, flag: &str) {
+    let running = ["m1", "m2"].into_iter().filter(|name| etcd.pid(name).is_some());
+    let running: Vec<&str> = running.collect();
+    quorate.sigterm();
+    for name in &running {
+        etcd.pause(name);
+    }
+    etcd.start_with("m3", &[flag]);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    etcd.stop("m3");
+    for name in &running {
+        etcd.resume(name);
+    }
+    quorate.start();
+}
+
+/// A run fails with these words, and has started and stopped nobody.
+#[track_caller]
+fn assert_refused(etcd: &Etcd, quorate: &Quorate, playbook: &[&str], said: &str) {
+    let running = pids(etcd);
+    let run = propose(quorate, playbook);
+    assert!(run["state"] == "failed" && run.to_string().contains(said), "{run:#}");
+    assert_eq!(pids(etcd), running);
+}
+
+/// Rows: E4, E21, E23.
+#[test]
+fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_them() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    change(&etcd, &["remove", &format!("{:x}", listed_id(&etcd))]);
+    await_verdict(&quorate, "healthy");
+    let anew = format!("--initial-cluster=m3={}", etcd.member("m3").peer);
+    for (flag, said) in [(FORCE, "as after a --force"), (&anew, "keys of another cluster")] {
+        fork(&etcd, &mut quorate, flag);
+        await_verdict(&quorate, "healthy");
+        assert_refused(&etcd, &quorate, &["etcd-rejoin-member", "--set", "member=m3"], said);
+        assert!(etcd.member("m3").data.join("member/wal").is_dir());
+        etcd.wipe("m3");
+    }
+    alert(&quorate);
+    await_joined(&etcd, &quorate);
+}
+
+/// Started, it would tell the others that they were removed, and they would end.
+/// Rows: E4, E5, E21.
+#[test]
+fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
+    let (etcd, mut quorate) = begin();
+    etcd.kill9("m3"); // its database is ahead of what its log calls committed, and keeps a member that is thrown out
+    fork(&etcd, &mut quorate, FORCE);
+    await_verdict(&quorate, "degraded");
+    etcd.put_many("m1", "ours", 5);
+    assert_refused(
+        &etcd,
+        &quorate,
+        &["etcd-start-members"],
+        "m3 is not started: its data lists none",
+    );
+    etcd.stop("m1");
+    etcd.stop("m2");
+    await_verdict(&quorate, "lost");
+    assert_refused(&etcd, &quorate, &["etcd-start-members"], "the data of m3 lists none");
+    cli(&quorate, &["attest", CLUSTER, "m3", "--gone", "--despite-data", "--reason", "a mistake"]);
+    let how = ["--cluster", CLUSTER, "--override", "backoff", "--reason", "as it says"];
+    cli(&quorate, &[&["run", "etcd-start-members"][..], &how].concat());
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!((etcd.count_keys("m1", "ours"), etcd.pid("m3")), (Some(5), None));
+}
+
+/// They acknowledged what the forced one lacks. One of them is refused, and that keeps the other one not out.
+/// Rows: E1, E4, E5.
+#[test]
+fn a_majority_that_was_forced_out_keeps_its_data_and_whoever_has_none_joins() {
+    let etcd = Layout::of(3).start();
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 1s");
+    let mut quorate = patient(&etcd).edit_rules("responses", soon).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    quorate.sigterm();
+    etcd.stop("m3");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m1", "only", "here").is_ok());
+    etcd.stop("m1");
+    etcd.stop("m2");
+    etcd.start_with("m3", &[FORCE]);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    etcd.stop("m3");
+    etcd.start("m3");
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "still").is_ok());
+    etcd.wipe("m2");
+    quorate.start();
+    await_verdict(&quorate, "single");
+    alert(&quorate);
+    eventually(GENEROUS, "m2 joins", || {
+        runs(&quorate).iter().any(|run| run["state"] == "succeeded")
+    });
+    let first = &runs(&quorate)[0];
+    assert!(first["failure"].to_string().contains("The data of m1 holds keys"), "{first:#}");
+    assert!(etcd.member("m1").data.join("member/wal").is_dir() && etcd.pid("m1").is_none());
+}
