@@ -273,7 +273,6 @@ mod tests {
         check(both, "ETCD_FORCE_NEW_CLUSTER=true", None);
     }
 
-    /// Rows: E8.
     #[test]
     fn a_file_that_names_no_quota_has_that_of_etcd() {
         let argv = ["etcd", "--config-file=/etc/etcd.yaml"].map(str::to_owned);
@@ -287,6 +286,7 @@ mod tests {
         }
     }
 
+    /// Rows: E8.
     #[test]
     fn of_a_key_that_a_file_has_twice_the_last_counts() {
         let argv = ["etcd".to_owned(), "--config-file=etcd.yaml".to_owned()];
