@@ -90,7 +90,10 @@ impl Kubernetes {
     /// Pods that name no node are given one until this is dropped.
     pub(crate) fn scheduler(&self) -> Daemon {
         let kubeconfig = self.kubeconfig.display();
-        let args = format!("--kubeconfig={kubeconfig} --leader-elect=false --secure-port=0");
+        // it may miss that a claim was bound, and would try that pod again after five minutes
+        let args = format!(
+            "--kubeconfig={kubeconfig} --leader-elect=false --secure-port=0 --pod-max-in-unschedulable-pods-duration=5s"
+        );
         self.launch(&Tools::kubernetes().join("kube-scheduler"), &args)
     }
 
