@@ -131,6 +131,9 @@ fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
         let reload = "systemctl reload ssh";
         machines.shell().run(2, &format!("echo DenyUsers quorate >{sshd} && {reload}"));
         await_bad(&quorate, &["h2", "takes no new one"]);
+        let hangs = "printf 'Match User quorate\\nForceCommand sleep 600\\n'";
+        machines.shell().run(2, &format!("{hangs} >{sshd} && {reload}"));
+        await_bad(&quorate, &["h2", "takes no new one: no answer within"]);
         machines.shell().run(2, &format!("rm {sshd} && {reload}"));
         quorate.sigterm();
         hosts.cut(2);

@@ -163,8 +163,7 @@ impl Link {
             Transport::Push(way) => push::command(way).await?,
             Transport::Pod(_) | Transport::Local => return Ok(()),
         };
-        // a login may take longer than an examination
-        timeout(limit, greet(&command)).await.map_or(Ok(()), |greeted| greeted.map(drop))
+        timeout(limit, greet(&command)).await.map_err(|_| late(limit))?.map(drop)
     }
 
     /// The machine that answered there last; `None` where it did not say which it is. What it answered stays

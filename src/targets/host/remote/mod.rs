@@ -108,7 +108,8 @@ pub(crate) async fn connect(cluster: &Cluster, host: &HostName) {
 /// Fails where a host could not be entered anew.
 pub(crate) async fn would_connect(cluster: &Cluster, host: &HostName) -> Result<(), Failure> {
     let Some(way) = elsewhere(cluster, host) else { return Ok(()) };
-    link::to(way).would_open(cluster.probe_timeout * 2).await
+    // a login may take long, and an examination has a limit of its own
+    link::to(way).would_open(cluster.probe_timeout * 2 + Duration::from_secs(20)).await
 }
 
 /// A machine that runs.
