@@ -29,8 +29,8 @@ spec:
       call:
         playbook: etcd-rebuild-hosts
         with: {force: true, max_lag: "${params.max_lag}"}
-    - name: control_plane
-      when: 'has(api.servers)'
+    - name: control_plane     # by the inventory first: then the question does not list what will not be done
+      when: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane) && has(api.servers)'
       call: {playbook: control-plane-restart, with: {}}
     - name: caches
       record:

@@ -46,7 +46,7 @@ fn approve(quorate: &Quorate) {
     let run = await_run(quorate, &["awaiting_approval"]);
     let shown = run["ask"]["commands"].to_string();
     assert!(shown.contains(FLAG) && shown.contains("member add m3 --learner"), "{shown}");
-    assert!(!shown.contains("snapshot restore"), "{shown}");
+    assert!(!shown.contains("snapshot restore") && !shown.contains("static_pod"), "{shown}");
     cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "their disks are gone"]);
 }
 

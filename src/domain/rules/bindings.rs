@@ -103,7 +103,8 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
     let labels = cluster.labels.iter().map(|(n, v)| (n.as_str(), Value::str(v.as_str())));
     let hosts = cluster.hosts.iter().map(|(name, host)| {
         let named = |field, value: &Option<String>| Some((field, Value::str(value.as_deref()?)));
-        let fields = [named("address", &host.address), named("zone", &host.zone)];
+        let plane = Some(("control_plane", Value::Bool(host.control_plane)));
+        let fields = [named("address", &host.address), named("zone", &host.zone), plane];
         (name.as_str(), Value::map(fields.into_iter().flatten()))
     });
     Value::map([

@@ -21,6 +21,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("cluster.etcd.layout", "How its members run."),
     ("cluster.hosts[NAME].address", "The host's `address`."),
     ("cluster.hosts[NAME].zone", "The host's `zone`."),
+    ("cluster.hosts[NAME].control_plane", "The host's `control_plane`."),
     ("subject.NAME", "In responses: the value of a label of `subject`."),
     ("signals", "In responses: what the alerts say, by the names under `signals`."),
     ("signals.NAME.firing", "How many of its alerts fire."),

@@ -84,7 +84,8 @@ fn with_cluster(schema: &Schema) -> Schema {
 }
 
 fn cluster() -> Type {
-    let host = Type::record([("address", Type::Str), ("zone", Type::Str)]);
+    let host =
+        Type::record([("address", Type::Str), ("zone", Type::Str), ("control_plane", Type::Bool)]);
     Type::record([
         ("name", Type::Str),
         ("labels", Type::map(Type::Str)),
