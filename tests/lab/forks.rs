@@ -9,16 +9,16 @@ use crate::{
 
 const FORCE: &str = "--force-new-cluster";
 
-/// `m3` runs for a while with this flag, takes a write, and is stopped; the others do not hear of it.
+/// `m3` runs for a while with these flags, takes a write, and is stopped; the others do not hear of it.
 #[track_caller]
-fn fork(etcd: &Etcd, quorate: &mut Quorate, flag: &str) {
+fn fork(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str]) {
     let running = ["m1", "m2"].into_iter().filter(|name| etcd.pid(name).is_some());
     let running: Vec<&str> = running.collect();
     quorate.sigterm();
     for name in &running {
         etcd.pause(name);
     }
-    etcd.start_with("m3", &[flag]);
+    etcd.start_with("m3", flags);
     eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
     etcd.stop("m3");
     for name in &running {
@@ -45,7 +45,7 @@ fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_
     await_verdict(&quorate, "healthy");
     let anew = format!("--initial-cluster=m3={}", etcd.member("m3").peer);
     for (flag, said) in [(FORCE, "as after a --force"), (&anew, "keys of another cluster")] {
-        fork(&etcd, &mut quorate, flag);
+        fork(&etcd, &mut quorate, &[flag]);
         await_verdict(&quorate, "healthy");
         assert_refused(&etcd, &quorate, &["etcd-rejoin-member", "--set", "member=m3"], said);
         assert!(etcd.member("m3").data.join("member/wal").is_dir());
@@ -61,7 +61,7 @@ fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_
 fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
     let (etcd, mut quorate) = begin();
     etcd.kill9("m3"); // its database is ahead of what its log calls committed, and keeps a member that is thrown out
-    fork(&etcd, &mut quorate, FORCE);
+    fork(&etcd, &mut quorate, &[FORCE]);
     await_verdict(&quorate, "degraded");
     etcd.put_many("m1", "ours", 5);
     assert_refused(
@@ -109,4 +109,22 @@ fn a_majority_that_was_forced_out_keeps_its_data_and_whoever_has_none_joins() {
     let first = &runs(&quorate)[0];
     assert!(first["failure"].to_string().contains("The data of m1 holds keys"), "{first:#}");
     assert!(etcd.member("m1").data.join("member/wal").is_dir() && etcd.pid("m1").is_none());
+}
+
+/// Rows: E4, E25.
+#[test]
+fn another_cluster_in_the_place_of_a_voter_is_given_up_only_by_who_says_so() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    etcd.wipe("m3");
+    let anew = format!("--initial-cluster=m3={}", etcd.member("m3").peer);
+    fork(&etcd, &mut quorate, &[&anew, "--initial-cluster-token=theirs"]);
+    etcd.destroy("m2");
+    await_verdict(&quorate, "lost");
+    let word = ["attest", CLUSTER, "m3", "--gone", "--reason", "its disk is new"];
+    let said = quorate.cli(&word);
+    assert!(said.code != 0 && said.stderr.contains("another member's data"), "{}", said.stdout);
+    cli(&quorate, &[&word[..], &["--despite-data"]].concat());
+    let asked = propose(&quorate, &["etcd-rebuild-hosts"]);
+    assert!(asked.to_string().contains("m3 held keys of another cluster"), "{asked:#}");
 }

@@ -58,6 +58,16 @@ impl Draft {
         if is_there && !terms.despite_data {
             return Err(OrderError::Invalid(self.can_be_read(&member, &state)));
         }
+        let is_anothers = readings.is_some_and(|one| one.data.is_anothers());
+        if is_anothers && in_its_place.is_none() && !terms.despite_data {
+            let text = format!(
+                "the data directory of {member} on {} holds another member's data, as where people have restored \
+                 a cluster there: a rebuild puts it aside, and counts none of its writes as lost. Ask whose it is. \
+                 If it is not needed, say so with --despite-data",
+                state.host
+            );
+            return Err(OrderError::Invalid(text));
+        }
         let new_machine = self.new_machine(&member, terms)?;
         let is_settled = terms.despite_data || new_machine.is_some();
         if !is_settled && self.cell.may_serve(self.cell.look(), &member) {
