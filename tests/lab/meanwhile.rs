@@ -6,7 +6,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
     members::{change, patient},
     roles::{approve, propose},
-    story::{CLUSTER, await_run, await_seen, await_verdict, cli, cluster, identities, pids},
+    story::{CLUSTER, alert, await_run, await_seen, await_verdict, cli, cluster, identities, pids},
     unheard::DROP_INS,
 };
 
@@ -301,8 +301,8 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
 /// What its unit needs takes longer than a start is waited for.
 /// Rows: E8, E22.
 #[test]
-fn a_restored_member_that_comes_up_late_is_not_left_masked() {
-    let test = "meanwhile::a_restored_member_that_comes_up_late_is_not_left_masked";
+fn a_restored_member_that_comes_up_late_and_ends_is_started_again() {
+    let test = "meanwhile::a_restored_member_that_comes_up_late_and_ends_is_started_again";
     Hosts::with(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
         let (bed, shell) = (Bed::on(&machines), machines.shell());
@@ -316,8 +316,9 @@ fn a_restored_member_that_comes_up_late_is_not_left_masked() {
         shell.run(1, "systemctl kill --signal KILL etcd");
         cli(&bed.quorate, &["abandon", &id, "--reason", "it has worked"]);
         await_run(&bed.quorate, &["failed"]);
-        shell.run(1, "systemctl restart etcd");
+        alert(&bed.quorate);
         eventually(GENEROUS, "it takes writes", || bed.etcd.put("m1", "late", "yes").is_ok());
+        assert_eq!(await_run(&bed.quorate, &["succeeded"])["playbook"], "etcd-start-members");
     });
 }
 

@@ -57,7 +57,7 @@ impl Observation {
         // these grew by doubling, and are kept for each cluster
         judgement.reason.shrink_to_fit();
         judgement.members.values_mut().for_each(|member| member.why.shrink_to_fit());
-        let mut remembered = judgement.remembered(&evidence);
+        let mut remembered = judgement.remembered(&evidence, quiesced);
         // on other data a member may have begun anew, and would vouch for its own history from then on
         remembered.marks.retain(|name, mark| {
             observed.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)

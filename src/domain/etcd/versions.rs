@@ -181,7 +181,7 @@ mod tests {
 
     fn gate(case: &Case, tools: Option<&Toolset>) -> Result<(), String> {
         let (evidence, judgement) = (case.evidence.clone(), case.judge());
-        let remembered = judgement.remembered(&evidence);
+        let remembered = judgement.remembered(&evidence, &case.quiesced);
         let look = Observation { evidence, remembered, judgement, survivor: None, loss: None };
         version_gate(&look, &case.quiesced, case.observed.as_ref(), tools)
     }

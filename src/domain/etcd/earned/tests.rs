@@ -26,7 +26,7 @@ fn healthy(readings: &Readings) -> Case {
 
 /// The row after such a look.
 fn row(case: &Case) -> Observed {
-    let said = case.judge().remembered(&case.evidence);
+    let said = case.judge().remembered(&case.evidence, &case.quiesced);
     let set = case.evidence.voters.clone().unwrap();
     Observed::sighted(None, set, said, NOW, 0)
 }
@@ -103,7 +103,7 @@ fn a_vantage_that_shows_the_member_again_is_believed_again() {
         hear(silent(&super::super::verdict::fixtures::silent()).evidence, Some(&denied), &nobody());
     assert!(heard.members["m2"].process.value().is_some_and(Option::is_some));
     let case = healthy(&serving());
-    let said: Remembered = case.judge().remembered(&case.evidence);
+    let said: Remembered = case.judge().remembered(&case.evidence, &case.quiesced);
     let mended = Observed::sighted(Some(denied), voters(&ALL, 101), said, NOW, 0);
     assert_eq!(mended.contradictions(), []);
     let judgement = judged(silent(&stopped()), &mended);
@@ -153,7 +153,7 @@ fn where_the_data_of_a_former_member_lay_is_kept_until_it_serves_again() {
         assert_eq!(unmounted(volume, old, None), None);
         assert_eq!(unmounted(volume, "ext:2", Some(&["ext:2"])), None, "it has a new disk");
 
-        let said = case.judge().remembered(&case.evidence);
+        let said = case.judge().remembered(&case.evidence, &case.quiesced);
         let back = Observed::sighted(Some(left), voters(&ALL, 102), said, NOW, recoveries);
         assert!(back.former.is_empty() && back.vantages["m3"].shows_data());
     }
@@ -294,7 +294,7 @@ fn prometheus_is_wrong_only_after_some_scrapes() {
     let first = row(&case);
     assert_eq!(first.contradictions(), []);
     let said = |at: Time| {
-        let known = case.judge().remembered(&case.evidence);
+        let known = case.judge().remembered(&case.evidence, &case.quiesced);
         Observed::sighted(Some(first.clone()), voters(&ALL, 101), known, at, 0).contradictions()
     };
     assert_eq!(said(NOW.after(SCRAPES / 2)), []);

@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, fmt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    evidence::{DataState, Evidence, Permanence, Remembered},
+    evidence::{DataState, Evidence, MemberEvidence, Permanence, Quiesced, Remembered},
     standing::Vantages,
 };
 use crate::domain::base::{
@@ -292,11 +292,19 @@ impl Judgement {
     }
 
     /// What is worth remembering: of voters that live and serve. The mark of a member that lost its
-    /// memory never gets in, so it stays recognisable.
-    pub fn remembered(&self, evidence: &Evidence) -> Remembered {
+    /// memory never gets in, so it stays recognisable. Nor does one that a run holds, but one that answers
+    /// in its place under another id: the restored one, where it comes up after its start has failed.
+    pub fn remembered(&self, evidence: &Evidence, quiesced: &Quiesced) -> Remembered {
+        let owner = |readings: &MemberEvidence| readings.data.value().and_then(|data| data.owner);
+        let is_free = |name: &MemberName| {
+            let now = evidence.members.get(name).and_then(|now| now.client.value());
+            quiesced.get(name).is_none_or(|before| {
+                now.zip(owner(before)).is_some_and(|(now, then)| now.member_id != then)
+            })
+        };
         let fit = |name: &MemberName| {
             self.members.get(name).is_some_and(|member| {
-                member.voter && member.serving && !member.quiesced && member.alive == Some(true)
+                member.voter && member.serving && is_free(name) && member.alive == Some(true)
             })
         };
         let absent = self.members.values().filter(|one| one.voter && one.follows != Some(true));

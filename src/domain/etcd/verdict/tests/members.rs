@@ -131,7 +131,7 @@ fn members_that_lost_their_memory_are_gone_whatever_they_say() {
     let judgement = check(&read, &lost(&["m1"], true));
     assert!(!judgement.voters_current);
     assert!(judgement.reason.contains("another history"), "{}", judgement.reason);
-    assert!(judgement.remembered(&read.evidence).marks.is_empty());
+    assert!(judgement.remembered(&read.evidence, &read.quiesced).marks.is_empty());
 
     // nobody saw its directory: the old one may lie on a volume that is not mounted
     let no_mark = up(1).leader("m2").no_host();
@@ -163,7 +163,10 @@ fn another_directory_is_not_always_lost_memory() {
     Arc::make_mut(&mut set.members).get_mut("m3").unwrap().id = EtcdId(33);
     let renewed = healthy().member("m3", marked(60).with_id(EtcdId(33))).reads(set);
     let judgement = check(&renewed, &Quorum::Healthy);
-    assert_eq!(judgement.remembered(&renewed.evidence).marks[&MemberName::from("m3")], "new");
+    assert_eq!(
+        judgement.remembered(&renewed.evidence, &renewed.quiesced).marks[&MemberName::from("m3")],
+        "new"
+    );
 
     let young = evidence().seen(&["m1", "m2", "m3"], 1);
     let young = young.reads(voters(&["m1", "m2", "m3"], 1));
