@@ -36,7 +36,7 @@ fn why(quorate: &Quorate) -> String {
 }
 
 /// The members' metrics go through the same certificate, as where they have no listener of their own.
-fn without_metrics(setup: Setup) -> Setup {
+pub(crate) fn without_metrics(setup: Setup) -> Setup {
     (0..3).fold(setup, |setup, n| setup.unset(&format!("/clusters/0/etcd/members/{n}/metrics")))
 }
 

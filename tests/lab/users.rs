@@ -5,7 +5,9 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::{
+    answers::without_metrics,
     harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, eventually_some},
+    members::{self, patient},
     story::{
         CLUSTER, REPAIR, alert, assert_left_alone, assert_new_cluster, assert_rebuilt, automatic,
         await_run, await_seen, await_verdict, cli, cluster, identities, output, runs,
@@ -55,6 +57,22 @@ fn a_cluster_behind_passwords_is_rebuilt_with_its_users() {
         assert!(etcd.read_as_nobody(name).is_err(), "{name} asks nobody for a user any more");
     }
     assert!(!quorate.log().contains(PASSWORD));
+}
+
+/// From 3.6 on a member tells its revision only to a user, and a learner logs nobody in.
+/// Rows: E14, E16.
+#[test]
+fn a_member_joins_behind_passwords_although_nobody_has_a_metrics_url() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = without_metrics(with_password(patient(&etcd))).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m3");
+    members::alert(&quorate);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-replace-member");
+    await_verdict(&quorate, "healthy");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
 }
 
 /// The token that is held ends with the restart of a rebuild, which is past its point of no return.

@@ -7,6 +7,7 @@
 use std::{future::Future, time::Duration};
 
 use etcd_client::{Client, GetOptions, Member as ApiMember};
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::transport::Endpoint;
 
 use super::{channel, scratch_tls, user::User};
@@ -107,7 +108,7 @@ pub(crate) fn classify(code: i32, message: &str) -> (Cause, ErrorKind) {
         (NOT_LEARNER, Cause::Conflicting, ErrorKind::Conflict),
         ("Peer URLs already exists", Cause::Conflicting, ErrorKind::Conflict),
         ("member ID already exist", Cause::Conflicting, ErrorKind::Conflict),
-        ("rpc not supported for learner", Cause::Unsupported, ErrorKind::Unavailable),
+        (NOT_FOR_LEARNERS, Cause::Unsupported, ErrorKind::Unavailable),
         ("required revision", Cause::Vanished, ErrorKind::Moved),
         ("no leader", Cause::Timeout, ErrorKind::Unavailable),
         ("leader changed", Cause::Timeout, ErrorKind::Unavailable),
@@ -144,6 +145,9 @@ pub(crate) fn classify(code: i32, message: &str) -> (Cause, ErrorKind) {
 
 /// The part of etcd's answer to a promotion of what is no learner (any more).
 pub(crate) const NOT_LEARNER: &str = "can only promote a learner member";
+
+/// The part of a learner's answer to what only voters do.
+const NOT_FOR_LEARNERS: &str = "rpc not supported for learner";
 
 /// One member's API.
 pub(crate) struct Api {
@@ -223,13 +227,36 @@ impl Api {
 
     /// `Maintenance.Status`, as the user where the member asks for one (3.6 and newer do).
     pub(crate) async fn status_as_user(&mut self) -> Result<Status, Trouble> {
-        match self.status().await {
-            Err(trouble) if trouble.cause == Cause::Auth && self.user.is_some() => {
-                self.sign_in().await.map_err(|_| trouble)?;
-                self.status().await
+        self.status_among(None).await
+    }
+
+    /// The same of any member of this cluster. A learner logs nobody in, and knows the tokens that the others give: they
+    /// go through raft.
+    pub(crate) async fn status_among(&mut self, etcd: Option<&Etcd>) -> Result<Status, Trouble> {
+        let trouble = match self.status().await {
+            Err(trouble) if trouble.cause == Cause::Auth && self.user.is_some() => trouble,
+            status => return status,
+        };
+        let signed_in = match (self.sign_in().await, etcd) {
+            (Err(refusal), Some(etcd)) if refusal.detail.contains(NOT_FOR_LEARNERS) => {
+                Box::pin(self.sign_in_elsewhere(etcd)).await
             }
-            status => status,
-        }
+            (signed_in, _) => signed_in.ok(),
+        };
+        signed_in.ok_or(trouble)?;
+        self.status().await
+    }
+
+    async fn sign_in_elsewhere(&mut self, etcd: &Etcd) -> Option<()> {
+        let (user, limit) = (self.user.as_ref()?, self.limit);
+        let password = user.password().await.ok()?;
+        let logins = etcd.members.iter().map(async |member| {
+            let mut other = Self::connect(etcd, &member.client, false, limit).await?;
+            within(limit, user.log_in(&mut other.client, password.clone())).await
+        });
+        let mut logins: FuturesUnordered<_> = logins.collect();
+        while logins.next().await?.is_err() {}
+        Some(())
     }
 
     /// `Maintenance.Status`.

@@ -372,7 +372,7 @@ pub(crate) async fn status(
 ) -> Result<Status, Silence> {
     let asked = Box::pin(async {
         let mut api = Api::connect(&cluster.etcd, url, false, limit).await?;
-        Ok(api.status_as_user().await?)
+        Ok(api.status_among(Some(&cluster.etcd)).await?)
     });
     knock::or_refusal(cluster.etcd.tls.as_ref(), url, limit, asked).await
 }
