@@ -16,6 +16,7 @@ use crate::domain::{
         },
         reading::{Cause, Reading},
         standing::{FileSystem, Volume},
+        versions::{Tool, Toolset, Toolsets},
     },
 };
 
@@ -220,4 +221,10 @@ fn data_reading(machine: &Machine) -> DataReading {
     let volumes = vec![Volume { mount: "/".into(), file_system: disk }];
     let owner = machine.data.as_ref().map(|data| data.id);
     DataReading { owner, ..DataReading::seen(state, mark, volumes) }
+}
+
+/// The tools, which are the same on all machines.
+pub(super) fn tools(world: &World) -> Toolsets {
+    let tool = |name: &str| Tool { path: name.into(), version: world.tools.clone() };
+    Toolset { etcd: tool("etcd"), etcdutl: tool("etcdutl") }.of(world.machines.keys())
 }

@@ -28,7 +28,7 @@ use crate::{
         },
     },
     targets::{
-        AlertState, BRIEF, Deadline, Depth, Target, Tool, Toolset,
+        AlertState, BRIEF, Deadline, Depth, Target, Toolsets,
         action::locks,
         catalogue::catalogue,
         effect::{self, under_way},
@@ -154,12 +154,8 @@ fn fails(wrongs: &[Wrong]) -> Option<ErrorKind> {
 }
 
 impl Target for FakeTarget {
-    fn tools(&self) -> BoxFuture<'_, Result<Toolset, String>> {
-        Box::pin(async move {
-            let version = self.world().tools.clone();
-            let tool = |name: &str| Tool { path: name.into(), version: version.clone() };
-            Ok(Toolset { etcd: tool("etcd"), etcdutl: tool("etcdutl") })
-        })
+    fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
+        Box::pin(async move { Ok(look::tools(&self.world())) })
     }
 
     fn assess<'a>(

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, join};
 
 use super::{
-    AlertState, Deadline, Depth, Target, Toolset,
+    AlertState, Deadline, Depth, Target, Toolsets,
     action::{Action, On},
     alertmanager, carry, effect,
     etcd::{self, claims, user::Tokens},
@@ -211,7 +211,7 @@ impl Target for HostsTarget {
         })
     }
 
-    fn tools(&self) -> BoxFuture<'_, Result<Toolset, String>> {
+    fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
         if self.cluster.hosting.is_some() {
             return Box::pin(statefulset::fit::tools(&self.cluster));
         }

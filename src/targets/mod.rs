@@ -47,7 +47,7 @@ use std::{fmt::Debug, time::Duration};
 
 use futures::future::BoxFuture;
 
-pub use crate::domain::etcd::versions::{Tool, Toolset};
+pub use crate::domain::etcd::versions::{Tool, Toolset, Toolsets};
 use crate::domain::{
     api_server::evidence::Evidence as Servers,
     base::{
@@ -146,7 +146,7 @@ pub trait Target: Send + Sync + Debug {
 
     /// The tools of a repair, where they can be used: there, new enough, and on data that can be
     /// moved. `Err` says what is in the way, where, and what to do.
-    fn tools(&self) -> BoxFuture<'_, Result<Toolset, String>>;
+    fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>>;
 
     /// Keeps at hand what Kubernetes has of its nodes, for as long as it is polled. It ends by itself only where
     /// there is nothing to follow.

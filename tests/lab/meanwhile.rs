@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
+    doctor::await_bad,
     harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
     members::{change, patient},
     roles::{approve, propose},
@@ -295,6 +296,34 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
         assert!(run["failure"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
         approve(&bed.quorate, &rejoin_after(FORCED[1]));
         await_run(&bed.quorate, &["succeeded"]);
+    });
+}
+
+/// A machine that is installed anew gets what its distribution has now.
+/// Rows: E14.
+#[test]
+fn tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data() {
+    let test = "meanwhile::tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        let upgrade = |n| {
+            shell.write_file(n, "/srv/newer", "#!/bin/sh\necho 'etcdutl version: 3.99.0'\n");
+            shell.run(n, "chmod +x /srv/newer && mount --bind /srv/newer /usr/bin/etcdutl");
+        };
+        upgrade(1);
+        await_bad(&bed.quorate, &["h1", "is 3.99.0"]);
+        bed.lose("m1");
+        bed.lose("m2");
+        await_verdict(&bed.quorate, "lost");
+        let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
+        assert_eq!(asked["state"], "awaiting_approval", "{asked:#}");
+        upgrade(3);
+        cli(&bed.quorate, &["deny", asked["id"].as_str().unwrap(), "--reason", "not yet"]);
+        await_run(&bed.quorate, &["cancelled"]);
+        let how = ["--cluster", CLUSTER, "--reason", "now", "--override", "approval"];
+        let said = bed.quorate.cli(&[&["run", "etcd-rebuild-hosts"][..], &how].concat());
+        assert!(said.stderr.contains("h3: etcd.tools.etcdutl"), "{}{}", said.stdout, said.stderr);
     });
 }
 

@@ -215,7 +215,8 @@ fn a_copy_of_corrupt_data_says_what_etcd_says_and_the_tools_tell_their_versions(
     bench.etcd.put_many("m1", "k", 20);
     let serving = bench.look().members["m2"].client.value().unwrap().version.clone();
     let tools = wait_for(bench.patient.tools()).unwrap();
-    assert_eq!((tools.etcd.version, tools.etcdutl.version), (serving.clone(), serving));
+    let tools = &tools["m1"];
+    assert_eq!((&tools.etcd.version, &tools.etcdutl.version), (&serving, &serving));
     bench.act("host.service.stop", "m2", &[]);
     let database = bench.etcd.dir().join("m2/data/member/snap/db");
     let file = std::fs::File::options().write(true).open(&database).unwrap();

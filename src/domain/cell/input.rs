@@ -14,7 +14,7 @@ use crate::domain::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::{capability::Finding, evidence::Evidence, versions::Toolset},
+    etcd::{capability::Finding, evidence::Evidence, versions::Toolsets},
     host::evidence::Hosts,
     journal::{record::FollowUp, snapshot::Rested},
     node::evidence::Evidence as Nodes,
@@ -86,7 +86,7 @@ pub struct Looked {
     /// The highest revision in Prometheus before the outage, where it was asked.
     pub prometheus_max: Option<i64>,
     /// The tools of a repair or why they cannot be used, where they were asked.
-    pub tools: Option<Result<Toolset, String>>,
+    pub tools: Option<Result<Toolsets, String>>,
 }
 
 /// What a look at API servers and nodes brings back.

@@ -104,7 +104,7 @@ use crate::domain::{
         evidence::{Observed, Quiesced, Ways},
         loss::{LossRecord, Writes},
         observation::{Known, Observation},
-        versions::Toolset,
+        versions::Toolsets,
         warnings::Warning,
     },
     incident::{Incident, Streaks, bounds::CardinalityLimit, correlation::Correlation},
@@ -177,7 +177,7 @@ pub struct Sight {
     /// The highest revision that Prometheus holds from before this time, at which the writes ended.
     pub scraped: Option<(Time, i64)>,
     /// The tools or why they cannot be used, as last asked; `None` until asked.
-    pub tools: Option<Result<Toolset, String>>,
+    pub tools: Option<Result<Toolsets, String>>,
     /// Members that answer under a cluster id that is not the cluster's.
     pub foreign: BTreeMap<MemberName, EtcdId>,
     /// Those of them of whom it was told that they are of the cluster from before.

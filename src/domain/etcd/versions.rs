@@ -14,6 +14,9 @@ use super::{
 };
 use crate::domain::base::id::MemberName;
 
+/// The tools on each member's host, where that has told them.
+pub type Toolsets = BTreeMap<MemberName, Toolset>;
+
 /// The tools that a repair starts on the members' data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Toolset {
@@ -21,6 +24,27 @@ pub struct Toolset {
     pub etcd: Tool,
     /// `etcdutl`, for restores.
     pub etcdutl: Tool,
+}
+
+impl Toolset {
+    /// The same for each of these members.
+    pub fn of<'m>(&self, members: impl IntoIterator<Item = &'m MemberName>) -> Toolsets {
+        members.into_iter().map(|name| (name.clone(), self.clone())).collect()
+    }
+
+    /// Whether they may be started on the data of `whose`, which this version wrote.
+    pub fn fits(&self, wrote: &str, whose: &str) -> Result<(), String> {
+        let Some((major, minor)) = minor_of(wrote) else { return Ok(()) };
+        for (key, Tool { path, version }) in [("etcd", &self.etcd), ("etcdutl", &self.etcdutl)] {
+            if version != OF_MEMBERS && minor_of(version) != Some((major, minor)) {
+                return Err(format!(
+                    "etcd.tools.{key} ({}) is {version}, and {major}.{minor} wrote the data of {whose}; another minor changes it for good: install {key} {major}.{minor} there and name it in etcd.tools.{key}",
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// One tool.
@@ -38,15 +62,15 @@ const FIRST: (u32, u32) = (3, 5);
 /// The version of tools that are taken from the members' own image.
 pub const OF_MEMBERS: &str = "that of the members";
 
-/// Versions must be known, of one minor, new enough for restore mode, and the tools' own.
+/// Versions must be known, of one minor, new enough for restore mode, and that of the tools on the same host.
 pub fn version_gate(
     look: &Observation,
     quiesced: &Quiesced,
     observed: Option<&Observed>,
-    tools: Option<&Toolset>,
+    tools: Option<&Toolsets>,
 ) -> Result<(), String> {
     let mut minors: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
-    let mut untold = Vec::new();
+    let (mut untold, mut unfit) = (Vec::new(), Vec::new());
     for (name, readings) in &look.evidence.members {
         let told = own_word(quiesced.get(name).unwrap_or(readings));
         let may_be_read =
@@ -57,17 +81,17 @@ pub fn version_gate(
             Some((version, how)) => {
                 let minor = minor_of(version)
                     .ok_or_else(|| format!("{name} names its version as {version:?}"))?;
-                minors.entry(minor).or_default().push(format!("{name} ({version}{how})"));
+                let whose = format!("{name} ({version}{how})");
+                let why = tools.and_then(|all| all.get(name)?.fits(version, &whose).err());
+                unfit.extend(why.map(|why| format!("{}: {why}", readings.host)));
+                minors.entry(minor).or_default().push(whose);
             }
             None if may_be_read => untold.push(name),
             None => {}
         }
     }
     one_minor(&minors, &untold)?;
-    match (minors.into_iter().next(), tools) {
-        (Some((minor, members)), Some(tools)) => fit(minor, &members, tools),
-        _ => Ok(()),
-    }
+    unfit.into_iter().next().map_or(Ok(()), Err)
 }
 
 /// What a member says by itself: on its client port, else on its peer port.
@@ -100,21 +124,6 @@ fn one_minor(
         return Err(format!(
             "members of different minors: {}; finish the upgrade by hand",
             found.collect::<Vec<_>>().join(" and ")
-        ));
-    }
-    Ok(())
-}
-
-fn fit((major, minor): (u32, u32), members: &[String], tools: &Toolset) -> Result<(), String> {
-    for (key, tool) in [("etcd", &tools.etcd), ("etcdutl", &tools.etcdutl)] {
-        let Tool { path, version } = tool;
-        if version == OF_MEMBERS || minor_of(version) == Some((major, minor)) {
-            continue;
-        }
-        return Err(format!(
-            "etcd.tools.{key} ({}) is {version}, and {major}.{minor} wrote the data of {}; another minor changes it for good: install {key} {major}.{minor} and name it in etcd.tools.{key}",
-            path.display(),
-            members.join(", ")
         ));
     }
     Ok(())
@@ -166,9 +175,13 @@ mod tests {
     use super::*;
     use crate::domain::etcd::verdict::fixtures::{Case, Readings, evidence, gone, stopped, up};
 
-    fn tools(etcd: &str, etcdutl: &str) -> Toolset {
+    fn tools(etcd: &str, etcdutl: &str) -> Toolsets {
         let tool = |path: &str, version: &str| Tool { path: path.into(), version: version.into() };
-        Toolset { etcd: tool("/opt/etcd", etcd), etcdutl: tool("/opt/etcdutl", etcdutl) }
+        Toolset { etcd: tool("/opt/etcd", etcd), etcdutl: tool("/opt/etcdutl", etcdutl) }.of(&[
+            "m1".into(),
+            "m2".into(),
+            "m3".into(),
+        ])
     }
 
     /// The case with what its members ran while they were last seen healthy.
@@ -179,7 +192,7 @@ mod tests {
         case
     }
 
-    fn gate(case: &Case, tools: Option<&Toolset>) -> Result<(), String> {
+    fn gate(case: &Case, tools: Option<&Toolsets>) -> Result<(), String> {
         let (evidence, judgement) = (case.evidence.clone(), case.judge());
         let remembered = judgement.remembered(&evidence, &case.quiesced);
         let look = Observation { evidence, remembered, judgement, survivor: None, loss: None };
@@ -187,7 +200,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn refused(case: &Case, tools: Option<&Toolset>, told: &[&str]) {
+    fn refused(case: &Case, tools: Option<&Toolsets>, told: &[&str]) {
         let why = gate(case, tools).expect_err("it is refused");
         for told in told {
             assert!(why.contains(told), "{told}: {why}");
@@ -216,6 +229,16 @@ mod tests {
             ["etcd.tools.etcdutl", "/opt/etcdutl", "3.4.27", "m1 (3.5.16)", "install etcdutl 3.5"];
         refused(&case, Some(&tools("3.5.16", "3.4.27")), &told);
         refused(&serving("3.10.0"), Some(&tools("3.1.0", "3.1.0")), &["3.10 wrote"]);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn only_the_tools_beside_the_data_count() {
+        let (mut all, mut other) = (tools("3.5.16", "3.5.16"), tools("3.6.1", "3.6.1"));
+        let own = MemberName::from("m1");
+        std::mem::swap(all.get_mut(&own).unwrap(), other.get_mut(&own).unwrap());
+        assert_eq!(gate(&serving("3.6.1"), Some(&all)), Ok(()));
+        refused(&serving("3.6.1"), Some(&other), &[": etcd.tools.etcd ", "is 3.5.16", "of m1"]);
     }
 
     /// Rows: E14.

@@ -35,7 +35,7 @@ use crate::{
         AlertRow, Append, Batch, Entry, Fence, MemoryStore, ObservedRow, Pending, Store,
         StoreError, StreamHead, StreamName,
     },
-    targets::{AlertState, Deadline, Depth, Target, Toolset, notice::Notice},
+    targets::{AlertState, Deadline, Depth, Target, Toolsets, notice::Notice},
 };
 
 /// When the world stops.
@@ -349,7 +349,7 @@ impl Target for GatedTarget {
         self.0.revision_max(from, until)
     }
 
-    fn tools(&self) -> BoxFuture<'_, Result<Toolset, String>> {
+    fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
         self.0.tools()
     }
 

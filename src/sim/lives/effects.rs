@@ -19,7 +19,7 @@ use crate::{
         },
         rules::action::{Done, ErrorKind, Failure, Probed},
     },
-    targets::{BRIEF, Tool, Toolset, action::locks},
+    targets::{BRIEF, action::locks},
 };
 
 /// After which a look counts as hung.
@@ -102,10 +102,7 @@ impl Life {
             Waiting::Look(wanted, began, wrong) => {
                 let evidence =
                     if fails(&wrong) { look::nothing(world, now) } else { look::look(world, now) };
-                let tool = |name: &str| Tool { path: name.into(), version: world.tools.clone() };
-                let tools = wanted
-                    .tools
-                    .then(|| Ok(Toolset { etcd: tool("etcd"), etcdutl: tool("etcdutl") }));
+                let tools = wanted.tools.then(|| Ok(look::tools(world)));
                 let (is_shallow, prometheus_max) = (wanted.is_shallow, None);
                 let looked = Looked { began, evidence, is_shallow, prometheus_max, tools };
                 (Input::Looked(Box::new(looked)), wrong)

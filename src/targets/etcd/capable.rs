@@ -13,7 +13,7 @@ use crate::{
         rules::action::Failure,
     },
     targets::{
-        Toolset,
+        Toolset, Toolsets,
         host::{
             files::{exists, looked},
             mounts,
@@ -85,7 +85,7 @@ async fn toolset_for(
 
 /// The tools of a repair. A host that cannot be asked is in nobody's way: a repair does without it. Nor is one
 /// that was installed anew and has no etcd yet, as long as another one has all that is needed.
-pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolset, String> {
+pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolsets, String> {
     // this machine is asked once, whatever its names
     let mut hosts: BTreeMap<Option<&Transport>, (&HostName, Vec<MemberName>)> = BTreeMap::new();
     for member in &cluster.etcd.members {
@@ -94,28 +94,24 @@ pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolset, String> {
         members.push(member.name.clone());
     }
     let asked = hosts.into_iter().map(async |(way, (host, members))| {
-        let read = ask(cluster, host, ReadTools(members), cluster.probe_timeout).await;
+        let read = ask(cluster, host, ReadTools(members.clone()), cluster.probe_timeout).await;
         let on = |amiss: Amiss| match way {
             Some(_) => Amiss { why: format!("{host}: {}", amiss.why), ..amiss },
             None => amiss,
         };
-        read.map(|read| read.map_err(on))
+        read.map(|read| read.map(|tools| tools.of(&members)).map_err(on))
     });
-    let (mut first, mut wrong, mut silent) = (None, Vec::new(), Vec::new());
+    let (mut all, mut wrong, mut silent) = (Toolsets::new(), Vec::new(), Vec::new());
     for read in join_all(asked).await {
         match read {
-            Ok(Ok(tools)) => first = first.or(Some(tools)),
+            Ok(Ok(tools)) => all.extend(tools),
             Ok(Err(amiss)) => wrong.push(amiss),
             Err(failure) => silent.push(failure.message),
         }
     }
-    if first.is_some() {
-        wrong.retain(|amiss| amiss.holds_data);
+    wrong.retain(|amiss| amiss.holds_data || all.is_empty());
+    if !wrong.is_empty() {
+        return Err(wrong.into_iter().map(|amiss| amiss.why).collect::<Vec<_>>().join("; "));
     }
-    let wrong: Vec<String> = wrong.into_iter().map(|amiss| amiss.why).collect();
-    match first {
-        Some(tools) if wrong.is_empty() => Ok(tools),
-        Some(_) | None if !wrong.is_empty() => Err(wrong.join("; ")),
-        Some(_) | None => Err(silent.join("; ")),
-    }
+    if all.is_empty() { Err(silent.join("; ")) } else { Ok(all) }
 }

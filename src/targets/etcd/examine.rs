@@ -35,7 +35,7 @@ use crate::{
         rules::action::Failure,
     },
     targets::{
-        alertmanager,
+        Toolset, alertmanager,
         host::{
             alone, claim, data,
             files::{self, blocking},
@@ -66,6 +66,8 @@ pub(crate) struct Examined {
     began: Time,
     now: Time,
     found: Vec<Finding>,
+    /// Its tools, where nothing is amiss with them.
+    tools: Option<Toolset>,
     /// What was taken away from members at rest, in words.
     #[serde(default)]
     swept: Vec<(MemberName, String)>,
@@ -83,10 +85,11 @@ impl Question for Examine {
         let began = now();
         let members = self.members.iter().filter_map(|name| cluster.member(name.as_str()));
         let members: Vec<&Member> = members.collect();
-        let mut found = Vec::new();
+        let (mut found, mut toolset) = (Vec::new(), None);
         // a host without members is asked for other work, and needs none of etcd's tools
         if let Some(member) = members.first() {
             let tools = capable::read(cluster, &self.members, limit).await;
+            toolset = tools.as_ref().ok().cloned();
             let copies = if tools.is_ok() { copies().await } else { String::new() };
             let tools = tools.map(|tools| {
                 format!("etcd {} and etcdutl {}{copies}", tools.etcd.version, tools.etcdutl.version)
@@ -102,7 +105,8 @@ impl Question for Examine {
         });
         let (each, told): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
         found.extend(each.into_iter().flatten());
-        Ok(Examined { began, now: now(), found, swept: told.into_iter().flatten().collect() })
+        let swept = told.into_iter().flatten().collect();
+        Ok(Examined { began, now: now(), found, tools: toolset, swept })
     }
 }
 
@@ -168,7 +172,7 @@ async fn about(
     let data = looked.and_then(|(state, size)| match state {
         DataState::Present => Ok(format!("{} holds {}", dir.display(), bytes(size))),
         DataState::Empty | DataState::Missing => Err(format!(
-            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume",
+            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume; one that has yet to join gets it then",
             dir.display()
         )),
     });
@@ -292,7 +296,9 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
     } else {
         Err(format!("is {skew} ms from ours: let both follow one time server"))
     };
-    let anew = would_connect(cluster, host).await.map_err(|failure| {
+    let unfit = async { unfit(cluster, host, examined.tools.as_ref()?).await };
+    let (anew, unfit) = join(would_connect(cluster, host), unfit).await;
+    let anew = anew.map_err(|failure| {
         format!(
             "answers over the connection that stands, and takes no new one: {}",
             failure.message
@@ -300,7 +306,22 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
     });
     let host_is = Finding::new(Capability::Host, host, anew.and_then(|()| reached(cluster, host)));
     let clock = Finding::new(Capability::Clock, host, clock);
-    [host_is, clock].into_iter().chain(examined.found).collect()
+    let mut found = examined.found;
+    if let Some(why) = unfit {
+        found.retain(|one| one.what != Capability::Tools);
+        found.push(Finding::new(Capability::Tools, host, Err(why)));
+    }
+    [host_is, clock].into_iter().chain(found).collect()
+}
+
+/// Why a host's tools must not be started on the data of a member that serves there.
+async fn unfit(cluster: &Cluster, host: &HostName, tools: &Toolset) -> Option<String> {
+    let own = cluster.etcd.members.iter().filter(|member| member.host == *host);
+    let asked = own.map(async |member| {
+        let status = status(cluster, &member.client, cluster.probe_timeout).await.ok()?;
+        tools.fits(&status.version, member.name.as_str()).err()
+    });
+    join_all(asked).await.into_iter().flatten().next()
 }
 
 /// What it is worth that a host answers today.

@@ -13,7 +13,7 @@ use crate::domain::{
     base::id::RunId,
     etcd::{
         capability::{Capability, Finding},
-        versions::{OF_MEMBERS, Tool, Toolset},
+        versions::{OF_MEMBERS, Tool, Toolset, Toolsets},
     },
     inventory::{Cluster, Member},
     rules::action::Failure,
@@ -123,14 +123,15 @@ pub(super) async fn refusal(set: &Set<'_>, cluster: &Cluster) -> Result<Option<S
 }
 
 /// The tools of a repair, where nothing is in its way.
-pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolset, String> {
+pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolsets, String> {
     let asked = async { refusal(&Set::of(cluster).await?, cluster).await };
     if let Some(why) = asked.await.map_err(|failure| failure.message)? {
         return Err(why);
     }
     let tool = |path: &std::path::Path| Tool { path: path.to_owned(), version: OF_MEMBERS.into() };
     let tools = &cluster.etcd.tools;
-    Ok(Toolset { etcd: tool(&tools.etcd), etcdutl: tool(&tools.etcdutl) })
+    let tools = Toolset { etcd: tool(&tools.etcd), etcdutl: tool(&tools.etcdutl) };
+    Ok(tools.of(cluster.etcd.members.iter().map(|member| &member.name)))
 }
 
 /// What a repair needs of the set, tried now; the pod for a volume is only offered to the API server.
