@@ -56,7 +56,8 @@ spec:
         that: >-
           !has(steps.unit.output.keys_of)
           || (etcd.given_up.exists(g, g.cluster == steps.unit.output.keys_of && g.member == steps.unit.output.owner)
-            && (!has(steps.unit.output.lists) || size(steps.unit.output.lists) > 1))
+            && (!has(steps.unit.output.lists) || steps.unit.output.lists.exists(id, id != steps.unit.output.owner
+              && (etcd.given_up.exists(g, g.member == id) || etcd.voters.exists(v, has(etcd.members[v].id) && etcd.members[v].id == id)))))
           || (steps.unit.output.keys_of == etcd.id && (!has(steps.unit.output.lists)
             || steps.unit.output.lists.filter(id, !etcd.voters.exists(v, v != params.member && has(etcd.members[v].id) && etcd.members[v].id == id)).size()
               < quorum(size(steps.unit.output.lists))))

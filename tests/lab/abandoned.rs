@@ -71,8 +71,12 @@ fn add_by_hand(etcd: &Etcd, name: &str) {
 }
 
 pub(crate) fn etcdctl(etcd: &Etcd, args: &[&str]) -> Result<(), String> {
+    etcdctl_at(etcd, "m1", args)
+}
+
+pub(crate) fn etcdctl_at(etcd: &Etcd, member: &str, args: &[&str]) -> Result<(), String> {
     let mut command = Command::new(&Tools::find().etcdctl);
-    command.arg(format!("--endpoints={}", etcd.member("m1").client)).args(args);
+    command.arg(format!("--endpoints={}", etcd.member(member).client)).args(args);
     let output = command.output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(()) } else { Err(said) }

@@ -1,6 +1,7 @@
 //! Clusters that people have made of a member, unseen by quorate. Each side may have writes that the other lacks.
 
 use crate::{
+    abandoned::etcdctl_at,
     harness::{Etcd, GENEROUS, Layout, Quorate, eventually},
     members::{alert, await_joined, begin, change, listed_id, patient},
     roles::propose,
@@ -12,6 +13,12 @@ const FORCE: &str = "--force-new-cluster";
 /// `m3` runs for a while with these flags, takes a write, and is stopped; the others do not hear of it.
 #[track_caller]
 fn fork(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str]) {
+    fork_and(etcd, quorate, flags, || {});
+}
+
+/// The same, with more that is done to it.
+#[track_caller]
+fn fork_and(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str], more: impl FnOnce()) {
     let running = ["m1", "m2"].into_iter().filter(|name| etcd.pid(name).is_some());
     let running: Vec<&str> = running.collect();
     quorate.sigterm();
@@ -20,6 +27,7 @@ fn fork(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str]) {
     }
     etcd.start_with("m3", flags);
     eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    more();
     etcd.stop("m3");
     for name in &running {
         etcd.resume(name);
@@ -53,6 +61,23 @@ fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_
     }
     alert(&quorate);
     await_joined(&etcd, &quorate);
+}
+
+/// They have followed their runbook up to the first `member add`.
+/// Rows: E4, E5.
+#[test]
+fn a_fork_of_a_member_that_was_given_up_is_left_alone_also_where_it_has_grown() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    change(&etcd, &["remove", &format!("{:x}", listed_id(&etcd))]);
+    await_verdict(&quorate, "healthy");
+    fork_and(&etcd, &mut quorate, &[FORCE], || {
+        let add = ["member", "add", "m4", "--learner", "--peer-urls=http://127.0.0.1:1"];
+        eventually(GENEROUS, "it has a learner", || etcdctl_at(&etcd, "m3", &add).is_ok());
+    });
+    await_verdict(&quorate, "healthy");
+    let rejoin = ["etcd-rejoin-member", "--set", "member=m3"];
+    assert_refused(&etcd, &quorate, &rejoin, "as after a --force");
 }
 
 /// Started, it would tell the others that they were removed, and they would end.
