@@ -71,6 +71,51 @@ fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
     eventually(GENEROUS, "it takes writes", || there.put("m3", "writable", "again").is_ok());
 }
 
+/// Without a quorum no list is read, and the old voter keeps its name.
+/// Rows: A21, E6, E11, E25.
+#[test]
+fn a_rebuild_adds_a_member_on_the_machine_that_its_entry_has_named_since_the_outage() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    await_verdict(&quorate, "lost");
+    name_another(&mut quorate, &there);
+    let word = format!("is off for good: quorate attest {CLUSTER} m3 --gone");
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["why", CLUSTER]).contains(&word));
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    crate::roles::order(&quorate, &["etcd-rebuild-hosts"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(there.count_keys("m3", "k"), Some(50), "by a read of its own");
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+}
+
+/// Its volume is attached to another machine, which has never shown it.
+/// Rows: E1, E5, E25.
+#[test]
+fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.stop("m1");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m3", "only", "here").is_ok());
+    etcd.destroy("m2");
+    etcd.stop("m3");
+    std::fs::rename(&etcd.member("m3").data, &there.member("m3").data).unwrap();
+    etcd.start("m1");
+    name_another(&mut quorate, &there);
+    eventually(GENEROUS, "it asks", || {
+        cli(&quorate, &["why", CLUSTER]).contains("a rebuild reads it")
+    });
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    crate::roles::order(&quorate, &["etcd-rebuild-hosts"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "only"), Some(1));
+}
+
 /// `m3` is lost, its entry names that place, and a person says that the old one is off.
 fn give_up_for(etcd: &Etcd, quorate: &mut Quorate, there: &Etcd) {
     let url = etcd.member("m3").peer.clone();

@@ -15,7 +15,7 @@ use crate::domain::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::evidence::{DataState, Observed},
+    etcd::evidence::{DataState, Observed, Permanence},
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     rules::{action::Changes, playbook::model::Entry},
     run::{
@@ -98,8 +98,18 @@ impl Cell {
             );
             return Leftover { what, commands: Vec::new() };
         }
-        let data = self.look().and_then(|look| look.judgement.members.get(member)?.data);
-        if matches!(data, Some(DataState::Empty | DataState::Missing)) {
+        let state = self.look().and_then(|look| look.judgement.members.get(member));
+        if state.is_some_and(|it| it.permanence == Some(Permanence::Attested))
+            && self.look().is_some_and(|look| look.judgement.voters.len() == 1)
+        {
+            let what = format!(
+                "{what}; it was the only voter. What is left are backups, and the snapshots and old data that `quorate runs {}` lists \
+                 on other hosts: clean nothing, and restore the newest of them by hand (etcdutl snapshot restore)",
+                run.id
+            );
+            return Leftover { what, commands: Vec::new() };
+        }
+        if matches!(state.and_then(|it| it.data), Some(DataState::Empty | DataState::Missing)) {
             let what = format!(
                 "{what}; its data, which is the cluster's, is not there: find its volume before anything is started"
             );

@@ -13,14 +13,18 @@ use super::{
     order::{OrderError, Reply, Ticket},
 };
 use crate::domain::{
-    base::{id::MemberName, time::Time},
+    base::{
+        id::{EtcdId, MemberName},
+        time::Time,
+    },
     etcd::{
         ended::Unled,
         evidence::{Evidence, Observed, VoterSet},
         observation::Observation,
         warnings::{Concern, Warning, diverged, warnings},
     },
-    run::state::Run,
+    rules::playbook::model::StepKind,
+    run::{path::Path, state::Run},
 };
 
 /// Between two full looks at a healthy cluster: often enough to keep the marks of its data
@@ -319,7 +323,8 @@ impl Draft {
                 Some(old) => self.after(old, row),
                 None => row,
             };
-            Observed { ways: self.cell.sight.ways.clone(), ..row }
+            let spelled = row.spelled_otherwise(&self.cell.inventory().etcd.members);
+            Observed { ways: self.cell.sight.ways.clone(), spelled, ..row }
         } else {
             let Some(row) = previous.as_deref() else { return };
             let unled = Unled {
@@ -327,6 +332,7 @@ impl Draft {
                 judgement: &look.judgement,
                 quiesced: &self.cell.quiesced(),
                 attested: &self.cell.state.attested,
+                promoted: &self.cell.state.open_run().map(promoted).unwrap_or_default(),
             };
             row.clone().unled(unled)
         };
@@ -439,4 +445,14 @@ impl Draft {
         let open = open.filter(|response| self.is_of_nodes(response.about) == of_nodes);
         open.map(|response| response.grace.max_gap).min()
     }
+}
+
+/// Whose promotion etcd has acknowledged to a run.
+fn promoted(run: &Run) -> Vec<EtcdId> {
+    let is_promotion = |path: &Path| {
+        let kind = run.plan.step(path).map(|step| &step.kind);
+        matches!(kind, Some(StepKind::Action(call)) if call.action == "etcd.member_promote")
+    };
+    let done = run.steps.iter().filter(|(path, row)| row.output().is_some() && is_promotion(path));
+    done.filter_map(|(_, row)| EtcdId::parse(row.args.get("id")?.as_str()?)).collect()
 }

@@ -37,6 +37,14 @@ impl Draft {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
         let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
+        let run = self.cell.state.open_run().filter(|_| state.quiesced).map(|run| run.id);
+        if let Some(run) = run.filter(|_| state.alive == Some(true) && !is_doubted) {
+            let message = format!(
+                "{run} holds {member}, which counts as alive as it was before that. If its machine is gone, the run \
+                 parks within minutes: `quorate abandon` it, then give your word"
+            );
+            return Err(OrderError::Conflict { message, run: Some(run) });
+        }
         if (state.alive == Some(true) || self.leads(&member)) && !(is_doubted && terms.despite_data)
         {
             return Err(lives(&member, is_doubted));
@@ -168,7 +176,7 @@ impl Draft {
         let Some(look) = self.cell.look() else {
             self.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
             let message = format!(
-                "{cluster} was not looked at yet since quorate started, so whether {member} lives is not \
+                "{cluster} was not looked at since quorate started or its entry changed, so whether {member} lives is not \
                  known; try again in some seconds"
             );
             return Err(OrderError::Conflict { message, run: None });

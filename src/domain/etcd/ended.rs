@@ -12,7 +12,7 @@
 //!
 //! Does not say what may have been written until then (`loss`).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     end::Ended,
@@ -39,6 +39,8 @@ pub struct Unled<'a> {
     pub quiesced: &'a Quiesced,
     /// What people say of members.
     pub attested: &'a BTreeMap<MemberName, Attestation>,
+    /// Whose promotion etcd has acknowledged to a run.
+    pub promoted: &'a [EtcdId],
 }
 
 /// A voter that could not write.
@@ -97,7 +99,25 @@ impl Observed {
             }
             (_, found) => found,
         };
+        self.promote(look);
         self
+    }
+
+    /// Counts the learners that have become voters. One that ends right then takes the quorum with it, so no list is read
+    /// any more; but an id never becomes a learner again, and a member lists only what is committed.
+    fn promote(&mut self, look: Unled<'_>) {
+        let views = look.evidence.members.values().filter_map(|one| one.peer.value());
+        let voters = views.flat_map(|view| &view.members).filter(|listed| !listed.learner);
+        let voters: Vec<_> =
+            voters.map(|one| one.id).chain(look.promoted.iter().copied()).collect();
+        let learners = self.voters.members.iter().filter(|(_, one)| one.learner);
+        let new =
+            learners.filter(|(_, one)| voters.contains(&one.id)).map(|(name, _)| name.clone());
+        for name in new.collect::<Vec<_>>() {
+            if let Some(listed) = Arc::make_mut(&mut self.voters.members).get_mut(&name) {
+                listed.learner = false;
+            }
+        }
     }
 
     /// Any majority holds what was read. A snapshot of a disk keeps its marks, and clients soon write past the old revision.

@@ -386,6 +386,9 @@ pub struct Observed {
     /// A majority that was seen behind that read since, on the same directories: their disks were rolled back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub rolled_back: Vec<EtcdId>,
+    /// The peer URLs that the inventory then had for members which etcd lists under others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub spelled: Vec<(EtcdId, String)>,
     /// How the vantages were asked.
     #[serde(default)]
     pub ways: Arc<Ways>,

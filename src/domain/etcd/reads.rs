@@ -78,6 +78,7 @@ impl Observed {
                 .as_ref()
                 .is_some_and(|row| row.is_rebuilt && row.epoch.cluster_id == epoch.cluster_id),
             given_up: Vec::new(),
+            spelled: Vec::new(),
             other: None,
             rolled_back: Vec::new(),
             absent: known.absent,
@@ -154,6 +155,7 @@ impl Observed {
             other,
             rolled_back,
             absent,
+            spelled,
             ways: _,
             timing,
         } = self;
@@ -162,6 +164,7 @@ impl Observed {
         *epoch != earlier.epoch
             || *timing != earlier.timing
             || *absent != earlier.absent
+            || *spelled != earlier.spelled
             || *rolled_back != earlier.rolled_back
             || *other != earlier.other
             || voters.members != earlier.voters.members
@@ -197,16 +200,34 @@ impl Observed {
         places
     }
 
+    /// The entries of an inventory whose peer URL is none of those that etcd lists for their members.
+    pub fn spelled_otherwise(&self, inventory: &[Member]) -> Vec<(EtcdId, String)> {
+        let other = |entry: &Member| {
+            let listed = self.voters.members.get(&entry.name).filter(|it| !is_at(it, entry))?;
+            Some((listed.id, entry.peer.clone()))
+        };
+        inventory.iter().filter_map(other).collect()
+    }
+
+    /// Whether an entry has been given another host and another peer URL since the list was read. Until the next
+    /// list its name stands for two: the member that served, and the place where one is to run.
+    pub fn has_moved(&self, entry: &Member) -> bool {
+        let is_as_then = |listed: &ListedMember| {
+            is_at(listed, entry)
+                || self.spelled.iter().any(|(id, peer)| *id == listed.id && *peer == entry.peer)
+        };
+        self.vantages.get(&entry.name).is_none()
+            && self.voters.members.get(&entry.name).is_some_and(|listed| !is_as_then(listed))
+    }
+
     /// Calls its members as an inventory calls who is at their peer URLs. An entry that is added or
     /// renamed while no list can be read would else be unknown until the cluster has a leader again.
     /// A name that is asked in the same `ways` as before keeps its member, whatever URL stands beside it:
     /// it was matched by who answered.
     pub fn name_by(&mut self, inventory: &[Member], ways: &Ways) {
         let named = |(old, listed): (&MemberName, &ListedMember)| {
-            let is_at =
-                |one: &&Member| listed.peer_urls.iter().any(|url| place(url) == place(&one.peer));
             let is_kept = ways.get(old).is_some_and(|way| self.ways.get(old) == Some(way));
-            let found = inventory.iter().find(is_at).filter(|_| !is_kept);
+            let found = inventory.iter().find(|entry| is_at(listed, entry)).filter(|_| !is_kept);
             (old.clone(), found.map_or(old, |one| &one.name).clone())
         };
         let new: BTreeMap<MemberName, MemberName> = self.voters.members.iter().map(named).collect();
@@ -235,6 +256,7 @@ impl Observed {
             other: _,
             rolled_back: _,
             absent: _,
+            spelled: _,
             ways,
             timing: _,
         } = self;
@@ -310,6 +332,10 @@ fn fill<T: Clone>(
     for (name, known) in before.iter().filter(|(name, _)| is_same(name)) {
         now.get_or_insert_with(name.clone(), || known.clone());
     }
+}
+
+fn is_at(listed: &ListedMember, entry: &Member) -> bool {
+    listed.peer_urls.iter().any(|url| place(url) == place(&entry.peer))
 }
 
 /// Host and port of a URL.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    evidence::{Evidence, ListedMember, MemberEvidence, Observed},
+    evidence::{DataState, Evidence, ListedMember, MemberEvidence, Observed},
     observation::Observation,
     verdict::{Quorum, never_started},
 };
@@ -91,6 +91,7 @@ pub fn warnings(
 ) -> BTreeSet<Warning> {
     let evidence = &look.evidence;
     let all = unread(look).chain(refusals(look)).chain(members(inventory, look));
+    let all = all.chain(moved(inventory, look, row));
     all.chain(vantages(row)).chain(flags(evidence)).chain(certificates(evidence, now)).collect()
 }
 
@@ -190,6 +191,28 @@ fn members(inventory: &Etcd, look: &Observation) -> impl Iterator<Item = Warning
         [spelling, member.and_then(|member| misnamed(member, listed)), unknown, unstarted]
     });
     all.flatten().map(|text| Warning { about: Concern::Members, text })
+}
+
+/// Entries that name another machine by now, while no list can be read that would call the old one by its URL.
+fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Warning> {
+    let Some(row) = row.filter(|_| !look.judgement.voters_current) else { return Vec::new() };
+    let warn = |entry: &Member| {
+        let (name, cluster) = (&entry.name, &look.evidence.cluster);
+        let state = look.judgement.members.get(name).filter(|one| one.alive.is_none())?;
+        let data = if state.data == Some(DataState::Present) {
+            " Its data is on the new one: started at the old address it needs no other repair, and a rebuild reads it."
+        } else {
+            ""
+        };
+        let text = format!(
+            "{name} served at {}, and its entry names {} now: nobody is asked about the old machine.{data} If the old one is off \
+             for good: quorate attest {cluster} {name} --gone --despite-data --reason …",
+            row.voters.members.get(name)?.peer_urls.join(", "),
+            entry.peer
+        );
+        Some(Warning { about: Concern::Members, text })
+    };
+    inventory.members.iter().filter(|entry| row.has_moved(entry)).filter_map(warn).collect()
 }
 
 fn unknown(name: &MemberName, listed: &ListedMember, look: &Observation) -> String {

@@ -182,6 +182,19 @@ async fn the_data_of_the_survivor_is_never_to_be_moved_away() {
     assert!(what.contains("volume"), "{what}");
 }
 
+/// Rows: E25.
+#[tokio::test(start_paused = true)]
+async fn what_is_left_is_told_where_the_only_voter_is_given_up() {
+    let (bed, run) =
+        given_up_on(three().fail_from("etcd.member_add_learner", 1, ErrorKind::Tool)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(70).await;
+    bed.attest("m1", 3600).await.unwrap();
+    bed.pass(70).await;
+    let (what, commands) = &listed(&bed, &run)["m1"];
+    assert!(what.contains("snapshots and old data") && commands.is_empty(), "{what}");
+}
+
 /// One that joined and is not seen well in a look is no stranger.
 #[tokio::test(start_paused = true)]
 async fn a_voter_of_the_new_list_is_only_to_be_started() {

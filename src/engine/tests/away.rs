@@ -136,6 +136,47 @@ async fn a_rebuild_waits_no_longer_for_a_voter_that_people_have_given_up_since()
     assert!(is_parked(&bed.until_rest(240).await));
 }
 
+/// With it goes the quorum, so no list is ever read in which it votes.
+/// Rows: E6, E11, E19.
+#[tokio::test(start_paused = true)]
+async fn a_learner_whose_machine_burns_as_it_is_promoted_counts_as_a_voter() {
+    let late = Wrong::Late(Duration::from_secs(2));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.pass(55).await;
+    while bed.target.effects_of("etcd.member_promote") == 0 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    bed.target.set("m2", State::Unreachable);
+    bed.pass(30).await;
+    bed.attest("m2", 3600).await.unwrap();
+    let run = bed.until_rest(300).await;
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.pass(30).await;
+    let verdict = bed.handle.read(|state| {
+        let cell = state.cell("c1").unwrap();
+        let judgement = &cell.look().unwrap().judgement;
+        (judgement.quorum.label(), judgement.voters.len())
+    });
+    assert_eq!(verdict.await.unwrap(), ("lost", 2));
+}
+
+/// Nobody can stop a member whose machine has burnt.
+/// Rows: E25.
+#[tokio::test(start_paused = true)]
+async fn who_gives_up_a_survivor_that_a_run_holds_is_told_the_way() {
+    let lags = Wrong::Lags(Duration::from_mins(5));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.restore", lags.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "it restores", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(30).await;
+    let told = bed.attest("m1", 3600).await.unwrap_err().to_string();
+    assert!(told.contains("holds m1") && told.contains("`quorate abandon`"), "{told}");
+}
+
 /// The old majority may come back with the host: only fresh evidence leads there.
 /// Rows: E7, E8.
 #[tokio::test(start_paused = true)]

@@ -55,7 +55,11 @@ impl Draft {
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(observed.epoch.cluster_id.to_string())));
             fields.push(("highest", Value::Int(observed.highest)));
-            let all = observed.voters.members.iter();
+            // of one that has moved, those of its entry are taken
+            let has_moved = |name: &str| {
+                self.cell.inventory().member(name).is_some_and(|entry| observed.has_moved(entry))
+            };
+            let all = observed.voters.members.iter().filter(|(name, _)| !has_moved(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
             let replaced =

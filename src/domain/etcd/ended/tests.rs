@@ -24,6 +24,7 @@ fn fold(row: Observed, case: &Case) -> Observed {
         judgement: &judgement,
         quiesced: &case.quiesced,
         attested: &case.attested,
+        promoted: &[],
     };
     row.unled(look)
 }

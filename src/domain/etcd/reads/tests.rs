@@ -174,3 +174,17 @@ fn who_leaves_is_given_up_only_as_a_minority_or_on_purpose() {
         (GIVEN_UP_MAX, EtcdId(1), CLUSTER)
     );
 }
+
+/// Rows: E11.
+#[test]
+fn an_entry_has_moved_only_where_its_url_is_neither_listed_nor_as_it_was() {
+    let template = sample::cluster(["m1"]).etcd.members.remove(0);
+    let entry = |peer: &str| Member { peer: peer.into(), ..template.clone() };
+    let mut row = Observed { vantages: SmallMap::default(), ..observed(&THREE, 100) };
+    let listed = row.voters.members["m1"].peer_urls[0].clone();
+    let (alias, new) = (entry("http://alias:1"), entry("http://new:1"));
+    row.spelled = row.spelled_otherwise(std::slice::from_ref(&alias));
+    assert_eq!([&entry(&listed), &alias, &new].map(|it| row.has_moved(it)), [false, false, true]);
+    row.vantages.insert("m1".into(), Vantages::default());
+    assert!(!row.has_moved(&new), "its host is the one that showed it");
+}

@@ -290,6 +290,7 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         former: SmallMap::default(),
         is_rebuilt: false,
         given_up: Vec::new(),
+        spelled: Vec::new(),
         replaced: None,
         other: None,
         rolled_back: Vec::new(),
