@@ -1,5 +1,7 @@
 //! A member's machine is gone for good, and another one takes its place.
 
+use std::process::Command;
+
 use serde_json::{Value, json};
 
 use crate::{
@@ -8,7 +10,7 @@ use crate::{
     members::{alert, begin, patient, remove},
     story::{
         CLUSTER, attest, automatic, await_closed, await_run, await_seen, await_verdict, cli,
-        identities, incidents, pids, runs,
+        identities, incidents, output, pids, runs, step,
     },
 };
 
@@ -114,6 +116,38 @@ fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
     crate::roles::order(&quorate, &["etcd-rebuild-hosts"]);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(etcd.count_keys("m1", "only"), Some(1));
+}
+
+/// The new machine was made from an earlier snapshot of its disk.
+/// Rows: E1, E5.
+#[test]
+fn a_log_on_a_machine_that_never_showed_the_member_bounds_no_loss() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.stop("m3");
+    let copy =
+        Command::new("cp").arg("-a").args([&etcd, &there].map(|it| &it.member("m3").data)).status();
+    assert!(copy.unwrap().success());
+    etcd.start("m3");
+    await_verdict(&quorate, "healthy");
+    quorate.sigterm();
+    etcd.stop("m1");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m3", "only", "here").is_ok());
+    let acknowledged = etcd.put_many("m3", "lost", 20);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    quorate.start();
+    name_another(&mut quorate, &there);
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["why", CLUSTER]).contains("m3 --gone"));
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    let asked = crate::roles::propose(&quorate, &["etcd-rebuild-hosts"]);
+    assert_eq!(step(&asked, "save[m3].snapshot"), "done", "{asked:#}");
+    let (kept, loss) =
+        (output(&asked, "choose")["revision"].as_i64().unwrap(), &asked["ask"]["loss"]);
+    assert!(loss["upper"].as_i64().unwrap() >= acknowledged - kept, "{loss:#}");
 }
 
 /// `m3` is lost, its entry names that place, and a person says that the old one is off.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::domain::{
     base::{
-        id::{EtcdId, MemberName},
+        id::{EtcdId, MemberName, RunId},
         small::SmallMap,
         time::Time,
     },
@@ -37,17 +37,10 @@ impl Draft {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
         let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
-        let run = self.cell.state.open_run().filter(|_| state.quiesced).map(|run| run.id);
-        if let Some(run) = run.filter(|_| state.alive == Some(true) && !is_doubted) {
-            let message = format!(
-                "{run} holds {member}, which counts as alive as it was before that. If its machine is gone, the run \
-                 parks within minutes: `quorate abandon` it, then give your word"
-            );
-            return Err(OrderError::Conflict { message, run: Some(run) });
-        }
         if (state.alive == Some(true) || self.leads(&member)) && !(is_doubted && terms.despite_data)
         {
-            return Err(lives(&member, is_doubted));
+            let run = self.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
+            return Err(run.map_or_else(|| lives(&member, is_doubted), |run| held(&member, run.id)));
         }
         if let Some(since) = terms.since.filter(|since| *since > self.now) {
             let text =
@@ -68,24 +61,12 @@ impl Draft {
         }
         let is_anothers = readings.is_some_and(|one| one.data.is_anothers());
         if is_anothers && in_its_place.is_none() && !terms.despite_data {
-            let text = format!(
-                "the data directory of {member} on {} holds another member's data, as where people have restored \
-                 a cluster there: a rebuild puts it aside, and counts none of its writes as lost. Ask whose it is. \
-                 If it is not needed, say so with --despite-data",
-                state.host
-            );
-            return Err(OrderError::Invalid(text));
+            return Err(anothers(&member, &state));
         }
         let new_machine = self.new_machine(&member, terms)?;
         let is_settled = terms.despite_data || new_machine.is_some();
         if !is_settled && self.cell.may_serve(self.cell.look(), &member) {
-            let text = format!(
-                "nobody sees whether {member} still runs: {}. It may only be cut off from quorate, and serve others: \
-                 a rebuild would then make a second cluster that takes writes. Power it off first, then say so \
-                 with --despite-data",
-                state.why
-            );
-            return Err(OrderError::Invalid(text));
+            return Err(unseen(&member, &state));
         }
         let (at, until) = (self.now, self.now.after(terms.lasts));
         let mut text = match in_its_place {
@@ -292,6 +273,32 @@ fn gives_up_what_it_had(member: &MemberName, until: Time) -> String {
         "what {member} had before is given up; until its cluster is believed, or {until}, it counts as gone for good \
          when it ends"
     )
+}
+
+fn held(member: &MemberName, run: RunId) -> OrderError {
+    let message = format!(
+        "{run} holds {member}, which counts as alive as it was before that. If its machine is gone, the run \
+         parks within minutes: `quorate abandon` it, then give your word"
+    );
+    OrderError::Conflict { message, run: Some(run) }
+}
+
+fn anothers(member: &MemberName, state: &MemberState) -> OrderError {
+    OrderError::Invalid(format!(
+        "the data directory of {member} on {} holds another member's data, as where people have restored \
+         a cluster there: a rebuild puts it aside, and counts none of its writes as lost. Ask whose it is. \
+         If it is not needed, say so with --despite-data",
+        state.host
+    ))
+}
+
+fn unseen(member: &MemberName, state: &MemberState) -> OrderError {
+    OrderError::Invalid(format!(
+        "nobody sees whether {member} still runs: {}. It may only be cut off from quorate, and serve others: \
+         a rebuild would then make a second cluster that takes writes. Power it off first, then say so \
+         with --despite-data",
+        state.why
+    ))
 }
 
 /// Why no word is taken on a member that is alive.

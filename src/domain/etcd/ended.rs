@@ -116,6 +116,10 @@ impl Observed {
         for name in new.collect::<Vec<_>>() {
             if let Some(listed) = Arc::make_mut(&mut self.voters.members).get_mut(&name) {
                 listed.learner = false;
+                // etcd promotes only who has started, and without a name it would pass for one that never has
+                if listed.never_started() {
+                    listed.name = name.to_string();
+                }
             }
         }
     }

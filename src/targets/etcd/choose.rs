@@ -7,7 +7,7 @@
 //! can be, and differ, are refused.
 //!
 //! The caller may add an argument `observed` to the call: `voters` (names of the last linearizable
-//! voter set), `cluster_id` (of the current epoch), `peers` (URLs per member) and `replaced` (names).
+//! voter set), `cluster_id` (of the current epoch), `peers` (URLs per member), `replaced` and `unshown` (names).
 
 use std::collections::BTreeMap;
 
@@ -66,6 +66,8 @@ pub(crate) struct Past {
     peers: BTreeMap<MemberName, String>,
     /// Those whose data is not what they last served with.
     replaced: Vec<MemberName>,
+    /// Those that were never seen to serve where they are looked for now.
+    unshown: Vec<MemberName>,
 }
 
 impl Past {
@@ -78,6 +80,7 @@ impl Past {
         Self {
             voters: listed("voters"),
             replaced: listed("replaced").unwrap_or_default(),
+            unshown: listed("unshown").unwrap_or_default(),
             cluster_id: observed.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse),
             highest: observed.get("highest").and_then(Value::as_int).unwrap_or(0),
             peers: texts(observed.get("peers")).collect(),
@@ -357,6 +360,7 @@ pub(crate) fn output(
 ) -> Result<Value, Failure> {
     let Some(best) = best(found.candidates) else { return Err(no_survivor(found)) };
     let is_vouched_for = found.is_vouched_for(best, seen)?;
+    let read = found.candidates.iter().map(|one| shown(one, seen));
     let unread = found.unread.iter().map(|(member, why)| {
         Value::map([("member", Value::str(member.as_str())), ("why_not", Value::str(why.as_str()))])
     });
@@ -394,7 +398,7 @@ pub(crate) fn output(
         ("bytes", Value::Int(best.bytes)),
         ("others", Value::list(others.map(|name| Value::str(name.as_str())).collect())),
         ("peers", Value::map(peers)),
-        ("candidates", Value::list(found.candidates.iter().map(shown).chain(unread).collect())),
+        ("candidates", Value::list(read.chain(unread).collect())),
         ("checked", Value::Bool(found.checked)),
         ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
     ];
@@ -402,13 +406,15 @@ pub(crate) fn output(
     Ok(Value::map(fields.into_iter().chain(behind).chain(replaced).chain(backup)))
 }
 
-fn shown(one: &Candidate) -> Value {
+fn shown(one: &Candidate, seen: &Past) -> Value {
     let mut fields = vec![
         ("member", Value::str(one.member.as_str())),
         ("revision", Value::Int(one.revision)),
         ("index", Value::Int(one.index)),
     ];
-    if one.scratch {
+    // any other may be an older copy, which lacks what the member has acknowledged since
+    let is_its_last = !seen.replaced.contains(&one.member) && !seen.unshown.contains(&one.member);
+    if one.scratch && is_its_last {
         // the log of a copy was read to its end: no entry makes more than one revision
         let log_revision = one.revision.saturating_add(one.discarded.max(0));
         fields.push(("log_revision", Value::Int(log_revision)));

@@ -66,6 +66,13 @@ impl Draft {
                 observed.voters.members.keys().filter(|name| self.may_be_replaced(observed, name));
             let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
             fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
+            let unshown = observed
+                .voters
+                .members
+                .keys()
+                .filter(|name| observed.vantages.get(*name).is_none());
+            let unshown: Vec<_> = unshown.map(|name| Value::str(name.as_str())).collect();
+            fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
         }
         call.args.insert("observed".into(), Value::map(fields));
     }

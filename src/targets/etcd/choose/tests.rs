@@ -139,7 +139,8 @@ fn whoever_approves_reads_who_is_passed_over_and_what_nobody_checked() {
 /// What a member that serves has beyond what it applied, nobody can read.
 #[test]
 fn only_the_log_of_a_copy_is_read_to_its_end() {
-    let log = |one: &Candidate| shown(one).get("log_revision").and_then(Value::as_int);
+    let log =
+        |one: &Candidate| shown(one, &Past::default()).get("log_revision").and_then(Value::as_int);
     assert_eq!(log(&mk_candidate("m1", 10)), None);
     assert_eq!(log(&Candidate { scratch: true, ..mk_candidate("m1", 10) }), Some(10));
     let tail = Candidate { scratch: true, discarded: 3, ..mk_candidate("m1", 10) };
