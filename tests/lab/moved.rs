@@ -107,11 +107,17 @@ fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
     etcd.stop("m3");
     std::fs::rename(&etcd.member("m3").data, &there.member("m3").data).unwrap();
     etcd.start("m1");
+    quorate.edit(|config| {
+        config["clusters"][0]["etcd"]["allow"] = json!(["force_new_cluster_below_fix"])
+    });
     name_another(&mut quorate, &there);
     eventually(GENEROUS, "it asks", || {
         cli(&quorate, &["why", CLUSTER]).contains("a rebuild reads it")
     });
     attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    let forced = crate::roles::propose(&quorate, &["etcd-force-new-cluster"]);
+    assert!(forced["failure"].to_string().contains("m3 has moved"), "{forced:#}");
     await_verdict(&quorate, "lost");
     crate::roles::order(&quorate, &["etcd-rebuild-hosts"]);
     await_run(&quorate, &["succeeded"]);

@@ -100,7 +100,7 @@ impl Cell {
         }
         let state = self.look().and_then(|look| look.judgement.members.get(member));
         if state.is_some_and(|it| it.permanence == Some(Permanence::Attested))
-            && self.look().is_some_and(|look| look.judgement.voters.len() == 1)
+            && self.look().is_some_and(|look| look.judgement.voters == [member.clone()])
         {
             let what = format!(
                 "{what}; it was the only voter. What is left are backups, and the snapshots and old data that `quorate runs {}` lists \

@@ -104,9 +104,14 @@ impl Observed {
     }
 
     /// Counts the learners that have become voters. One that ends right then takes the quorum with it, so no list is read
-    /// any more; but an id never becomes a learner again, and a member lists only what is committed.
+    /// any more; but an id never becomes a learner again, and a voter that serves lists only what is committed. One that
+    /// joins does not: until it has the log it takes itself for a voter.
     fn promote(&mut self, look: Unled<'_>) {
-        let views = look.evidence.members.values().filter_map(|one| one.peer.value());
+        let views = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = look.evidence.members.get(name)?;
+            readings.client.value().filter(|status| status.member_id == listed.id)?;
+            readings.peer.value()
+        });
         let voters = views.flat_map(|view| &view.members).filter(|listed| !listed.learner);
         let voters: Vec<_> =
             voters.map(|one| one.id).chain(look.promoted.iter().copied()).collect();

@@ -70,7 +70,7 @@ pub fn version_gate(
     tools: Option<&Toolsets>,
 ) -> Result<(), String> {
     let mut minors: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
-    let (mut untold, mut unfit) = (Vec::new(), Vec::new());
+    let (mut untold, mut with_data) = (Vec::new(), Vec::new());
     for (name, readings) in &look.evidence.members {
         let told = own_word(quiesced.get(name).unwrap_or(readings));
         let may_be_read =
@@ -82,16 +82,22 @@ pub fn version_gate(
                 let minor = minor_of(version)
                     .ok_or_else(|| format!("{name} names its version as {version:?}"))?;
                 let whose = format!("{name} ({version}{how})");
-                let why = tools.and_then(|all| all.get(name)?.fits(version, &whose).err());
-                unfit.extend(why.map(|why| format!("{}: {why}", readings.host)));
+                with_data.push((name, &readings.host, whose.clone()));
                 minors.entry(minor).or_default().push(whose);
             }
-            None if may_be_read => untold.push(name),
+            None if may_be_read => {
+                untold.push(name);
+                with_data.push((name, &readings.host, format!("{name}, as of the others")));
+            }
             None => {}
         }
     }
     one_minor(&minors, &untold)?;
-    unfit.into_iter().next().map_or(Ok(()), Err)
+    let Some(((major, minor), tools)) = minors.keys().next().zip(tools) else { return Ok(()) };
+    with_data.into_iter().try_for_each(|(name, host, whose)| {
+        let Some(tools) = tools.get(name) else { return Ok(()) };
+        tools.fits(&format!("{major}.{minor}"), &whose).map_err(|why| format!("{host}: {why}"))
+    })
 }
 
 /// What a member says by itself: on its client port, else on its peer port.
@@ -239,6 +245,8 @@ mod tests {
         std::mem::swap(all.get_mut(&own).unwrap(), other.get_mut(&own).unwrap());
         assert_eq!(gate(&serving("3.6.1"), Some(&all)), Ok(()));
         refused(&serving("3.6.1"), Some(&other), &[": etcd.tools.etcd ", "is 3.5.16", "of m1"]);
+        let untold = last_seen(serving("3.6.1").member("m2", stopped()), &[]);
+        refused(&untold, Some(&all), &["is 3.5.16", "of m2"]);
     }
 
     /// Rows: E14.

@@ -66,12 +66,11 @@ impl Draft {
                 observed.voters.members.keys().filter(|name| self.may_be_replaced(observed, name));
             let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
             fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
-            let unshown = observed
-                .voters
-                .members
-                .keys()
-                .filter(|name| observed.vantages.get(*name).is_none());
-            let unshown: Vec<_> = unshown.map(|name| Value::str(name.as_str())).collect();
+            // a pod's volume is known by its claim
+            let all =
+                observed.voters.members.iter().filter(|_| self.cell.inventory().hosting.is_none());
+            let unshown = all.filter(|(name, listed)| !observed.is_shown(name, Some(listed)));
+            let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();
             fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
         }
         call.args.insert("observed".into(), Value::map(fields));

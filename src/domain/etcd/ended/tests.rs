@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::domain::etcd::{
-    evidence::DataState,
+    evidence::{DataState, PeerView},
     reading::Cause,
     verdict::fixtures::{
-        Case, NOW, Readings, evidence, gone, id, silent, stopped, unreachable, up,
+        Case, NOW, Readings, evidence, gone, id, observed, silent, stopped, unknown, unreachable,
+        up, voters,
     },
 };
 
@@ -173,4 +174,21 @@ fn members_that_lost_their_memory_go_on_writing_until_they_are_stopped() {
     let row = fold(wiped.observed.clone().unwrap(), &wiped);
     assert!(row.ended.as_ref().unwrap().is_final);
     assert_eq!(fold(row, &serving).ended, None, "their data is lost, and they write anew");
+}
+
+/// Rows: E11, E19.
+#[test]
+fn that_a_learner_votes_is_taken_from_a_voter_and_never_from_itself() {
+    let row = observed(&["m1", "m2", "+m3"], 100);
+    let members = voters(&["m1", "m2", "m3"], 100).members.values().cloned().collect();
+    let view = Reading::known(PeerView { version: "3.5.16".into(), members }, NOW, 1);
+    let voters_by = |name: &str| {
+        let mut case = three(up(100), stopped(), up(100).learner());
+        case.observed = Some(row.clone());
+        for (one, readings) in &mut case.evidence.members {
+            readings.peer = if one.as_str() == name { view.clone() } else { unknown(Cause::Tls) };
+        }
+        fold(row.clone(), &case).voters.voters().count()
+    };
+    assert_eq!([voters_by("m3"), voters_by("m1")], [2, 3]);
 }
