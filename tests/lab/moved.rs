@@ -108,7 +108,7 @@ fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
     std::fs::rename(&etcd.member("m3").data, &there.member("m3").data).unwrap();
     etcd.start("m1");
     quorate.edit(|config| {
-        config["clusters"][0]["etcd"]["allow"] = json!(["force_new_cluster_below_fix"])
+        config["clusters"][0]["etcd"]["allow"] = json!(["force_new_cluster_below_fix"]);
     });
     name_another(&mut quorate, &there);
     eventually(GENEROUS, "it asks", || {
