@@ -13,18 +13,14 @@ use super::{
     order::{OrderError, Reply, Ticket},
 };
 use crate::domain::{
-    base::{
-        id::{EtcdId, MemberName},
-        time::Time,
-    },
+    base::{id::MemberName, time::Time},
     etcd::{
         ended::Unled,
         evidence::{Evidence, Observed, VoterSet},
         observation::Observation,
         warnings::{Concern, Warning, diverged, warnings},
     },
-    rules::playbook::model::StepKind,
-    run::{path::Path, state::Run},
+    run::state::Run,
 };
 
 /// Between two full looks at a healthy cluster: often enough to keep the marks of its data
@@ -332,9 +328,9 @@ impl Draft {
                 judgement: &look.judgement,
                 quiesced: &self.cell.quiesced(),
                 attested: &self.cell.state.attested,
-                promoted: &self.cell.state.open_run().map(promoted).unwrap_or_default(),
             };
-            row.clone().unled(unled)
+            let promoted = self.cell.state.open_run().map(Run::promoted).unwrap_or_default();
+            row.clone().unled(unled).with_promoted(&look.evidence, &promoted)
         };
         row.timing.is_ahead = self.cell.skew < 0;
         let is_news = previous.is_none_or(|before| row.is_news(&before));
@@ -445,14 +441,4 @@ impl Draft {
         let open = open.filter(|response| self.is_of_nodes(response.about) == of_nodes);
         open.map(|response| response.grace.max_gap).min()
     }
-}
-
-/// Whose promotion etcd has acknowledged to a run.
-fn promoted(run: &Run) -> Vec<EtcdId> {
-    let is_promotion = |path: &Path| {
-        let kind = run.plan.step(path).map(|step| &step.kind);
-        matches!(kind, Some(StepKind::Action(call)) if call.action == "etcd.member_promote")
-    };
-    let done = run.steps.iter().filter(|(path, row)| row.output().is_some() && is_promotion(path));
-    done.filter_map(|(_, row)| EtcdId::parse(row.args.get("id")?.as_str()?)).collect()
 }

@@ -12,7 +12,7 @@
 //!
 //! Does not say what may have been written until then (`loss`).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use super::{
     end::Ended,
@@ -39,8 +39,6 @@ pub struct Unled<'a> {
     pub quiesced: &'a Quiesced,
     /// What people say of members.
     pub attested: &'a BTreeMap<MemberName, Attestation>,
-    /// Whose promotion etcd has acknowledged to a run.
-    pub promoted: &'a [EtcdId],
 }
 
 /// A voter that could not write.
@@ -99,34 +97,7 @@ impl Observed {
             }
             (_, found) => found,
         };
-        self.promote(look);
         self
-    }
-
-    /// Counts the learners that have become voters. One that ends right then takes the quorum with it, so no list is read
-    /// any more; but an id never becomes a learner again, and a voter that serves lists only what is committed. One that
-    /// joins does not: until it has the log it takes itself for a voter.
-    fn promote(&mut self, look: Unled<'_>) {
-        let views = self.voters.voters().filter_map(|(name, listed)| {
-            let readings = look.evidence.members.get(name)?;
-            readings.client.value().filter(|status| status.member_id == listed.id)?;
-            readings.peer.value()
-        });
-        let voters = views.flat_map(|view| &view.members).filter(|listed| !listed.learner);
-        let voters: Vec<_> =
-            voters.map(|one| one.id).chain(look.promoted.iter().copied()).collect();
-        let learners = self.voters.members.iter().filter(|(_, one)| one.learner);
-        let new =
-            learners.filter(|(_, one)| voters.contains(&one.id)).map(|(name, _)| name.clone());
-        for name in new.collect::<Vec<_>>() {
-            if let Some(listed) = Arc::make_mut(&mut self.voters.members).get_mut(&name) {
-                listed.learner = false;
-                // etcd promotes only who has started, and without a name it would pass for one that never has
-                if listed.never_started() {
-                    listed.name = name.to_string();
-                }
-            }
-        }
     }
 
     /// Any majority holds what was read. A snapshot of a disk keeps its marks, and clients soon write past the old revision.

@@ -16,6 +16,7 @@ pub mod history;
 pub mod loss;
 pub mod observation;
 mod permanence;
+mod promotion;
 pub mod reading;
 pub mod reads;
 pub mod standing;

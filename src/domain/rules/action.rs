@@ -178,6 +178,8 @@ pub struct ActionSpec {
     pub repeats: bool,
     /// Whether it builds a cluster anew, which its output names.
     pub builds: bool,
+    /// Whether it makes a voter of the learner that its `id` names.
+    pub promotes: bool,
     /// Whether it stops, masks or moves what may serve: needs an `approve` before it.
     pub fences: bool,
     /// Whether it is about a service that holds no data: however it ended, the next run finds that out and goes on.
@@ -239,6 +241,7 @@ impl ActionSpec {
             releases: false,
             repeats: false,
             builds: false,
+            promotes: false,
             fences: false,
             stateless: false,
             chooses: false,

@@ -31,6 +31,7 @@ pub mod next;
 pub mod parking;
 pub mod path;
 pub mod plan;
+mod promoted;
 pub mod resume;
 pub mod state;
 pub mod summary;

@@ -25,7 +25,6 @@ fn fold(row: Observed, case: &Case) -> Observed {
         judgement: &judgement,
         quiesced: &case.quiesced,
         attested: &case.attested,
-        promoted: &[],
     };
     row.unled(look)
 }
@@ -188,7 +187,7 @@ fn that_a_learner_votes_is_taken_from_a_voter_and_never_from_itself() {
         for (one, readings) in &mut case.evidence.members {
             readings.peer = if one.as_str() == name { view.clone() } else { unknown(Cause::Tls) };
         }
-        fold(row.clone(), &case).voters.voters().count()
+        row.clone().with_promoted(&case.evidence, &[]).voters.voters().count()
     };
     assert_eq!([voters_by("m3"), voters_by("m1")], [2, 3]);
 }

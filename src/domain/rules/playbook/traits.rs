@@ -39,6 +39,9 @@ pub struct ActionTraits {
     /// Whether its output's `cluster_id` names a cluster that it builds anew.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub builds: bool,
+    /// Whether it makes a voter of the learner that its `id` names.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub promotes: bool,
     /// Whether it stops, masks or moves what may serve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fences: bool,
@@ -82,6 +85,7 @@ impl From<&ActionSpec> for ActionTraits {
             releases: spec.releases,
             repeats: spec.repeats,
             builds: spec.builds,
+            promotes: spec.promotes,
             fences: spec.fences,
             stateless: spec.stateless,
             chooses: spec.chooses,

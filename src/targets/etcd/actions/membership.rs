@@ -100,6 +100,7 @@ impl Promote {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: id_argument(),
+            promotes: true,
             undo: Some("etcd.member_remove"),
             ..ActionSpec::new(
                 "etcd.member_promote",
