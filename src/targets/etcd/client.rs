@@ -227,24 +227,33 @@ impl Api {
 
     /// `Maintenance.Status`, as the user where the member asks for one (3.6 and newer do).
     pub(crate) async fn status_as_user(&mut self) -> Result<Status, Trouble> {
-        self.status_among(None).await
+        match self.status().await {
+            Err(trouble) if self.wants_user(&trouble) && self.sign_in().await.is_ok() => {
+                self.status().await
+            }
+            status => status,
+        }
     }
 
     /// The same of any member of this cluster. A learner logs nobody in, and knows the tokens that the others give: they
     /// go through raft.
-    pub(crate) async fn status_among(&mut self, etcd: Option<&Etcd>) -> Result<Status, Trouble> {
+    pub(crate) async fn status_among(&mut self, etcd: &Etcd) -> Result<Status, Trouble> {
         let trouble = match self.status().await {
-            Err(trouble) if trouble.cause == Cause::Auth && self.user.is_some() => trouble,
+            Err(trouble) if self.wants_user(&trouble) => trouble,
             status => return status,
         };
-        let signed_in = match (self.sign_in().await, etcd) {
-            (Err(refusal), Some(etcd)) if refusal.detail.contains(NOT_FOR_LEARNERS) => {
+        let signed_in = match self.sign_in().await {
+            Err(refusal) if refusal.detail.contains(NOT_FOR_LEARNERS) => {
                 Box::pin(self.sign_in_elsewhere(etcd)).await
             }
-            (signed_in, _) => signed_in.ok(),
+            signed_in => signed_in.ok(),
         };
         signed_in.ok_or(trouble)?;
         self.status().await
+    }
+
+    fn wants_user(&self, trouble: &Trouble) -> bool {
+        trouble.cause == Cause::Auth && self.user.is_some()
     }
 
     async fn sign_in_elsewhere(&mut self, etcd: &Etcd) -> Option<()> {

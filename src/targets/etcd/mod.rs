@@ -9,6 +9,7 @@ mod channel;
 pub(crate) mod choose;
 pub(crate) mod claims;
 pub(crate) mod client;
+mod control;
 pub(crate) mod examine;
 mod kept;
 pub(crate) mod metrics;

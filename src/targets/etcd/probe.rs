@@ -5,7 +5,7 @@
 //! probe timeout (twice, where a member that names a leader then does not answer a read).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     future::Future,
     time::{Duration, Instant},
 };
@@ -15,6 +15,7 @@ use futures::future::{join, join_all, join4};
 use super::{
     claims,
     client::{Api, Trouble},
+    control::control,
     pages::{Clients, metrics_view, peer},
     voters::{self, Now},
 };
@@ -23,8 +24,8 @@ use crate::{
         base::id::{HostName, MemberName},
         etcd::{
             evidence::{
-                ControlReading, DataState, Evidence, HostEvidence, MemberEvidence, Members,
-                MetricsView, PeerView, Process, Status,
+                DataState, Evidence, HostEvidence, MemberEvidence, Members, MetricsView, PeerView,
+                Process, Status,
             },
             reading::{Answer, Cause, Reading},
         },
@@ -32,7 +33,7 @@ use crate::{
         rules::action::Failure,
     },
     targets::{
-        BRIEF, Depth, dns,
+        BRIEF, Depth,
         host::{
             questions::{
                 Closer, IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions,
@@ -372,7 +373,7 @@ pub(crate) async fn status(
 ) -> Result<Status, Silence> {
     let asked = Box::pin(async {
         let mut api = Api::connect(&cluster.etcd, url, false, limit).await?;
-        Ok(api.status_among(Some(&cluster.etcd)).await?)
+        Ok(api.status_among(&cluster.etcd).await?)
     });
     knock::or_refusal(cluster.etcd.tls.as_ref(), url, limit, asked).await
 }
@@ -399,63 +400,10 @@ fn spread(members: &mut Members, up: &Reading<BTreeMap<MemberName, Result<bool, 
     }
 }
 
-/// The systems by which we see that we ourselves are not cut off: those that are not on the cluster's hosts.
-async fn control(cluster: &Cluster, client: &Result<http::Client, Silence>) -> Vec<ControlReading> {
-    let asked = control_targets(cluster).into_iter().map(async |target| {
-        let reachable = if target.contains("://") {
-            match client {
-                Ok(client) => http::answers(client, &target).await,
-                Err(_) => false,
-            }
-        } else {
-            let connect = async {
-                let (host, port) = target.rsplit_once(':')?;
-                dns::connect((host, port.parse().ok()?)).await.ok()
-            };
-            matches!(tokio::time::timeout(cluster.probe_timeout, connect).await, Ok(Some(_)))
-        };
-        ControlReading { target: shown(&target), reachable }
-    });
-    join_all(asked).await
-}
-
-/// A target as it may be shown: without credentials or query.
-fn shown(target: &str) -> String {
-    match target.split_once("://") {
-        Some((scheme, _)) => format!("{scheme}://{}", http::authority(target)),
-        None => target.into(),
-    }
-}
-
-fn control_targets(cluster: &Cluster) -> Vec<String> {
-    let apis =
-        [&cluster.prometheus, &cluster.alertmanager].into_iter().flatten().map(|api| &api.url);
-    let own: BTreeSet<&str> =
-        cluster.hosts.values().filter_map(|host| host.address.as_deref()).collect();
-    let all = apis.chain(&cluster.control_targets);
-    all.filter(|target| !own.contains(http::host(target))).cloned().collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::inventory::Endpoint,
-        targets::testing::{mk_cluster, no_tools},
-    };
-
-    #[test]
-    fn what_runs_on_the_hosts_of_the_cluster_is_no_control_target() {
-        let mut cluster = mk_cluster(std::path::Path::new("/x"), &[1, 2, 3], no_tools());
-        let api = |url: &str| Some(Endpoint::open(url));
-        cluster.prometheus = api("http://10.0.0.1:9090");
-        cluster.alertmanager = api("http://u:secret@10.0.0.9:9093/base");
-        cluster.control_targets = vec!["10.0.0.1:22".into(), "gateway:22".into()];
-        cluster.hosts.values_mut().for_each(|host| host.address = Some("10.0.0.1".into()));
-        let targets: Vec<String> =
-            control_targets(&cluster).iter().map(|target| shown(target)).collect();
-        assert_eq!(targets, ["http://10.0.0.9:9093", "gateway:22"]);
-    }
+    use crate::targets::testing::{mk_cluster, no_tools};
 
     /// Such a look would void the yes that a person had given.
     /// Rows: E2, E19.
