@@ -180,7 +180,8 @@ spec:
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
-          No member could be started. ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Put that right and start them by hand.
+          No member could be started. ${size(steps.start.failed) == 0 ? "Those that were down are no voters any more."
+          : steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ") + ". Put that right and start them by hand."}
     - name: enough_started           # those that failed are not waited for
       when: 'size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))'
       expect:

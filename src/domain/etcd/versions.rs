@@ -87,7 +87,13 @@ pub fn version_gate(
             }
             None if may_be_read => {
                 untold.push(name);
-                with_data.push((name, &readings.host, format!("{name}, as of the others")));
+                with_data.push((
+                    name,
+                    &readings.host,
+                    format!(
+                        "{name} (its version is not known, and taken to be that of the others)"
+                    ),
+                ));
             }
             None => {}
         }

@@ -200,7 +200,7 @@ fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Wa
         let (name, cluster) = (&entry.name, &look.evidence.cluster);
         let state = look.judgement.members.get(name).filter(|one| one.alive.is_none())?;
         let data = if state.data == Some(DataState::Present) {
-            " Its data is on the new one: started at the old address it needs no other repair, and a rebuild reads it."
+            " Its data is on the new machine. If that can take over the old address, do so and start the member; else a rebuild reads it there."
         } else {
             ""
         };

@@ -172,7 +172,7 @@ async fn about(
     let data = looked.and_then(|(state, size)| match state {
         DataState::Present => Ok(format!("{} holds {}", dir.display(), bytes(size))),
         DataState::Empty | DataState::Missing => Err(format!(
-            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume; one that has yet to join gets it then",
+            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume. If the member has not joined yet, nothing is to be changed",
             dir.display()
         )),
     });
