@@ -10,7 +10,7 @@ use super::{
     AlertState, Deadline, Depth, Target, Toolsets,
     action::{Action, On},
     alertmanager, carry, effect,
-    etcd::{self, claims, user::Tokens},
+    etcd::{self, claims, silences::Silences, user::Tokens},
     expiry::Certificates,
     host::{clean::Clean, node::look::look_at, remote},
     http,
@@ -45,6 +45,7 @@ pub struct HostsTarget {
     cluster: Arc<Cluster>,
     kubernetes: Option<Kubernetes>,
     certificates: Certificates,
+    silences: Silences,
     tokens: Tokens,
     forward: Forward,
     status: Status,
@@ -62,7 +63,16 @@ pub fn targets() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Sync {
     move |cluster| {
         let (kubernetes, certificates) = (Kubernetes::of(&cluster), Certificates::default());
         let (tokens, forward, status) = (tokens.clone(), Forward::of(&cluster), Status::default());
-        Arc::new(HostsTarget { cluster, kubernetes, certificates, tokens, forward, status })
+        let silences = Silences::default();
+        Arc::new(HostsTarget {
+            cluster,
+            kubernetes,
+            certificates,
+            silences,
+            tokens,
+            forward,
+            status,
+        })
     }
 }
 
@@ -95,7 +105,13 @@ impl Target for HostsTarget {
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, Evidence> {
         Box::pin(async move {
-            let look = self.with(etcd::probe::look(&self.cluster, depth, now));
+            let look = async {
+                let silent = self.silences.last();
+                let look = etcd::probe::look(&self.cluster, depth, &silent, now);
+                let evidence = self.with(look).await;
+                self.silences.keep(&evidence, depth);
+                evidence
+            };
             if depth != Depth::Full {
                 return look.await;
             }

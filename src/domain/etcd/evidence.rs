@@ -203,6 +203,14 @@ pub struct MemberEvidence {
 }
 
 impl MemberEvidence {
+    /// Whether one of its ports answers, if only to refuse us, or Prometheus can scrape it.
+    pub fn is_heard(&self) -> bool {
+        self.client.has_answered()
+            || self.peer.has_answered()
+            || self.metrics.has_answered()
+            || self.up.value() == Some(&true)
+    }
+
     /// What a member that does not let us ask says instead, in the words for people. It is there, and what
     /// has to be mended is on our side: such an answer is neither life nor death. The peer port is for
     /// peers: that it does not take a client's certificate is as it should be.

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     domain::{
         base::{
-            id::{MemberName, RunId},
+            id::{HostName, MemberName, RunId},
             time::Time,
         },
         etcd::claim::Claim,
@@ -116,11 +116,22 @@ async fn at(cluster: &Cluster, member: &Member, work: Work) -> Result<Found, Fai
 
 /// All claims that stand, each once.
 pub(crate) async fn read(cluster: &Cluster) -> Vec<Claim> {
+    read_within(cluster, &|_| cluster.probe_timeout).await
+}
+
+/// The same with a limit for each host.
+pub(super) async fn read_within(
+    cluster: &Cluster,
+    limit: &impl Fn(&HostName) -> Duration,
+) -> Vec<Claim> {
     if cluster.hosting.is_some() {
         let read = tokio::time::timeout(cluster.probe_timeout, Box::pin(lease::read(cluster)));
         return read.await.ok().flatten().into_iter().collect();
     }
-    let asked = cluster.etcd.members.iter().map(|one| at(cluster, one, Work::Read));
+    let asked = cluster.etcd.members.iter().map(|one| {
+        let about = AboutClaim { member: one.name.clone(), work: Work::Read };
+        ask(cluster, &one.host, about, limit(&one.host))
+    });
     let mut all: Vec<Claim> = Vec::new();
     for found in join_all(asked).await.into_iter().flatten() {
         let Found::Claim(Some(found)) = found else { continue };

@@ -18,6 +18,7 @@ pub(crate) mod pages;
 pub(crate) mod probe;
 pub(crate) mod scratch;
 mod scratch_tls;
+pub(crate) mod silences;
 pub(crate) mod tool;
 pub(crate) mod user;
 pub(crate) mod voice;

@@ -17,6 +17,7 @@ use super::{
     client::{Api, Trouble},
     control::control,
     pages::{Clients, metrics_view, peer},
+    silences::Silent,
     voters::{self, Now},
 };
 use crate::{
@@ -40,31 +41,38 @@ use crate::{
             },
             remote::{Question, ask, elsewhere, machine},
         },
-        http::{self, Silence, Trust},
+        http::{self, LATE, Silence, Trust},
         knock,
         kubernetes::statefulset,
     },
 };
 
+/// How long a look that fails fast waits for a host that a full one has waited for in vain.
+const HURRIED: Duration = Duration::from_secs(1);
+
 /// One look.
-pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evidence {
-    let brief: Cluster;
-    let cluster = if depth == Depth::Brief {
-        let probe_timeout = cluster.probe_timeout.min(BRIEF);
-        brief = Cluster { probe_timeout, ..cluster.clone() };
-        &brief
-    } else {
-        cluster
+pub(crate) async fn look(
+    cluster: &Cluster,
+    depth: Depth,
+    silent: &Silent,
+    now: Now<'_>,
+) -> Evidence {
+    let brief = || Cluster { probe_timeout: cluster.probe_timeout.min(BRIEF), ..cluster.clone() };
+    let brief = (depth == Depth::Brief).then(brief);
+    let cluster = brief.as_ref().unwrap_or(cluster);
+    let is_hurried = |host: &HostName| depth == Depth::FailFast && silent.hosts.contains(host);
+    let limit = |host: &HostName| {
+        if is_hurried(host) { cluster.probe_timeout.min(HURRIED) } else { cluster.probe_timeout }
     };
     let apis = Trust::of(cluster.prometheus.iter().map(|api| &api.url));
     let (clients, prometheus) =
         join(Clients::of(cluster), http::client(apis, cluster.probe_timeout)).await;
     let members = async {
-        let looks = cluster
-            .etcd
-            .members
-            .iter()
-            .map(|member| look_at(cluster, member, depth, &clients, now));
+        let looks = cluster.etcd.members.iter().map(|member| {
+            let was_silent = silent.processes.get(&member.name).copied();
+            let host = Host { cluster, member, limit: limit(&member.host), was_silent };
+            look_at(host, depth, &clients, now)
+        });
         let pods = statefulset::look::ask(cluster, depth != Depth::Shallow);
         let (members, pods) = join(join_all(looks), pods).await;
         let mut members: Members = members.into_iter().collect();
@@ -81,22 +89,21 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
             _ => None,
         }
     };
-    let claims =
-        async { if depth == Depth::Shallow { Vec::new() } else { claims::read(cluster).await } };
+    let claims = async {
+        if depth == Depth::Shallow {
+            Vec::new()
+        } else {
+            claims::read_within(cluster, &limit).await
+        }
+    };
     let all =
-        join4(members, up, control(cluster, &clients.plain), join(free(cluster), claims)).await;
+        join4(members, up, control(cluster, &clients.plain), join(free(cluster, &limit), claims))
+            .await;
     let ((mut members, read), up, control, (free, claims)) = all;
     if let Some(up) = up {
         spread(&mut members, &up);
     }
-    let hosts = cluster.hosts.keys().map(|name| {
-        let reachable = is_reachable(name, &members);
-        let free_bytes = free.get(name).copied().filter(|_| reachable);
-        let machine = machine(cluster, name).filter(|_| cluster.hosting.is_none());
-        let machine = machine.map(|machine| machine.id);
-        (name.clone(), HostEvidence { reachable, free_bytes, machine })
-    });
-    let hosts = hosts.collect();
+    let hosts = hosts(cluster, &members, &free).collect();
     let cluster = cluster.name.clone();
     let voters::Read { voters, rivals, unread, refused } = read;
     Evidence {
@@ -114,12 +121,29 @@ pub(crate) async fn look(cluster: &Cluster, depth: Depth, now: Now<'_>) -> Evide
     }
 }
 
+/// What was seen of each host.
+fn hosts(
+    cluster: &Cluster,
+    members: &Members,
+    free: &BTreeMap<HostName, u64>,
+) -> impl Iterator<Item = (HostName, HostEvidence)> {
+    cluster.hosts.keys().map(|name| {
+        let reachable = is_reachable(name, members);
+        let free_bytes = free.get(name).copied().filter(|_| reachable);
+        let machine = machine(cluster, name).filter(|_| cluster.hosting.is_none());
+        let machine = machine.map(|machine| machine.id);
+        (name.clone(), HostEvidence { reachable, free_bytes, machine })
+    })
+}
+
 /// The free bytes for copies and snapshots, by host; this machine is asked once, whatever its names.
-async fn free(cluster: &Cluster) -> BTreeMap<HostName, u64> {
+async fn free(
+    cluster: &Cluster,
+    limit: &impl Fn(&HostName) -> Duration,
+) -> BTreeMap<HostName, u64> {
     let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
     let (far, near): (Vec<_>, Vec<_>) = hosts.partition(|name| elsewhere(cluster, name).is_some());
-    let limit = cluster.probe_timeout;
-    let one = async |name: &HostName| ask(cluster, name, ReadFree, limit).await.ok();
+    let one = async |name: &HostName| ask(cluster, name, ReadFree, limit(name)).await.ok();
     let here = async {
         match near.first() {
             Some(first) => one(first).await,
@@ -193,28 +217,27 @@ fn host_silence(failure: Failure) -> Silence {
 }
 
 async fn look_at(
-    cluster: &Cluster,
-    member: &Member,
+    host: Host<'_>,
     depth: Depth,
     clients: &Clients<'_>,
     now: Now<'_>,
 ) -> (MemberName, MemberEvidence) {
-    let (limit, tls) = (cluster.probe_timeout, cluster.etcd.tls.as_ref());
+    let Host { cluster, member, limit, .. } = host;
+    let tls = cluster.etcd.tls.as_ref();
     // Boxed, each: a future is kept twice in whatever takes it, and hundreds of looks wait at once.
     let client = read(now, Box::pin(status(cluster, &member.client, limit)));
-    let host = Host { cluster, member, limit };
     let data = read(now, Box::pin(host.ask(ReadData(member.name.clone()))));
     let (client, peer, metrics, mut process, mut data) = if depth == Depth::Shallow {
         let (client, data) = join(client, data).await;
         let skipped = "not asked in a watch";
         (client, not_asked(now, skipped), not_asked(now, skipped), not_asked(now, skipped), data)
     } else {
-        let peer = Box::pin(peer(clients, &member.peer));
+        let peer = Box::pin(host.page(peer(clients, &member.peer)));
         let peer = read(now, knock::or_refusal(tls, &member.peer, limit, peer));
         let metrics = async {
             match &member.metrics {
                 Some(url) => {
-                    let view = Box::pin(metrics_view(clients, url));
+                    let view = Box::pin(host.page(metrics_view(clients, url)));
                     read(now, knock::or_refusal(tls, url, limit, view)).await
                 }
                 None => not_asked(now, "no metrics listener is configured"),
@@ -261,9 +284,20 @@ struct Host<'a> {
     cluster: &'a Cluster,
     member: &'a Member,
     limit: Duration,
+    /// The member's process that has taken no client since a full look waited for it.
+    was_silent: Option<u32>,
 }
 
 impl Host<'_> {
+    /// A page of its member, within this host's limit: the clients have the cluster's.
+    async fn page<T>(self, asked: impl Future<Output = Result<T, Silence>>) -> Result<T, Silence> {
+        if self.limit >= self.cluster.probe_timeout {
+            return asked.await;
+        }
+        let late = |_| Silence { cause: Cause::Timeout, detail: format!("{LATE} the limit") };
+        tokio::time::timeout(self.limit, asked).await.map_err(late)?
+    }
+
     async fn ask<Q: Question>(self, question: Q) -> Result<Q::Answer, Silence> {
         if self.cluster.hosting.is_some() {
             let detail = "a pod has no host to ask".into();
@@ -320,7 +354,8 @@ type Others = (
 );
 
 /// The client port beside everything else. It is given up early only where the member's other ports show that the network
-/// is not the reason: in a look that fails fast, and where it waits for its first leader.
+/// is not the reason: in a look that fails fast, and where it waits for its first leader; without metrics, where the same
+/// process was waited for in vain.
 async fn beside(
     client: impl Future<Output = Reading<Status>>,
     others: impl Future<Output = Others>,
@@ -333,7 +368,7 @@ async fn beside(
         others = &mut others => others,
     };
     let (peer, metrics, process, _) = &others;
-    if peer.value().is_none() && metrics.value().is_none() {
+    if !peer.has_answered() && metrics.value().is_none() {
         return (client.await, others);
     }
     let takes_none = async |after: Duration| {
@@ -354,7 +389,9 @@ async fn beside(
         // restarted without a quorum, etcd takes no client: each look of a rebuild would wait to its limit
         let is_unled =
             |view: &MetricsView| view.has_leader == Some(false) && view.elections == Some(0);
-        metrics.value().is_some_and(is_unled) && takes_none(BEHIND).await
+        let pid = process.value().and_then(|process| Some(process.as_ref()?.pid));
+        let is_as_before = pid.is_some() && pid == host.was_silent;
+        metrics.value().map_or(is_as_before, is_unled) && takes_none(BEHIND).await
     };
     let given_up = "silent although the member's other ports answered";
     let client = tokio::select! {
@@ -415,7 +452,8 @@ mod tests {
         std::fs::create_dir_all(member.data_dir.join("member/snap")).unwrap();
         let database = std::fs::File::create(member.data_dir.join("member/snap/db")).unwrap();
         database.lock().unwrap();
-        let host = Host { cluster: &cluster, member, limit: Duration::from_mins(1) };
+        let host =
+            Host { cluster: &cluster, member, limit: Duration::from_mins(1), was_silent: None };
         for (status, is_hidden) in
             [(format!("echo {}", std::process::id()), false), (String::new(), true)]
         {

@@ -384,11 +384,7 @@ fn quiet(readings: &MemberEvidence, who: Who<'_>) -> Option<bool> {
 
 /// Whether anything answers that a dead member could not, or holds its data.
 fn answers(readings: &MemberEvidence) -> bool {
-    readings.process.cause() == Some(Cause::Conflicting)
-        || readings.client.has_answered()
-        || readings.peer.has_answered()
-        || readings.metrics.has_answered()
-        || readings.up.value() == Some(&true)
+    readings.process.cause() == Some(Cause::Conflicting) || readings.is_heard()
 }
 
 fn life(readings: &MemberEvidence, who: Who<'_>) -> (Life, String) {

@@ -11,7 +11,7 @@ use crate::{
     targets::{
         Depth,
         action::{Action, Doing, On, nothing},
-        etcd::probe,
+        etcd::{probe, silences::Silent},
     },
 };
 
@@ -41,7 +41,7 @@ impl Action for Assess {
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
-            let evidence = probe::look(on.cluster, Depth::Full, &wall).await;
+            let evidence = probe::look(on.cluster, Depth::Full, &Silent::default(), &wall).await;
             let json = serde_json::to_value(&evidence).unwrap_or_default();
             let evidence = Value::from_json(&json).unwrap_or_else(nothing);
             Ok(Done { output: Value::map([("evidence", evidence)]), changed: false })
