@@ -106,6 +106,27 @@ pub fn version_gate(
     })
 }
 
+/// Who of the `joiners` stands on a host whose etcd is of an older minor than the `survivor`'s: a cluster lets none
+/// of those in.
+pub fn older_joiners<'m>(
+    tools: &Toolsets,
+    survivor: &MemberName,
+    joiners: impl Iterator<Item = &'m MemberName>,
+) -> Option<String> {
+    let own = minor_of(&tools.get(survivor)?.etcd.version)?;
+    let older = joiners.filter_map(|name| {
+        let version = &tools.get(name)?.etcd.version;
+        (minor_of(version)? < own).then(|| format!("{name} ({version})"))
+    });
+    let (older, (major, minor)) = (older.collect::<Vec<_>>().join(", "), own);
+    (!older.is_empty()).then(|| {
+        format!(
+            "the cluster will be one of etcd {major}.{minor}, which lets no older one join, and etcd.tools.etcd is older \
+             on the host of {older}. If its service runs that one, install {major}.{minor} there first, or the run parks without it"
+        )
+    })
+}
+
 /// What a member says by itself: on its client port, else on its peer port.
 fn own_word(readings: &MemberEvidence) -> Option<&str> {
     let version = readings.client.value().map(|status| &status.version);
@@ -253,6 +274,17 @@ mod tests {
         refused(&serving("3.6.1"), Some(&other), &[": etcd.tools.etcd ", "is 3.5.16", "of m1"]);
         let untold = last_seen(serving("3.6.1").member("m2", stopped()), &[]);
         refused(&untold, Some(&all), &["is 3.5.16", "of m2"]);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn only_joiners_of_an_older_minor_are_warned_of() {
+        let mut all = tools("3.5.16", "3.5.16");
+        all.get_mut("m1").unwrap().etcd.version = "3.6.1".into();
+        all.get_mut("m2").unwrap().etcd.version = "3.6.0".into();
+        let told = older_joiners(&all, &"m1".into(), all.keys()).unwrap();
+        assert!(told.contains("host of m3 (3.5.16). If") && told.contains("install 3.6"), "{told}");
+        assert_eq!(older_joiners(&all, &"m3".into(), all.keys()), None);
     }
 
     /// Rows: E14.

@@ -224,6 +224,10 @@ fn unknown(name: &MemberName, listed: &ListedMember, look: &Observation) -> Stri
             "it is gone for good by a person's word, and replaced once `etcd.members` names a member on another \
              host; to have none in its place: etcdctl member remove {id}"
         )
+    } else if look.judgement.leader.as_ref() == Some(name) {
+        format!(
+            "it runs, and leads: add it to `etcd.members`; or take it out: etcdctl member remove {id}"
+        )
     } else {
         format!(
             "nobody can be asked about it: add it to `etcd.members`; or, if its machine is off for good: quorate \

@@ -19,6 +19,7 @@ use crate::domain::{
         loss::Loss,
         observation::Observation,
         verdict::Judgement,
+        versions,
     },
     incident::decision::{Decision, Reason},
     inventory::Mode,
@@ -190,6 +191,10 @@ impl Draft {
         let mut warnings =
             chosen.map_or_else(|| passed_over(run).collect(), |chosen| chosen.notes.clone());
         warnings.extend(unmasked(run, look));
+        let tools = self.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
+            versions::older_joiners(tools, &chosen.member, look.judgement.voters.iter())
+        }));
         warnings.extend(words::lines(&self.cell, &look.judgement, self.now));
         if Mode::from(run.mode) != Mode::Auto {
             warnings.extend(self.cell.unseen(Some(look))); // else it is why the run asks

@@ -139,3 +139,15 @@ fn another_name_is_told_unless_commands_start_the_member() {
     inventory.members[2].service = Service::StaticPod("/etcd.yaml".into());
     assert!(of(&inventory, &case)[0].contains("write `name: etcd3`"));
 }
+
+/// Rows: E11, E25.
+#[test]
+fn nobody_is_told_to_give_up_a_voter_that_leads() {
+    let told = |missing: &str| {
+        let mut inventory = inventory();
+        inventory.members.retain(|member| member.name.as_str() != missing);
+        format!("{:?}", warnings(&inventory, &observation(&healthy()), None, NOW))
+    };
+    assert!(told("m1").contains("it runs, and leads") && !told("m1").contains("attest"));
+    assert!(told("m2").contains("quorate attest"));
+}
