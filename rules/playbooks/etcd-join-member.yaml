@@ -26,6 +26,14 @@ spec:
           etcd.members[params.member].held
           || !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
         message: "${params.member} has data, and was not added: etcd-rejoin-member asks before it puts that aside."
+    - name: quorum_back         # a service may start what has ended; while a host is away this time stands still
+      when: 'has(etcd.verdict) && etcd.verdict == "lost" && !has(etcd.members[params.source].permanence)'
+      wait: {until: 'etcd.verdict != "lost"', timeout: 30s, poll: 1s}
+      on_error: continue
+    - name: has_quorum          # else each step below is tried for a quarter of an hour, and nobody is told
+      expect:
+        that: '!has(etcd.verdict) || etcd.verdict != "lost"'
+        message: "${params.member} was not added, for the quorum is lost: ${etcd.reason}. Start the voters that are down, or give this run up."
     - name: database
       etcd.space: {}
       on_error: continue        # what keeps it from being read fails the next change, with its retries
@@ -92,13 +100,23 @@ spec:
           initial-cluster: "${steps.add.output.initial_cluster}"
       finally:                  # one that cannot be masked keeps them, also where the run is given up
         - host.service.mask: {member: "${params.member}"}
-          when: '!(params.member in etcd.voters)'
+          # Without a quorum there are no `voters`, and `learner` is known only of one that was promoted: that one is
+          # left free as long as it has its data.
+          when: >-
+            !has(etcd.voters) && has(etcd.members[params.member].learner)
+              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
+            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
+            : !(params.member in etcd.voters)
         - host.service.reset_args: {member: "${params.member}"}
     - name: unmask              # nobody starts a member that did not join: empty, it would be a cluster of its own
       host.service.unmask: {member: "${params.member}"}
       finally:
         - host.service.mask: {member: "${params.member}"}
-          when: '!(params.member in etcd.voters)'
+          when: >-
+            !has(etcd.voters) && has(etcd.members[params.member].learner)
+              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
+            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
+            : !(params.member in etcd.voters)
     - name: start_learner
       host.service.start: {member: "${params.member}"}
       timeout: 2m
@@ -157,6 +175,47 @@ spec:
     - name: promote
       etcd.member_promote: {id: "${steps.add.output.id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}
+    # One of two voters that ends now takes the quorum with it, and nothing else is repaired while this run lasts.
+    - name: votes
+      wait:
+        until: >-
+          has(etcd.members[params.member].permanence) || (has(etcd.members[params.source].permanence) && etcd.verdict == "lost")
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (params.member in etcd.voters && etcd.members[params.member].alive)
+        timeout: 60s
+        poll: 250ms
+    - name: not_lost
+      expect:
+        that: >-
+          !has(etcd.members[params.member].permanence)
+          && !(has(etcd.members[params.source].permanence) && has(etcd.verdict) && etcd.verdict == "lost")
+        message: >-
+          ${params.member} became a voter, and ${has(etcd.members[params.member].permanence) ? "is" : params.source + " is"} gone
+          for good. Give this run up; the next one starts from the voters that are left.
+    - name: ended
+      when: 'etcd.members[params.member].closed'
+      host.service.look: {member: "${params.member}"}
+    - name: start_voter         # once, on the log that it was promoted with, and not where somebody wants it off
+      when: >-
+        has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)
+        && has(steps.ended.output.owner) && steps.ended.output.owner == steps.add.output.id
+        && !(has(steps.ended.output.masked) && steps.ended.output.masked)
+        && (!has(etcd.voters) || params.member in etcd.voters)
+      host.service.start:       # one that people have forced meanwhile would have the source end
+        member: "${params.member}"
+        disabled: refuse
+        beside: ["${etcd.members[params.source].id}"]
+      timeout: 2m
+      on_error: continue        # people may start it, and resume
+    - name: runs_again
+      expect:
+        that: >-
+          !has(steps.ended.output) || steps.ended.output.running || has(steps.start_voter.output)
+          || !etcd.members[params.member].closed
+        message: >-
+          ${params.member} became a voter and has ended. Its start failed, or was not tried: somebody has masked, disabled, forced, repointed or
+          removed it, or its data is not what it was promoted with. If it has that data and nobody wants it off, start it. Else give this
+          run up, and say that it is lost: `quorate attest`.
     - name: settled
       wait:
         until: 'params.member in etcd.voters && etcd.members[params.member].alive'

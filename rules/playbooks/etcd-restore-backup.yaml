@@ -284,6 +284,10 @@ spec:
           && !(m in steps.rejoin.failed)).join(", ")}. When one is back, etcd-rejoin-member brings it in.
     - name: only_cluster
       expect: {that: 'etcd.verdict != "unknown"', message: "The restored cluster works; not done: ${etcd.reason}."}
+    - name: not_lost_again      # nobody could be compared
+      expect:
+        that: 'size(steps.rejoin.failed) == 0 || etcd.verdict != "lost"'
+        message: "The new cluster has lost its quorum: ${etcd.reason}. Start the voters that are down and resume, or give this run up."
     - name: compare
       etcd.compare:
         cluster_id: "${restored.cluster_id}"

@@ -14,7 +14,7 @@ use crate::{
     harness::{Etcd, GENEROUS, Layout, Quorate, Tools, eventually},
     losses::assert_losses_are_true,
     story::{
-        alert, assert_intact, assert_left_alone, assert_rebuilt, attempts, automatic,
+        CLUSTER, alert, assert_intact, assert_left_alone, assert_rebuilt, attempts, automatic,
         await_reached, await_reason, await_run, await_seen, cli, failing, held_at, holding,
         incidents, own_revision, pids, runs, script, step,
     },
@@ -272,6 +272,96 @@ fn a_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended
         "the last member was never compared: {run:#}"
     );
     assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// The first joiner is killed right after its promotion, and takes the quorum of two with it. `meanwhile` comes before the
+/// run sees that.
+fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+    let hold = setup.dir().join("hold");
+    fs::write(&hold, "").unwrap();
+    let program = holding(setup.dir(), "pause", &hold, "true");
+    let promoted = "on: [not_in_sync, timeout, unavailable]}\n";
+    let pause = format!(
+        "{promoted}    - name: pause\n      host.run: {{host: '${{hosts.of_member(params.member)}}', argv: [{}, /bin/true], changes: nothing}}\n",
+        program.display()
+    );
+    let quorate = setup
+        .edit_rules("playbooks", |text| {
+            let is_join = text.contains("  name: etcd-join-member\n");
+            if is_join { text.replace(promoted, &pause) } else { text.to_owned() }
+        })
+        .start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reached(&hold);
+    etcd.kill9("m2");
+    meanwhile(&etcd);
+    fs::remove_file(&hold).unwrap();
+    (etcd, quorate)
+}
+
+/// Rows: E6, E19.
+#[test]
+fn a_joiner_that_ends_as_it_is_promoted_is_started_again() {
+    let (etcd, quorate) = kill_the_promoted(|_| {});
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(step(&run, "rejoin[m2].join.start_voter"), "done", "{run:#}");
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// Rows: E4, E19.
+#[test]
+fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
+    let (etcd, quorate) = kill_the_promoted(|etcd| etcd.wipe("m2"));
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(step(&run, "rejoin[m2].join.start_voter"), "skipped", "{run:#}");
+    assert!(etcd.dir().join("m2/masked").exists(), "empty, it could begin a cluster: {run:#}");
+    let why = run.to_string();
+    assert!(why.contains("became a voter") && !why.contains("learner is not known"), "{run:#}");
+    assert_eq!((etcd.pid("m2"), &run["state"]), (None, &json!("parked")));
+    cli(&quorate, &["abandon", run["id"].as_str().unwrap(), "--reason", "its data is lost"]);
+    eventually(GENEROUS, "the way on is told", || {
+        cli(&quorate, &["why", CLUSTER]).contains(&format!("attest {CLUSTER} m2 --gone"))
+    });
+    assert!(!cli(&quorate, &["why", CLUSTER]).contains("start it, and move nothing"));
+}
+
+/// Rows: E19, E22.
+#[test]
+fn a_joiner_that_is_masked_as_it_is_promoted_is_left_to_people() {
+    let mask = |etcd: &Etcd| etcd.dir().join("m2/masked");
+    let (etcd, quorate) = kill_the_promoted(|etcd| fs::write(mask(etcd), "").unwrap());
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(etcd.pid("m2"), None, "{run:#}");
+    fs::remove_file(mask(&etcd)).unwrap();
+    etcd.start("m2");
+    etcd.wait_leader();
+    cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "it runs again"]);
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(run["state"], "succeeded", "{run:#}");
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// Started, it would tell the rebuilt member that it was removed.
+/// Rows: E7, E19.
+#[test]
+fn a_joiner_that_is_forced_as_it_is_promoted_is_not_started() {
+    let (etcd, quorate) = kill_the_promoted(|etcd| {
+        etcd.pause("m1");
+        etcd.start_with("m2", &["--force-new-cluster"]);
+        eventually(GENEROUS, "it takes a write", || etcd.put("m2", "forced", "v").is_ok());
+        etcd.stop("m2");
+        etcd.resume("m1");
+    });
+    let mut start = String::new();
+    eventually(GENEROUS, "its start is decided", || {
+        start = step(&runs(&quorate)[0], "rejoin[m2].join.start_voter");
+        ["done", "failed", "skipped"].contains(&start.as_str())
+    });
+    assert_eq!((start.as_str(), etcd.pid("m2")), ("failed", None));
 }
 
 #[track_caller]

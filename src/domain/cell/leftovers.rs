@@ -15,7 +15,10 @@ use crate::domain::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::evidence::{DataState, Observed, Permanence},
+    etcd::{
+        evidence::{DataState, Observed, Permanence},
+        reading::Cause,
+    },
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     rules::{action::Changes, playbook::model::Entry},
     run::{
@@ -99,8 +102,8 @@ impl Cell {
             return Leftover { what, commands: Vec::new() };
         }
         let state = self.look().and_then(|look| look.judgement.members.get(member));
-        if state.is_some_and(|it| it.permanence == Some(Permanence::Attested))
-            && self.look().is_some_and(|look| look.judgement.voters == [member.clone()])
+        let is_given_up = state.is_some_and(|it| it.permanence == Some(Permanence::Attested));
+        if is_given_up && self.look().is_some_and(|look| look.judgement.voters == [member.clone()])
         {
             let what = format!(
                 "{what}; it was the only voter. What is left are backups, and the snapshots and old data that `quorate runs {}` lists \
@@ -109,9 +112,22 @@ impl Cell {
             );
             return Leftover { what, commands: Vec::new() };
         }
-        if matches!(state.and_then(|it| it.data), Some(DataState::Empty | DataState::Missing)) {
+        if is_given_up {
+            let what =
+                format!("{what}; it is given up: keep it off, the next repair does without it");
+            return Leftover { what, commands: Vec::new() };
+        }
+        let readings = self.look().and_then(|look| look.evidence.members.get(member));
+        // of one that has only just joined, its host's no proves nothing; nor is it a reason to start it
+        let is_denied = readings.is_some_and(|one| {
+            one.data.cause() == Some(Cause::Unearned) && !one.data.is_anothers()
+        });
+        let data = state.and_then(|it| it.data);
+        if is_denied || matches!(data, Some(DataState::Empty | DataState::Missing)) {
             let what = format!(
-                "{what}; its data, which is the cluster's, is not there: find its volume before anything is started"
+                "{what}; its data, which is the cluster's, is not there: find its volume before anything is started. If it is \
+                 lost: quorate attest {} {member} --gone --despite-data --reason …",
+                self.name()
             );
             return Leftover { what, commands: Vec::new() };
         }

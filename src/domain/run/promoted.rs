@@ -1,16 +1,24 @@
 //! Whom a run has made a voter.
 
-use super::{path::Path, state::Run};
+use super::{
+    path::Path,
+    state::{Run, StepRun},
+};
 use crate::domain::{base::id::EtcdId, rules::playbook::model::StepKind};
 
 impl Run {
     /// Whose promotion etcd has acknowledged to it.
     pub fn promoted(&self) -> Vec<EtcdId> {
-        let promotes = |path: &Path| {
-            let kind = self.plan.step(path).map(|step| &step.kind);
-            matches!(kind, Some(StepKind::Action(call)) if call.traits.promotes)
+        self.promoted_or(|_| false)
+    }
+
+    /// The same, and those whose promotion it has begun and who are known to vote although no answer came.
+    pub fn promoted_or(&self, votes: impl Fn(EtcdId) -> bool) -> Vec<EtcdId> {
+        let promoted = |(path, row): (&Path, &StepRun)| {
+            let StepKind::Action(call) = &self.plan.step(path)?.kind else { return None };
+            let id = row.args.get("id").filter(|_| call.traits.promotes)?;
+            EtcdId::parse(id.as_str()?).filter(|id| row.output().is_some() || votes(*id))
         };
-        let done = self.steps.iter().filter(|(path, row)| row.output().is_some() && promotes(path));
-        done.filter_map(|(_, row)| EtcdId::parse(row.args.get("id")?.as_str()?)).collect()
+        self.steps.iter().filter_map(promoted).collect()
     }
 }

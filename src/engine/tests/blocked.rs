@@ -12,7 +12,7 @@ use crate::{
         run::{event::Outcome, state::Run},
     },
     engine::commands::Order,
-    sim::{Moment, State},
+    sim::{Ask, Fault, Moment, State, Wrong},
 };
 
 const ADD: &str = "etcd.member_add_learner";
@@ -49,6 +49,20 @@ async fn until_rebuilt(bed: &Bed) {
     assert_eq!(ended(&runs[1]), ("etcd-rebuild-hosts", Some(Outcome::Succeeded)));
     bed.until(1800, "m3, which was out, joins", async |bed| bed.target.voters().len() == 3).await;
     assert_eq!((bed.target.voters().len(), held(bed)), (3, 0));
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_parks_for_want_of_a_member_list_says_that_there_is_no_quorum() {
+    let late = Wrong::Late(std::time::Duration::from_secs(5));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_remove", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "m3 is taken out", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m2", State::Gone);
+    let why = format!("{:?}", bed.until_rest(900).await.parked);
+    assert!(why.contains("the cluster has no quorum"), "{why}");
 }
 
 /// Nobody is there at night to end it.

@@ -198,11 +198,16 @@ impl Draft {
         }
     }
 
-    /// Why the run's last look came to no verdict: what a person needs who reads that it is not known.
+    /// Why the run's last look came to no verdict, or to no voters: what a person needs who reads that it is not known.
     fn why_unknown(&self) -> String {
         let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_ref());
-        let unknown = look.filter(|look| look.judgement.is_unknown());
-        unknown.map_or_else(String::new, |look| format!(" ({})", look.judgement.reason))
+        match look.map(|look| &look.judgement) {
+            Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
+            Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
+                format!(" (the cluster has no quorum, so nobody tells who votes: {})", seen.reason)
+            }
+            Some(_) | None => String::new(),
+        }
     }
 
     pub(super) fn verify(&mut self, run: &Run, verify: &Expr) -> Moved {
@@ -253,8 +258,8 @@ impl Draft {
             Read::True => Some(Ok(true)),
             Read::False => Some(Ok(false)),
             Read::Late(missed) => {
-                let why =
-                    format!("whether it is needed is not known ({missed}): {}", when.source());
+                let (cause, when) = (self.why_unknown(), when.source());
+                let why = format!("whether it is needed is not known ({missed}){cause}: {when}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
         }

@@ -77,7 +77,10 @@ impl Draft {
             self.cell.driving.seen_until = self.now.min(limit);
             // who was added or promoted since the last list that we know would be taken for a stranger
             if run.past_return.is_some() || has_changed_members {
-                look.judgement.trust_only_a_current_list();
+                let members = &look.judgement.members;
+                let votes = |id| members.values().any(|one| one.voter && one.id == Some(id));
+                let promoted = run.promoted_or(votes);
+                look.judgement.trust_only_a_current_list(&promoted);
             }
             Arc::new(look)
         });

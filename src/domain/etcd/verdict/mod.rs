@@ -280,14 +280,16 @@ impl Judgement {
     }
 
     /// Leaves out what rests on the member list last seen, where this look read none: a run that
-    /// changes the membership must not act on the list from before its own change.
-    pub fn trust_only_a_current_list(&mut self) {
+    /// changes the membership must not act on the list from before its own change. Whom it has `promoted` is
+    /// no learner, whatever list there is.
+    pub fn trust_only_a_current_list(&mut self, promoted: &[EtcdId]) {
         if self.voters_current {
             return;
         }
         self.voters.clear();
         for member in self.members.values_mut() {
-            (member.learner, member.started) = (None, None);
+            let is_promoted = member.id.is_some_and(|id| promoted.contains(&id));
+            (member.learner, member.started) = (is_promoted.then_some(false), None);
         }
     }
 

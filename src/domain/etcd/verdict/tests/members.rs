@@ -319,11 +319,11 @@ fn a_list_from_below_what_was_seen_is_believed_only_of_the_cluster_that_a_run_bu
 fn an_old_list_can_be_left_out_and_a_current_one_stays() {
     let mut old = evidence().seen(&["m1", "m2", "+m3"], 100).member("m1", up(100)).judge();
     assert_eq!(old.members["m3"].learner, Some(true));
-    old.trust_only_a_current_list();
+    old.trust_only_a_current_list(&[]);
     assert!(old.voters.is_empty() && old.members.values().all(|m| m.learner.is_none()));
     let mut current = healthy().reads(voters(&["m1", "m2", "m3"], 101)).judge();
     let before = current.clone();
-    current.trust_only_a_current_list();
+    current.trust_only_a_current_list(&[]);
     assert_eq!(current, before);
 }
 
