@@ -283,3 +283,57 @@ fn a_survivor_that_waits_for_silent_clients_ends_all_the_same_and_is_not_killed(
     assert_rebuilt(&etcd, &quorate, 100);
     assert_new_cluster(&etcd, &before);
 }
+
+/// A rebuild looks some thirty times.
+/// Rows: E2.
+#[test]
+fn a_silent_survivor_without_metrics_is_not_waited_for_at_each_look() {
+    let etcd = Layout::of(3).start();
+    let setup = crate::answers::without_metrics(crate::members::patient(&etcd));
+    let quorate = setup.set("/watch/timeout", json!("3s")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m1");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is given up early", || {
+        cli(&quorate, &["clusters", CLUSTER]).contains("other ports answered")
+    });
+}
+
+/// The best of five is chosen, and its data can be moved aside but not back.
+/// Rows: E1, E5, E25.
+#[test]
+fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
+    let etcd = Layout::of(5).start();
+    let setup = crate::members::patient(&etcd).edit_rules("responses", crate::story::soon_again);
+    let (hold, swapped) = (setup.dir().join("hold"), "    - name: last_log\n");
+    fs::write(&hold, "").unwrap();
+    let fails = format!("[ ! -e '{}' ]", hold.display());
+    let fails = crate::story::script(setup.dir(), "fails", &fails);
+    let run = format!("host.run: {{host: h1, argv: [{}], changes: nothing}}", fails.display());
+    let back = "{etcd.data_in: {member: \"${chosen.member}\", from: ";
+    let quorate = setup
+        .edit_rules("playbooks", |text| {
+            let text = text.replace(swapped, &format!("    - name: fails\n      {run}\n{swapped}"));
+            text.replace(&format!("{back}old"), &format!("{back}failed"))
+        })
+        .start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m5");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m4", "only", "here").is_ok());
+    for name in ["m1", "m2", "m3"] {
+        etcd.destroy(name);
+    }
+    etcd.start("m5");
+    alert(&quorate);
+    let parked = await_run(&quorate, &["parked"]);
+    assert_eq!(output(&parked, "choose")["member"], "m4");
+    fs::remove_file(&hold).unwrap();
+    cli(&quorate, &["abandon", parked["id"].as_str().unwrap(), "--reason", "it is stuck"]);
+    eventually(GENEROUS, "a second attempt begins", || runs(&quorate).len() == 2);
+    let next = await_run(&quorate, &["awaiting_approval", "succeeded"]);
+    let page = cli(&quorate, &["runs", next["id"].as_str().unwrap()]);
+    assert!(page.contains("the data of m4 may not be lost"), "{page}");
+    assert_eq!(next["state"], "awaiting_approval");
+}

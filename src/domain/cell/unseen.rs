@@ -1,7 +1,8 @@
 //! Members that may run where nobody looks: given up on a person's word, they are fenced by nobody.
 //!
 //! A member that is merely cut off from quorate serves others. What is rebuilt here is then a second
-//! cluster that takes writes, and only whoever can go and look at the machine knows better.
+//! cluster that takes writes, and only whoever can go and look at the machine knows better. Nor does a look see
+//! the data that an earlier run has moved aside and could not put back: the empty directory passes for a loss.
 
 use super::Cell;
 use crate::domain::{
@@ -10,8 +11,11 @@ use crate::domain::{
         evidence::{DataState, Permanence},
         observation::Observation,
         reading::{Answer, Cause},
+        verdict::MemberState,
         warnings::Concern,
     },
+    rules::{action::Changes, playbook::model::StepKind},
+    run::{event::List, parking},
 };
 
 impl Cell {
@@ -38,9 +42,39 @@ impl Cell {
         !is_seen && listed.is_some_and(|listed| !listed.never_started())
     }
 
-    /// What is at stake where a rebuild rests on the word alone that voters are off; `None` where it does
-    /// not.
+    /// What a rebuild would not see, and a person has to; `None` where there is nothing of the kind.
     pub(super) fn unseen(&self, look: Option<&Observation>) -> Option<String> {
+        let aside = look.into_iter().flat_map(|look| self.not_put_back(look));
+        aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all}; {one}"))
+    }
+
+    /// Voters whose hosts answer, and whose data a run has left aside since the cluster last had a quorum.
+    fn not_put_back(&self, look: &Observation) -> Vec<String> {
+        let read = self.sight.observed.as_deref().map(|row| row.at);
+        let runs = self.state.runs.values();
+        let runs = runs.filter(|run| run.finished.is_some() && Some(run.started_at) > read);
+        let left =
+            runs.flat_map(|run| parking::left(run).into_iter().map(move |(key, _)| (run, key)));
+        let told = left.filter(|(_, key)| key.list == List::Undo).filter_map(|(run, key)| {
+            let StepKind::Action(call) = &run.plan.step(&key.step)?.kind else { return None };
+            (call.traits.fences && call.traits.changes == Changes::Data).then_some(())?;
+            let name = call.traits.member(&run.steps.get(&key.step)?.args)?;
+            let MemberState { voter, data, host, .. } = look.judgement.members.get(name)?;
+            let is_there = look.evidence.hosts.get(host)?.reachable;
+            (*voter && is_there && *data != Some(DataState::Present)).then(|| {
+                format!(
+                    "the data of {name} may not be lost: {0} moved it aside on {host}, which answers again, and could not \
+                     put it back. It may be the best there is, and this run does not read it. Say no, and put it back \
+                     (`quorate runs {0}` says where it is): the next attempt reads it",
+                    run.id
+                )
+            })
+        });
+        told.collect()
+    }
+
+    /// What is at stake where a rebuild rests on the word alone that voters are off.
+    fn only_said_off(&self, look: Option<&Observation>) -> Option<String> {
         let members = look.into_iter().flat_map(|look| &look.judgement.members);
         let given_up = members.filter(|(name, state)| {
             let is_word = state.permanence == Some(Permanence::Attested);

@@ -26,6 +26,24 @@ use crate::domain::{
     journal::record::{Attested, Attribution, Record, WordEnded},
 };
 
+impl Cell {
+    /// Whether a member counts as alive only by its readings from before a run that has turned back, and nothing shows it
+    /// now: the way back waits for its host, and keeps the others down meanwhile.
+    fn is_held_unheard(&self, look: &Observation, member: &MemberName) -> bool {
+        let run = self.state.open_run().filter(|run| run.unwind.is_some());
+        run.is_some_and(|run| run.quiesced.contains_key(member)) && is_unheard(look, member)
+    }
+}
+
+/// Whether neither a member nor its host answers, nor do the others follow it.
+pub(super) fn is_unheard(look: &Observation, member: &MemberName) -> bool {
+    let Some(now) = look.evidence.members.get(member) else { return false };
+    let has_host = look.evidence.hosts.get(&now.host).is_some_and(|host| host.reachable);
+    let leads = look.judgement.voters_current && look.judgement.leader.as_ref() == Some(member);
+    // a host that was asked nothing passes for reachable
+    !((has_host && now.process.asked()) || now.is_heard() || leads)
+}
+
 impl Draft {
     /// A member will not come back.
     pub(super) fn attest(
@@ -37,11 +55,7 @@ impl Draft {
         let state = self.attestable(&member)?;
         let cluster = self.cell.name();
         let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
-        if (state.alive == Some(true) || self.leads(&member)) && !(is_doubted && terms.despite_data)
-        {
-            let run = self.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
-            return Err(run.map_or_else(|| lives(&member, is_doubted), |run| held(&member, run.id)));
-        }
+        self.must_not_live(&member, &state, is_doubted, terms)?;
         if let Some(since) = terms.since.filter(|since| *since > self.now) {
             let text =
                 format!("since: {since} is in the future: when did {member} last take part?");
@@ -104,6 +118,24 @@ impl Draft {
         };
         self.write(Record::Attested(Attested { member, attestation }));
         Ok(text)
+    }
+
+    /// No word is taken on one that is alive; where that is in doubt, only with `--despite-data`.
+    fn must_not_live(
+        &self,
+        member: &MemberName,
+        state: &MemberState,
+        is_doubted: bool,
+        terms: Terms,
+    ) -> Result<(), OrderError> {
+        let is_unheard =
+            self.cell.look().is_some_and(|look| self.cell.is_held_unheard(look, member));
+        let is_alive = state.alive == Some(true) || self.leads(member);
+        if !is_alive || ((is_doubted || is_unheard) && terms.despite_data) {
+            return Ok(());
+        }
+        let run = self.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
+        Err(run.map_or_else(|| lives(member, is_doubted), |run| held(member, run.id)))
     }
 
     /// One that no entry names is not asked, and the others may say that it leads them.
@@ -187,6 +219,13 @@ impl Draft {
         let best = best.map_or("no other live member says its revision".to_owned(), |best| {
             format!("the best of those that live is {} at revision {}", best.1, best.0)
         });
+        let chosen = self.cell.state.open_run().and_then(Self::chosen);
+        if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
+            let revision = chosen.kept.revision;
+            return format!(
+                "and is the best that the open run has read, at revision {revision}; {best}"
+            );
+        }
         let own = self.cell.look().and_then(|look| look.evidence.members.get(member));
         match own.and_then(|readings| readings.data.value()?.holds) {
             Some((least, most)) => {
@@ -250,7 +289,10 @@ impl Draft {
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
             let why = if word.id.zip(listed).is_some_and(|(then, now)| then != now) {
                 "another member has its name now"
-            } else if state.alive == Some(true) && !self.is_doubted(look, member) {
+            } else if state.alive == Some(true)
+                && !self.is_doubted(look, member)
+                && !self.cell.is_held_unheard(look, member)
+            {
                 "it was seen alive"
             } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
                 "the cluster was rebuilt since"
@@ -277,8 +319,9 @@ fn gives_up_what_it_had(member: &MemberName, until: Time) -> String {
 
 fn held(member: &MemberName, run: RunId) -> OrderError {
     let message = format!(
-        "{run} holds {member}, which counts as alive as it was before that. If its machine is gone, the run \
-         parks within minutes: `quorate abandon` it, then give your word"
+        "{run} holds {member}, which counts as alive as it was before that. If its machine is gone for good, \
+         give your word with --despite-data once the run has turned back and neither {member} nor its host answers; \
+         if it parks instead, `quorate abandon` it first"
     );
     OrderError::Conflict { message, run: Some(run) }
 }

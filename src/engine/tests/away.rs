@@ -8,10 +8,13 @@ use crate::{
         cell::order::Terms,
         inventory::Mode,
         rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
+        run::{
+            event::Outcome,
+            state::{Run, StepRun},
+        },
     },
     engine::commands::Order,
-    sim::{Ask, Fault, State, Wrong},
+    sim::{Ask, Fault, Moment, State, Wrong},
 };
 
 /// Only its host is back.
@@ -151,15 +154,60 @@ async fn a_learner_whose_machine_burns_as_it_is_promoted_counts_as_a_voter() {
     bed.target.set("m2", State::Unreachable);
     bed.pass(30).await;
     bed.attest("m2", 3600).await.unwrap();
-    let run = bed.until_rest(300).await;
+    let run = bed.until_rest(90).await;
+    let why = format!("{:?}", run.parked);
+    assert!(why.contains("became a voter") && !why.contains("is not known"), "{why}");
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.pass(30).await;
+    assert!(bed.runs().await[0].finished.is_some(), "nothing waits to learn whether it votes");
     let verdict = bed.handle.read(|state| {
         let cell = state.cell("c1").unwrap();
         let judgement = &cell.look().unwrap().judgement;
         (judgement.quorum.label(), judgement.voters.len())
     });
     assert_eq!(verdict.await.unwrap(), ("lost", 2));
+}
+
+/// The other voter lists it so.
+/// Rows: E19, E22.
+#[tokio::test(start_paused = true)]
+async fn nothing_waits_to_learn_whether_one_votes_whose_promotion_was_never_answered() {
+    let lost = Wrong::Hangs(Moment::After);
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", lost));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.pass(55).await;
+    while bed.target.effects_of("etcd.member_promote") == 0 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    bed.target.set("m2", State::Stopped);
+    let run = bed.until_rest(1800).await;
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.pass(20).await;
+    assert!(bed.runs().await[0].finished.is_some());
+}
+
+/// No further member can join, and the next rebuild waits for this one.
+/// Rows: E6, E19.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_parks_soon_whose_source_burns_at_the_first_promotion() {
+    let late = Wrong::Late(Duration::from_secs(2));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "one is promoted", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(30).await;
+    bed.attest("m1", 3600).await.unwrap();
+    let run = bed.until_rest(30).await;
+    let why = format!("{:?}", run.parked);
+    assert!(why.contains("m1 is gone for good"), "{why}");
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(60, "it has ended", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let (run, now) = (bed.runs().await.remove(0), bed.now());
+    let left = bed.handle.read(move |all| all.cell("c1").unwrap().leftovers(&run, now));
+    let left = format!("{:?}", left.await.unwrap());
+    assert!(left.contains("it is given up: keep it off"), "{left}");
 }
 
 /// Nobody can stop a member whose machine has burnt.
@@ -175,6 +223,36 @@ async fn who_gives_up_a_survivor_that_a_run_holds_is_told_the_way() {
     bed.pass(30).await;
     let told = bed.attest("m1", 3600).await.unwrap_err().to_string();
     assert!(told.contains("holds m1") && told.contains("`quorate abandon`"), "{told}");
+}
+
+/// The way back would wait for its host, and keep the others down meanwhile.
+/// Rows: E6, E25.
+#[tokio::test(start_paused = true)]
+async fn a_word_on_a_held_survivor_ends_the_wait_of_the_way_back_and_ends_with_its_return() {
+    let lags = Wrong::Lags(Duration::from_secs(20));
+    let slow = Wrong::Hangs(Moment::Before);
+    let target = three()
+        .fault(Fault::new(Ask::Act, "etcd.data_copy", lags.clone()))
+        .fault(Fault { calls: 1..=2, ..Fault::new(Ask::Before, "host.service.unmask", slow) });
+    let bed = Bed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "it copies", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.until(600, "the way back waits", async |bed| awaited(bed).await.is_some()).await;
+    let told = awaited(&bed).await.unwrap();
+    assert!(told.contains("quorate attest c1 m1 --gone --despite-data"), "{told}");
+    let told = bed.attest("m1", 3600).await.unwrap().text;
+    assert!(told.contains("the best that the open run has read"), "{told}");
+    let run = bed.until_rest(300).await;
+    let tries = run.entries.values().map(StepRun::next_try).max();
+    assert!(is_parked(&run) && tries < Some(10), "{tries:?}: {:?}", run.parked);
+    let has_word = async |bed: &Bed| {
+        let word = bed.handle.read(|all| all.cell("c1").unwrap().state.attested.contains_key("m1"));
+        word.await.unwrap()
+    };
+    assert!(has_word(&bed).await, "its readings from before end no word");
+    bed.target.set("m1", BACK);
+    bed.until(60, "its host ends the word", async |bed| !has_word(bed).await).await;
 }
 
 /// The old majority may come back with the host: only fresh evidence leads there.

@@ -153,6 +153,9 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
         next.push(format!("no, and take back what was done: quorate deny {} --reason …", run.id));
         next.push(format!("without an answer it is taken back at {}", ask.until));
     }
+    if run.state == "undoing" {
+        next.extend(run.waits.clone());
+    }
     if run.parked.is_some() {
         next.push(format!("see what is armed or uncertain, and check it: quorate runs {}", run.id));
         next.push(format!("let it go on: quorate resume {} --reason …", run.id));

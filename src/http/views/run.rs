@@ -64,7 +64,7 @@ pub struct RunView {
     pub denied: Option<ApprovalView>,
     /// Why it is parked.
     pub parked: Option<ParkedView>,
-    /// Which host it waits for, past its point of no return, and until when.
+    /// Which host it waits for, past its point of no return or on its way back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
     /// What it left to be done by hand, where it was given up past its point of no return.

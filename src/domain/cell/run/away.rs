@@ -2,23 +2,24 @@
 //!
 //! Most come back: a machine boots, somebody plugs a cable in again. Until then what needs one is tried again,
 //! and the time of what waits for one stands still, both within bounds; then a person is asked. Before the point
-//! of no return a run turns back instead.
+//! of no return a run turns back instead, and the way back waits for them for a shorter time.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Draft, Waiting};
+use super::{Draft, Waiting, step::entry_of};
 use crate::domain::{
     base::{
         id::{HostName, RunId},
         time::Time,
     },
-    cell::{Cell, effect::Place},
+    cell::{Cell, effect::Place, words},
+    inventory::Member,
     rules::{
         action::{ErrorKind, Failure, OnResume},
         playbook::model::{Destroys, StepKind},
     },
     run::{
-        event::RunEvent,
+        event::{EntryKey, RunEvent},
         path::Path,
         state::{Run, Stage, StepRun},
         todo::At,
@@ -29,6 +30,12 @@ use crate::domain::{
 const AWAY_MAX: Duration = Duration::from_mins(15);
 /// Between two tries of what would have been given up.
 const AGAIN: Duration = Duration::from_secs(5);
+
+/// The member on whose host an entry works: that of its step.
+fn member_of<'r>(run: &'r Run, key: &EntryKey) -> Option<&'r str> {
+    entry_of(&run.plan, key)?.call.args.get("member")?;
+    run.plan.step(&key.step)?.kind.member(&run.steps.get(&key.step)?.args)
+}
 
 impl Cell {
     /// A host that the last look did not reach and with whose member this run has begun.
@@ -53,9 +60,42 @@ impl Cell {
         silent.map(|(host, _)| host).find(|host| has_begun(host))
     }
 
-    /// What a run waits for that has no way back, and until when; nothing where it goes on.
+    /// Whether people have given up the member that an entry is about, since its step: an older word is of a disk that
+    /// was lost before, on a host that may only boot.
+    pub(super) fn is_given_up_since(&self, run: &Run, key: &EntryKey, now: Time) -> bool {
+        let word = member_of(run, key).and_then(|member| self.state.attested.get(member));
+        let word = word.filter(|word| now < word.until);
+        word.zip(run.steps.get(&key.step)).is_some_and(|(word, step)| word.at > step.at)
+    }
+
+    /// The host that the way back waits for, and how a person ends that.
+    fn awaits_back(&self, run: &Run) -> Option<String> {
+        let look = self.look()?;
+        run.entries.iter().find_map(|(key, row)| {
+            matches!(row.stage, Stage::Failed { last: false, .. }).then_some(())?;
+            let Member { name, host, .. } = self.inventory().member(member_of(run, key)?)?;
+            if look.evidence.hosts.get(host)?.reachable || self.is_given_up_since(run, key, row.at)
+            {
+                return None;
+            }
+            let way = if words::is_unheard(look, name) {
+                let word = format!("quorate attest {} {name} --gone --despite-data", self.name());
+                format!("If that machine is off for good: {word} --reason …")
+            } else {
+                format!("{name} itself runs: let quorate in there again")
+            };
+            let waits =
+                "is out of reach, and all that is left to take back waits for it for some minutes";
+            Some(format!("{host} {waits}. {way}"))
+        })
+    }
+
+    /// Which host a run waits for; nothing where it goes on.
     pub fn awaits(&self, run: &Run) -> Option<String> {
-        run.past_return.as_ref().filter(|_| run.is_active() && run.unwind.is_none())?;
+        if let Some(unwind) = &run.unwind {
+            return self.awaits_back(run).filter(|_| run.is_active() && !unwind.is_given_up());
+        }
+        run.past_return.as_ref().filter(|_| run.is_active())?;
         let tried = run.steps.iter().find_map(|(path, row)| {
             let Stage::Failed { failure, last: false } = &row.stage else { return None };
             let retry = &run.plan.step(path)?.retry;

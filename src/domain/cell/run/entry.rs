@@ -26,7 +26,8 @@ use crate::domain::{
 /// whoever gives up leaves a member stopped: the way back often leads into the outage that the run turned back
 /// for. Each try waits for its host by itself.
 const TRIES_UNREACHED: u32 = 15;
-/// The same once the run was given up: that host was waited for already, and the next repair waits for this run.
+/// The same once the run or the member was given up: that host was waited for already, and the next repair waits for
+/// this run.
 const TRIES_GIVEN_UP: u32 = 2;
 
 impl Draft {
@@ -177,7 +178,8 @@ impl Draft {
         let is_away = if unstarted { failure.may_pass() } else { was_refused };
         let is_unreached = is_away && !entry.call.traits.stateless;
         let is_last = entry.retry.is_last(tries, &failure);
-        let is_given_up = found.unwind.as_ref().is_some_and(Unwind::is_given_up);
+        let is_given_up = found.unwind.as_ref().is_some_and(Unwind::is_given_up)
+            || self.cell.is_given_up_since(found, key, self.now);
         let most = if is_given_up { TRIES_GIVEN_UP } else { TRIES_UNREACHED };
         let last = is_last && !(is_unreached && tries < most);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };
