@@ -110,8 +110,8 @@ spec:
             expect:
               that: '!has(steps.unit.output.left_by) || etcd.verdict == "degraded"'
               message: >-
-                ${m} was blocked by ${steps.unit.output.left_by}, which this quorate does not know: it may have built the
-                cluster anew without it, and started, the old one would come back beside that. Find out from who ran it;
+                ${m} was blocked by ${steps.unit.output.left_by}, and that may have built the cluster anew without it: started,
+                the old one would come back beside that. `quorate runs` tells, or, of another quorate's run, who ran it;
                 `quorate doctor ${cluster.name}` gives the command that takes the block away.
           - name: not_disabled       # so is this, if a quieter one; also where nobody ever thought of it
             expect:

@@ -336,4 +336,18 @@ fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
     let page = cli(&quorate, &["runs", next["id"].as_str().unwrap()]);
     assert!(page.contains("the data of m4 may not be lost"), "{page}");
     assert_eq!(next["state"], "awaiting_approval");
+
+    // as the question says
+    let aside = format!(".quorate/{}/old", parked["id"].as_str().unwrap());
+    assert!(page.contains(&aside), "{page}");
+    cli(&quorate, &["deny", next["id"].as_str().unwrap(), "--reason", "m4 has more"]);
+    await_run(&quorate, &["cancelled"]);
+    let data = &etcd.member("m4").data;
+    fs::rename(data.join(aside).join("member"), data.join("member")).unwrap();
+    fs::remove_file(etcd.dir().join("m4/masked")).unwrap();
+    etcd.start("m4");
+    eventually(crate::story::REPAIR, "the next attempt asks", || {
+        runs(&quorate).last().unwrap()["state"] == "awaiting_approval"
+    });
+    assert_eq!(output(runs(&quorate).last().unwrap(), "choose")["member"], "m4");
 }

@@ -58,14 +58,17 @@ impl Cell {
         let told = left.filter(|(_, key)| key.list == List::Undo).filter_map(|(run, key)| {
             let StepKind::Action(call) = &run.plan.step(&key.step)?.kind else { return None };
             (call.traits.fences && call.traits.changes == Changes::Data).then_some(())?;
-            let name = call.traits.member(&run.steps.get(&key.step)?.args)?;
+            let args = &run.steps.get(&key.step)?.args;
+            let (name, place) = (call.traits.member(args)?, args.get("to")?.as_str()?);
             let MemberState { voter, data, host, .. } = look.judgement.members.get(name)?;
             let is_there = look.evidence.hosts.get(host)?.reachable;
             (*voter && is_there && *data != Some(DataState::Present)).then(|| {
                 format!(
                     "the data of {name} may not be lost: {0} moved it aside on {host}, which answers again, and could not \
-                     put it back. It may be the best there is, and this run does not read it. Say no, and put it back \
-                     (`quorate runs {0}` says where it is): the next attempt reads it",
+                     put it back. It may be the best there is, and this run does not read it. Say no. Then, in \
+                     its data directory and its `wal_dir`, move what lies in .quorate/{0}/{place} back in the place of \
+                     whatever stands there; take that run's block away (`quorate doctor` has the command); and start {name}: \
+                     the next attempt reads it",
                     run.id
                 )
             })
