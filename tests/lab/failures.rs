@@ -317,16 +317,19 @@ fn a_joiner_that_ends_as_it_is_promoted_is_started_again() {
 fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
     let (etcd, quorate) = kill_the_promoted(|etcd| etcd.wipe("m2"));
     let run = await_run(&quorate, &["succeeded", "parked"]);
-    assert_eq!(step(&run, "rejoin[m2].join.start_voter"), "skipped", "{run:#}");
+    // where a look has seen it serve as a voter, its empty directory proves the loss, and the join ends earlier
+    let start = step(&run, "rejoin[m2].join.start_voter");
+    assert!(["skipped", "pending"].contains(&start.as_str()), "{run:#}");
     assert!(etcd.dir().join("m2/masked").exists(), "empty, it could begin a cluster: {run:#}");
     let why = run.to_string();
     assert!(why.contains("became a voter") && !why.contains("learner is not known"), "{run:#}");
     assert_eq!((etcd.pid("m2"), &run["state"]), (None, &json!("parked")));
-    cli(&quorate, &["abandon", run["id"].as_str().unwrap(), "--reason", "its data is lost"]);
+    let id = run["id"].as_str().unwrap();
+    cli(&quorate, &["abandon", id, "--reason", "its data is lost"]);
     eventually(GENEROUS, "the way on is told", || {
-        cli(&quorate, &["why", CLUSTER]).contains(&format!("attest {CLUSTER} m2 --gone"))
+        cli(&quorate, &["runs", id]).contains(&format!("attest {CLUSTER} m2 --gone"))
     });
-    assert!(!cli(&quorate, &["why", CLUSTER]).contains("start it, and move nothing"));
+    assert!(!cli(&quorate, &["runs", id]).contains("start it, and move nothing"));
 }
 
 /// Rows: E19, E22.
