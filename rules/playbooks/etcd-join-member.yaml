@@ -214,8 +214,8 @@ spec:
           || !etcd.members[params.member].closed
         message: >-
           ${params.member} became a voter and has ended. Its start failed, or was not tried: somebody has masked, disabled, forced, repointed or
-          removed it, or its data is not what it was promoted with. If it has that data and nobody wants it off, start it. Else give this
-          run up, and say that it is lost: `quorate attest`.
+          removed it, or its data is not what it was promoted with. Start it only if it has that data, was neither forced nor removed, and
+          nobody wants it off. Else give this run up, and say that it is lost: `quorate attest`.
     - name: settled
       wait:
         until: 'params.member in etcd.voters && etcd.members[params.member].alive'

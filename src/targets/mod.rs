@@ -79,7 +79,7 @@ pub enum Depth {
     Full,
     /// Every vantage, but a client port that stays silent although its member's other ports answered
     /// is given up soon: for a run that waits for members it started itself. A member that joins is
-    /// silent there for seven seconds. So is a host of which nothing has answered since a full look.
+    /// silent there for seven seconds. A host of which nothing has answered since a full look is given up soon, too.
     FailFast,
     /// Every vantage, and each is given up after [`BRIEF`]: for evidence that may not be old.
     Brief,

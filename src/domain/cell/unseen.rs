@@ -66,8 +66,8 @@ impl Cell {
                 format!(
                     "the data of {name} may not be lost: {0} moved it aside on {host}, which answers again, and could not \
                      put it back. It may be the best there is, and this run does not read it. Say no. Then, in \
-                     its data directory and its `wal_dir`, move what lies in .quorate/{0}/{place} back in the place of \
-                     whatever stands there; take that run's block away (`quorate doctor` has the command); and start {name}: \
+                     its data directory and its `wal_dir`, move aside any etcd data that stands there, deleting nothing, and move \
+                     back what lies in .quorate/{0}/{place}; take that run's block away (`quorate doctor` has the command); and start {name}: \
                      the next attempt reads it",
                     run.id
                 )
