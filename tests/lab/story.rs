@@ -136,11 +136,16 @@ pub(crate) fn await_reason(quorate: &Quorate, wanted: &str) {
 /// Waits until the newest run rests in one of these states, and returns it.
 #[track_caller]
 pub(crate) fn await_run(quorate: &Quorate, states: &[&str]) -> Value {
+    let is_awaited = |run: &Value| {
+        let over = ["succeeded", "failed", "cancelled", "parked"];
+        over.iter().chain(states).any(|state| run["state"] == *state)
+    };
     let run = eventually_some(REPAIR, &format!("a run is {}", states.join(" or ")), || {
-        let run = runs(quorate).into_iter().last()?;
-        let state = run["state"].as_str()?.to_owned();
-        let over = ["succeeded", "failed", "cancelled", "parked"].contains(&state.as_str());
-        (over || states.contains(&state.as_str())).then_some(run)
+        // its line first: to show all its steps at each question costs as much as the repair
+        let page = quorate.get("runs").json();
+        let newest = page["items"].as_array()?.iter().max_by_key(|run| run["id"].as_str());
+        let id = newest.filter(|run| is_awaited(run))?["id"].as_str()?;
+        Some(quorate.get(&format!("runs/{id}")).json()).filter(is_awaited)
     });
     let state = run["state"].as_str().unwrap();
     let (playbook, why) =
