@@ -33,7 +33,7 @@ spec:
     - name: has_quorum          # else each step below is tried for a quarter of an hour, and nobody is told
       expect:
         that: '!has(etcd.verdict) || etcd.verdict != "lost"'
-        message: "${params.member} was not added, for the quorum is lost: ${etcd.reason}. Start the voters that are down, or give this run up."
+        message: "${params.member} was not added, for the quorum is lost: ${etcd.reason}. Start the voters that are down and have their data, and no other; or give this run up."
     - name: database
       etcd.space: {}
       on_error: continue        # what keeps it from being read fails the next change, with its retries
@@ -155,7 +155,7 @@ spec:
         message: >-
           ${etcd.members[params.source].closed
           ? params.source + ", from which " + params.member + " gets its data, does not run any more. Start it."
-          : "The quorum was lost while " + params.member + " joined. Start the voters that are down, or give this run up."}
+          : "The quorum was lost while " + params.member + " joined. Start the voters that are down and have their data, and no other; or give this run up."}
     - name: runs
       expect:
         that: '!etcd.members[params.member].closed'
@@ -195,6 +195,14 @@ spec:
     - name: ended
       when: 'etcd.members[params.member].closed'
       host.service.look: {member: "${params.member}"}
+    # Of two voters each has every write. Of more, one that was rolled back and a laggard would elect each other.
+    - name: outvotes_nobody
+      when: 'has(steps.ended.output) && !steps.ended.output.running'
+      expect:
+        that: 'steps.promote.output.voters == 2 || has(etcd.voters)'
+        message: >-
+          ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote one that
+          alone has a write. First start the other voters that are down and have their data, and ${params.member} once those have a leader; then resume.
     - name: start_voter         # once, on the log that it was promoted with, and not where somebody wants it off
       when: >-
         has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)

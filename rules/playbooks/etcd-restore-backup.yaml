@@ -287,7 +287,7 @@ spec:
     - name: not_lost_again      # nobody could be compared
       expect:
         that: 'size(steps.rejoin.failed) == 0 || etcd.verdict != "lost"'
-        message: "The new cluster has lost its quorum: ${etcd.reason}. Start the voters that are down and resume, or give this run up."
+        message: "The new cluster has lost its quorum: ${etcd.reason}. Start the voters that are down and have their data, and no other, then resume; or give this run up."
     - name: compare
       etcd.compare:
         cluster_id: "${restored.cluster_id}"

@@ -18,7 +18,9 @@ use crate::{
         Etcd, GENEROUS, Layout, Quorate, SlowLine, TestDir, Tools, eventually, eventually_some,
         store,
     },
-    story::{REPAIR, alert, assert_rebuilt, attempts, automatic, await_run, await_seen, runs},
+    story::{
+        self, REPAIR, alert, assert_rebuilt, attempts, automatic, await_run, await_seen, runs,
+    },
 };
 
 /// Keys of the survivor, all of which must be there in the end.
@@ -26,6 +28,7 @@ const KEYS: u32 = 200;
 
 /// The first change of membership.
 const ADD: &str = "rejoin[m2].join.add";
+const PROMOTE: &str = "rejoin[m2].join.promote";
 
 /// What a command goes through. `point` is its first two words: `start-m1`, `snapshot-restore`.
 const WRAPPER: &str = r#"#!/bin/bash
@@ -142,6 +145,13 @@ fn killed_around_command(name: &str, point: &str, may_repeat: bool) {
 
 /// quorate is killed while the request of `step` is under way, and again while its answer is.
 fn killed_around_change(step: &str, took_effect: impl Fn(&Etcd) -> bool) {
+    let mut scene = killed_before_the_answer(step, took_effect);
+    scene.quorate.start();
+    end(&scene);
+}
+
+/// The same up to the second kill.
+fn killed_before_the_answer(step: &str, took_effect: impl Fn(&Etcd) -> bool) -> Scene {
     let mut scene = scene();
     alert(&scene.quorate);
     eventually(REPAIR, "the restored member was started", || {
@@ -162,8 +172,7 @@ fn killed_around_change(step: &str, took_effect: impl Fn(&Etcd) -> bool) {
     let recorded = recorded.iter().any(|row| row.contains("step_done") && is_about(row, step));
     assert!(!recorded, "killed too late: the end of {step} is in the journal");
     scene.line.slow(Duration::ZERO);
-    scene.quorate.start();
-    end(&scene);
+    scene
 }
 
 fn is_about(row: &str, step: &str) -> bool {
@@ -289,8 +298,21 @@ fn killed_around_the_first_learner() {
 /// Rows: E22, B12, A20.
 #[test]
 fn killed_around_the_promotion() {
-    killed_around_change("rejoin[m2].join.promote", |etcd| {
-        let members = eventually_some(GENEROUS, "m1 lists its members", || etcd.member_list("m1"));
-        members.iter().filter(|member| !member.learner).count() > 1
-    });
+    killed_around_change(PROMOTE, has_two_voters);
+}
+
+/// Without a quorum no list is read that raft has agreed on, and nothing else is repaired while the run lasts.
+/// Rows: E6, E22.
+#[test]
+fn killed_before_the_answer_to_a_promotion_whose_member_ends_too() {
+    let mut scene = killed_before_the_answer(PROMOTE, has_two_voters);
+    scene.etcd.kill9("m2");
+    scene.quorate.start();
+    end(&scene);
+    assert_eq!(story::step(&runs(&scene.quorate)[0], "rejoin[m2].join.start_voter"), "done");
+}
+
+fn has_two_voters(etcd: &Etcd) -> bool {
+    let members = eventually_some(GENEROUS, "m1 lists its members", || etcd.member_list("m1"));
+    members.iter().filter(|member| !member.learner).count() > 1
 }

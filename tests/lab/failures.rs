@@ -11,7 +11,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, Tools, eventually},
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
     losses::assert_losses_are_true,
     story::{
         CLUSTER, alert, assert_intact, assert_left_alone, assert_rebuilt, attempts, automatic,
@@ -274,12 +274,8 @@ fn a_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended
     assert_eq!(runs(&quorate).len(), 1);
 }
 
-/// The first joiner is killed right after its promotion, and takes the quorum of two with it. `meanwhile` comes before the
-/// run sees that.
-fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
-    let etcd = Layout::of(3).start();
-    let revision = etcd.put_many("m1", "k", 50);
-    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+/// A quorate whose joins stand still right after their promotion, for as long as that file is there.
+pub(crate) fn held_after_promotion(setup: Setup) -> (Quorate, PathBuf) {
     let hold = setup.dir().join("hold");
     fs::write(&hold, "").unwrap();
     let program = holding(setup.dir(), "pause", &hold, "true");
@@ -294,6 +290,15 @@ fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
             if is_join { text.replace(promoted, &pause) } else { text.to_owned() }
         })
         .start();
+    (quorate, hold)
+}
+
+/// The first joiner is killed right after its promotion, and takes the quorum of two with it. `meanwhile` comes before the
+/// run sees that.
+fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let (quorate, hold) = held_after_promotion(automatic(&etcd).set("/watch/timeout", json!("1s")));
     lose_majority(&etcd, &quorate, revision);
     await_reached(&hold);
     etcd.kill9("m2");

@@ -74,6 +74,7 @@ mod survivors;
 mod systemd;
 mod targets;
 mod unasked;
+mod undecided;
 mod unheard;
 mod unstartable;
 mod users;

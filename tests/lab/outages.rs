@@ -1,6 +1,6 @@
 //! What goes wrong on the machines themselves in the middle of a repair: they are out of reach for a moment.
 
-use std::sync::Arc;
+use std::{fs, sync::Arc};
 
 use quorate::{
     domain::{
@@ -13,9 +13,12 @@ use quorate::{
 use serde_json::{Value as Json, json};
 
 use crate::{
+    failures::held_after_promotion,
     harness::{GENEROUS, Hosts, Layout, Machines, TestDir, Unit, eventually, use_ring, wait_for},
     members,
-    story::{REPAIR, automatic, await_run, await_seen, cli, identities, runs, script},
+    story::{
+        REPAIR, automatic, await_reached, await_run, await_seen, cli, identities, runs, script,
+    },
 };
 
 /// Its sshd is restarted. Whoever gave up at once would leave a member stopped, or take a whole repair back.
@@ -102,4 +105,29 @@ fn a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh() {
         });
         eventually(GENEROUS, "m3 has everything", || etcd.count_keys("m3", "k") == Some(50));
     });
+}
+
+/// The joiner may have been rolled back, and the voter that is down may be the only one with a write.
+/// Rows: E1, E19.
+#[test]
+fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
+    let etcd = Layout::of(3).start();
+    let (quorate, hold) = held_after_promotion(members::patient(&etcd));
+    await_seen(&quorate, etcd.put_many("m1", "k", 50));
+    etcd.destroy("m3");
+    members::alert(&quorate);
+    await_reached(&hold);
+    etcd.kill9("m3");
+    etcd.kill9("m2");
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    assert!(run["parked"]["why"].to_string().contains("could outvote"), "{run:#}");
+    assert_eq!(etcd.pid("m3"), None);
+
+    // as it says
+    etcd.start("m2");
+    etcd.wait_leader();
+    etcd.start("m3");
+    cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "all three run"]);
+    members::await_joined(&etcd, &quorate);
 }

@@ -82,7 +82,12 @@ pub(super) fn promote(world: &mut World, call: &Call) -> Result<Done, Failure> {
     }
     found.learner = false;
     world.memberships.entry(cluster).or_default().insert(id, found);
-    Ok(done([], was_learner))
+    Ok(promoted(world, was_learner))
+}
+
+fn promoted(world: &World, changed: bool) -> Done {
+    let voters = leading(world).map_or(0, |cluster| world.voters(cluster).len());
+    done([("voters", Value::Int(i64::try_from(voters).unwrap_or(i64::MAX)))], changed)
 }
 
 pub(super) fn remove(world: &mut World, call: &Call) -> Result<Done, Failure> {
@@ -124,7 +129,7 @@ pub(super) fn promoted_before(world: &World, call: &Call, before: &Value) -> Pro
     }
     match entry(world, call).map(|(_, entry)| entry.learner) {
         Some(true) => Probed::not_done("it is listed as a learner"),
-        Some(false) => Probed::Done(done([], true)),
+        Some(false) => Probed::Done(promoted(world, true)),
         None => Probed::Unknown("it is not listed any more".into()),
     }
 }

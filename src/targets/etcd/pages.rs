@@ -66,9 +66,27 @@ pub(crate) async fn peer_list(cluster: &Cluster, member: &Member) -> Option<Vec<
     listed(&answer.ok()?).ok()
 }
 
+/// Whether a member may have no version of its cluster yet: it says so, or is late with its answer. The port for peers is the
+/// one that a joiner asks; it may refuse us.
+pub(crate) async fn may_be_undecided(cluster: &Cluster, member: &Member) -> bool {
+    let clients = Clients::of(cluster).await;
+    let (peer, client) = (format!("{}/version", member.peer), format!("{}/version", member.client));
+    let says_so = |answer: Vec<u8>| {
+        let named = serde_json::from_slice(&answer).ok().and_then(|it: Version| it.etcdcluster);
+        named.is_some_and(|named| !named.starts_with(|first: char| first.is_ascii_digit()))
+    };
+    match clients.get(&peer).await {
+        Ok(answer) => says_so(answer),
+        Err(_) => {
+            clients.get(&client).await.map_or_else(|why| why.cause == Cause::Timeout, says_so)
+        }
+    }
+}
+
 #[derive(Deserialize)]
 struct Version {
     etcdserver: String,
+    etcdcluster: Option<String>,
 }
 
 #[derive(Deserialize)]

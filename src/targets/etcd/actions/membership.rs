@@ -1,6 +1,7 @@
 //! `etcd.member_*`: learners in, voters up, members out.
 //!
-//! What raft agreed on is always read linearizably. Waiting and retrying is the playbook's job: errors come back with their kind.
+//! What raft agreed on is read linearizably; only of a promotion is one voter's word enough. Waiting and retrying is the
+//! playbook's job: errors come back with their kind.
 
 mod learner;
 
@@ -27,7 +28,7 @@ use crate::{
         action::{Action, Doing, ID, On, arg, done, member, optional},
         etcd::{
             client::{NOT_LEARNER, RAFT, Trouble, listed, within},
-            names::Names,
+            names::{Ids, Names},
             voice::{Voice, voice},
         },
     },
@@ -61,7 +62,7 @@ impl Action for AddLearner {
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async move {
             let own = on.member()?;
-            listed_before(on, |names, listed| names.of(listed) == own.name).await
+            Ok(List::of(on).await?.row(|names, listed| names.of(listed) == own.name))
         })
     }
 
@@ -100,13 +101,14 @@ impl Promote {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: id_argument(),
+            output: Type::record([("voters", Type::Int)]),
             promotes: true,
             undo: Some("etcd.member_remove"),
             ..ActionSpec::new(
                 "etcd.member_promote",
                 Changes::Membership,
                 OnResume::Probe,
-                "Makes a learner a voter; not one that does not answer, or is seen to hold less than its log says.",
+                "Makes a learner a voter; not one that does not answer, or is seen to hold less than its log says. `voters` counts them with it.",
             )
         })
     }
@@ -120,18 +122,27 @@ impl Action for Promote {
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async move {
             let id = id(on.call)?;
-            listed_before(on, |_, listed| listed.id == id).await
+            Ok(List::of_promotion(on, id).await?.row(|_, listed| listed.id == id))
         })
     }
 
     fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
-        Box::pin(promote(on, before))
+        Box::pin(async move {
+            let id = id(on.call)?;
+            match promote(on, id, before).await {
+                Err(failure) => {
+                    let list = List::without_quorum(on, id, failure).await?;
+                    Ok(promoted(id, &list.members, was_learner(before)))
+                }
+                done => done,
+            }
+        })
     }
 
     fn probe<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Probed> {
         Box::pin(async move {
             let id = id(on.call)?;
-            let list = List::of(on).await?;
+            let list = List::of_promotion(on, id).await?;
             Ok(list.of_change(before, || promoted_before(id, before, &list)))
         })
     }
@@ -172,7 +183,7 @@ impl Action for Remove {
     fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
         Box::pin(async move {
             let id = id(on.call)?;
-            listed_before(on, |_, listed| listed.id == id).await
+            Ok(List::of(on).await?.row(|_, listed| listed.id == id))
         })
     }
 
@@ -202,24 +213,7 @@ async fn asked(on: On<'_>) -> Result<Voice, Failure> {
     Ok(voice)
 }
 
-/// The row of the list that a change is about, and whose list it is.
-async fn listed_before(
-    on: On<'_>,
-    is_meant: impl Fn(&Names, &ListedMember) -> bool,
-) -> Result<Value, Failure> {
-    let list = List::of(on).await?;
-    let found = list.members.iter().find(|listed| is_meant(&list.names, listed));
-    let there = [
-        ("present", Value::Bool(found.is_some())),
-        ("cluster_id", Value::str(list.cluster_id.to_string())),
-    ];
-    let more = found.map(|listed| {
-        [("learner", Value::Bool(listed.learner)), ("id", Value::str(listed.id.to_string()))]
-    });
-    Ok(Value::map(there.into_iter().chain(more.into_iter().flatten())))
-}
-
-/// A linearizable list of one cluster.
+/// A list of one cluster, linearizable unless it only shows a promotion.
 #[derive(Clone, Debug)]
 struct List {
     cluster_id: EtcdId,
@@ -232,6 +226,36 @@ impl List {
         let mut voice = asked(on).await?;
         let members = voice.members().await?;
         Ok(Self { cluster_id: voice.status.cluster_id, members, names: voice.names })
+    }
+
+    async fn of_promotion(on: On<'_>, id: EtcdId) -> Result<Self, Failure> {
+        match Self::of(on).await {
+            Err(failure) => Self::without_quorum(on, id, failure).await,
+            list => list,
+        }
+    }
+
+    /// A list in which `id` votes; else `failure`. The second voter takes the quorum with it if it ends, and only a run
+    /// that knows of the promotion goes on to start it.
+    async fn without_quorum(on: On<'_>, id: EtcdId, failure: Failure) -> Result<Self, Failure> {
+        if !matches!(failure.kind, ErrorKind::Timeout | ErrorKind::Unavailable) {
+            return Err(failure);
+        }
+        let (cluster_id, members) = learner::seen_promoted(on.cluster, id).await.ok_or(failure)?;
+        Ok(Self { cluster_id, members, names: Names::new(on.cluster, Ids::default()) })
+    }
+
+    /// The row that a change is about, and whose list it is.
+    fn row(&self, is_meant: impl Fn(&Names, &ListedMember) -> bool) -> Value {
+        let found = self.members.iter().find(|listed| is_meant(&self.names, listed));
+        let there = [
+            ("present", Value::Bool(found.is_some())),
+            ("cluster_id", Value::str(self.cluster_id.to_string())),
+        ];
+        let more = found.map(|listed| {
+            [("learner", Value::Bool(listed.learner)), ("id", Value::str(listed.id.to_string()))]
+        });
+        Value::map(there.into_iter().chain(more.into_iter().flatten()))
     }
 
     fn by_id(&self, id: EtcdId) -> Option<&ListedMember> {
@@ -272,12 +296,19 @@ fn promoted_before(id: EtcdId, before: &Value, list: &List) -> Probed {
         Some(found) if found.learner => {
             Probed::not_done(format!("{} lists {id} as a learner", list.cluster_id))
         }
-        Some(_) => {
-            let was_learner = before.get("learner").and_then(Value::as_bool).unwrap_or(true);
-            Probed::Done(done(was_learner))
-        }
+        Some(_) => Probed::Done(promoted(id, &list.members, was_learner(before))),
         None => Probed::Unknown(format!("{} does not list {id} any more", list.cluster_id)),
     }
+}
+
+fn was_learner(before: &Value) -> bool {
+    before.get("learner").and_then(Value::as_bool).unwrap_or(true)
+}
+
+/// `members` may be from before the promotion.
+fn promoted(id: EtcdId, members: &[ListedMember], changed: bool) -> Done {
+    let voters = members.iter().map(|one| i64::from(!one.learner || one.id == id)).sum();
+    Done { output: Value::map([("voters", Value::Int(voters))]), changed }
 }
 
 fn removed_before(id: EtcdId, before: &Value, list: &List) -> Probed {
@@ -311,6 +342,7 @@ fn added(names: &Names, id: EtcdId, members: &[ListedMember], changed: bool) -> 
 async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
     let own = on.member()?;
     let mut voice = asked(on).await?;
+    learner::await_version(on.cluster, &voice.name).await;
     let there = voice.members().await?;
     if let Some(found) = there.iter().find(|listed| voice.names.of(listed) == own.name) {
         if !found.learner {
@@ -353,8 +385,7 @@ fn in_the_way(what: &str, names: &Names, there: &[ListedMember], trouble: &Troub
     Failure { message, ..failure }
 }
 
-async fn promote(on: On<'_>, before: &Value) -> Result<Done, Failure> {
-    let id = id(on.call)?;
+async fn promote(on: On<'_>, id: EtcdId, before: &Value) -> Result<Done, Failure> {
     let mut voice = voice(on.cluster, on.call).await?;
     let what = format!("promoting {id}");
     let there = voice.members().await?;
@@ -362,15 +393,16 @@ async fn promote(on: On<'_>, before: &Value) -> Result<Done, Failure> {
         learner::must_be_fit(on, &mut voice, learner, &what).await?;
     }
     match within(RAFT, voice.api.client().member_promote(id.0)).await {
-        Ok(_) => Ok(done(true)),
+        Ok(_) => Ok(promoted(id, &there, true)),
         Err(trouble)
             if trouble.kind == ErrorKind::Conflict && trouble.detail.contains(NOT_LEARNER) =>
         {
             // A try that was answered too late did it: true only if raft's own list says so.
-            let voter =
-                voice.members().await?.iter().any(|listed| listed.id == id && !listed.learner);
-            let was_learner = before.get("learner").and_then(Value::as_bool).unwrap_or(false);
-            if voter { Ok(done(was_learner)) } else { Err(trouble.failure(&what)) }
+            let now = voice.members().await?;
+            let votes = now.iter().any(|listed| listed.id == id && !listed.learner);
+            votes
+                .then(|| promoted(id, &now, was_learner(before)))
+                .ok_or_else(|| trouble.failure(&what))
         }
         Err(trouble) if trouble.kind == ErrorKind::NotFound => {
             let failure = trouble.failure(&what);

@@ -1,8 +1,12 @@
-//! What etcd does not see to before a learner starts, and before it votes.
+//! What etcd does not see to before a learner starts and before it votes, and whether it votes by now.
 
 use std::time::Duration;
 
-use futures::future::{join_all, try_join};
+use futures::{
+    StreamExt as _,
+    future::{join_all, ready, try_join},
+    stream::FuturesUnordered,
+};
 
 use crate::{
     domain::{
@@ -16,7 +20,7 @@ use crate::{
         etcd::{
             client::{Api, Trouble},
             names::Names,
-            pages::{peer_answers, peer_list},
+            pages::{may_be_undecided, peer_answers, peer_list},
             probe::status,
             voice::Voice,
         },
@@ -31,6 +35,20 @@ const AGAIN: Duration = Duration::from_millis(20);
 const ROUNDS: usize = 25;
 /// How long voters have to learn of it. One that lags for longer may not be the one that it asks.
 const SPREADS: Duration = Duration::from_secs(20);
+/// How long a leader has to settle the version of its cluster: it tries every 4 s.
+const DECIDES: Duration = Duration::from_secs(15);
+
+/// Waits until this voter names the version of its cluster. One that was just restored may lead and take writes for
+/// seconds before that, and a joining etcd asks once: it ends with "incompatible with current running cluster".
+pub(super) async fn await_version(cluster: &Cluster, voter: &str) {
+    let Some(voter) = cluster.member(voter) else { return };
+    let wait = async {
+        while may_be_undecided(cluster, voter).await {
+            tokio::time::sleep(AGAIN).await;
+        }
+    };
+    tokio::time::timeout(DECIDES, Box::pin(wait)).await.ok();
+}
 
 /// Waits until every voter that answers lists it. An add needs only a majority, and a joining etcd asks the first of
 /// its peers for the list: where that one lags, it ends with "member count is unequal".
@@ -62,6 +80,26 @@ async fn own_list(cluster: &Cluster, member: &Member) -> Option<Vec<ListedMember
         Some(list) = Box::pin(client) => Some(list),
         else => None,
     }
+}
+
+/// The cluster and the list of another voter that has this one as a voter. It needs no quorum: a member that has served
+/// lists only what is committed, and an id never becomes a learner again. A joiner itself is not believed, for until it
+/// has the log it takes itself for a voter.
+pub(super) async fn seen_promoted(
+    cluster: &Cluster,
+    id: EtcdId,
+) -> Option<(EtcdId, Vec<ListedMember>)> {
+    let asked = cluster.etcd.members.iter().map(|member| {
+        Box::pin(async move {
+            let status = status(cluster, &member.client, cluster.probe_timeout).await.ok()?;
+            (!status.learner && status.member_id != id).then_some(())?;
+            let list = own_list(cluster, member).await?;
+            let votes = |id| list.iter().any(|one| one.id == id && !one.learner);
+            (votes(id) && votes(status.member_id)).then_some((status.cluster_id, list))
+        })
+    });
+    let asked: FuturesUnordered<_> = asked.collect();
+    asked.filter_map(ready).next().await
 }
 
 /// Fails where it must not vote.
