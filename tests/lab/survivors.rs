@@ -1,7 +1,10 @@
 //! Which data a repair starts from, and what becomes of the members that are read for it: one bad
 //! member vetoes nobody, and nobody is held while a person thinks.
 
-use std::{fs, io::Write as _, net::TcpStream, os::unix::fs::FileExt as _, time::Duration};
+use std::{
+    fs, io::Write as _, net::TcpStream, os::unix::fs::FileExt as _, process::Command,
+    time::Duration,
+};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -349,5 +352,50 @@ fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
     eventually(crate::story::REPAIR, "the next attempt asks", || {
         runs(&quorate).last().unwrap()["state"] == "awaiting_approval"
     });
-    assert_eq!(output(runs(&quorate).last().unwrap(), "choose")["member"], "m4");
+    let last = runs(&quorate).pop().unwrap();
+    assert_eq!(output(&last, "choose")["member"], "m4");
+    cli(&quorate, &["approve", last["id"].as_str().unwrap(), "--reason", "m4 is read"]);
+    eventually(crate::story::REPAIR, "m4 is restored", || {
+        let last = runs(&quorate).pop().unwrap();
+        assert!(last["failure"].is_null(), "{last:#}");
+        !last["past_return"].is_null()
+    });
+}
+
+/// As another quorate leaves it, or a run that is forgotten. A copy of a member's data is not what it last served on; the
+/// real one comes into sight while the question stands.
+/// Rows: E1, E5, E25.
+#[test]
+fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).edit_rules("responses", crate::story::soon_again).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    let old = ".quorate/run_01a2ca76-1416-7002-b78e-b26cd0e94a60/old";
+    let [_, (real, copy)] = ["m2", "m3"].map(|name| {
+        etcd.kill9(name);
+        let data = &etcd.member(name).data;
+        fs::create_dir_all(data.join(old)).unwrap();
+        fs::rename(data.join("member"), data.join(old).join("member")).unwrap();
+        (data.join("away"), data.join(old).join("member"))
+    });
+    fs::rename(&copy, &real).unwrap();
+    assert!(Command::new("cp").arg("-a").args([&real, &copy]).status().unwrap().success());
+    alert(&quorate);
+    let tells = |run: &Value| {
+        let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(page.contains(old) && page.contains("if it is still open"), "{page}");
+        ["m2", "m3"].map(|name| page.contains(&format!("the data of {name} may not be lost")))
+    };
+    let first = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(tells(&first), [true, false]);
+
+    fs::remove_dir_all(&copy).unwrap();
+    fs::rename(&real, &copy).unwrap();
+    cli(&quorate, &["approve", first["id"].as_str().unwrap(), "--reason", "m2 lags"]);
+    eventually(crate::story::REPAIR, "a second attempt begins", || runs(&quorate).len() == 2);
+    let first = runs(&quorate).remove(0);
+    assert!(first["failure"].to_string().contains("m3 may not be lost"), "{first:#}");
+    let second = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(tells(&second), [true, true]);
+    approve(&quorate, &second);
 }

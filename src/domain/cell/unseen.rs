@@ -1,22 +1,45 @@
 //! Members that may run where nobody looks: given up on a person's word, they are fenced by nobody.
 //!
 //! A member that is merely cut off from quorate serves others. What is rebuilt here is then a second
-//! cluster that takes writes, and only whoever can go and look at the machine knows better. Nor does a look see
-//! the data that an earlier run has moved aside and could not put back: the empty directory passes for a loss.
+//! cluster that takes writes, and only whoever can go and look at the machine knows better. Nor does a rebuild read
+//! the data that an earlier run has moved aside and not put back: the empty directory passes for a loss.
+
+use std::{collections::BTreeSet, fmt};
 
 use super::Cell;
 use crate::domain::{
-    base::id::MemberName,
+    base::id::{MemberName, RunId},
     etcd::{
         evidence::{DataState, Permanence},
         observation::Observation,
         reading::{Answer, Cause},
-        verdict::MemberState,
         warnings::Concern,
     },
     rules::{action::Changes, playbook::model::StepKind},
     run::{event::List, parking},
 };
+
+/// Of a run that is not known to be over and to have built nothing.
+const UNLESS: &str = "Find that run, which may be another quorate's: if it is still open, or has started a rebuilt member, \
+                      move nothing, or there may be two clusters. Else";
+
+/// A member's data that a run has moved to one of its places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Left<'a> {
+    pub member: &'a str,
+    run: RunId,
+    place: &'a str,
+}
+
+impl fmt::Display for Left<'_> {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, run, place } = self;
+        write!(
+            to,
+            "the data of {member} may not be lost: a run has moved it to .quorate/{run}/{place} in its data directory, and has not put it back"
+        )
+    }
+}
 
 impl Cell {
     /// Who leads whom, where the last full look saw two clusters with a leader each.
@@ -45,35 +68,53 @@ impl Cell {
     /// What a rebuild would not see, and a person has to; `None` where there is nothing of the kind.
     pub(super) fn unseen(&self, look: Option<&Observation>) -> Option<String> {
         let aside = look.into_iter().flat_map(|look| self.not_put_back(look));
+        let aside = aside.map(|left| self.how_to_put_back(left));
         aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all}; {one}"))
     }
 
-    /// Voters whose hosts answer, and whose data a run has left aside since the cluster last had a quorum.
-    fn not_put_back(&self, look: &Observation) -> Vec<String> {
+    /// Voters whose hosts answer, and whose data a run has left aside.
+    pub(super) fn not_put_back<'a>(&'a self, look: &'a Observation) -> BTreeSet<Left<'a>> {
+        let state = |left: &Left<'_>| look.judgement.members.get(left.member);
+        // people may have moved it back, and no journal tells that
+        let by_journal = self
+            .left_by_journal()
+            .filter(|left| state(left).is_some_and(|one| one.data != Some(DataState::Present)));
+        let open = self.state.open_run().map(|run| run.id);
+        let by_hosts = look.aside.iter().filter(|(_, run)| Some(*run) != open);
+        let by_hosts =
+            by_hosts.map(|(name, run)| Left { member: name.as_str(), run: *run, place: "old" });
+        let is_there = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+        let counts =
+            |left: &Left<'_>| state(left).is_some_and(|one| one.voter && is_there(&one.host));
+        by_journal.chain(by_hosts).filter(counts).collect()
+    }
+
+    fn how_to_put_back(&self, left: Left<'_>) -> String {
+        let then = if self.left_by_journal().any(|own| own == left) { "Then" } else { UNLESS };
+        format!(
+            "{left}; a log of a `wal_dir` lies under the same path beside that directory. It may be the best there is, and \
+             this run does not read it. Say no. {then} see that {0} is stopped; move aside any etcd data that stands in its \
+             places, deleting nothing, and move that data back; take that run's block away (`quorate doctor` has the \
+             command); and start {0}: the next attempt reads it",
+            left.member
+        )
+    }
+
+    /// What runs have moved since the cluster last had a quorum, and were to move back. It is all that is known of a pod's
+    /// volume, into which no look sees.
+    fn left_by_journal(&self) -> impl Iterator<Item = Left<'_>> {
         let read = self.sight.observed.as_deref().map(|row| row.at);
         let runs = self.state.runs.values();
-        let runs = runs.filter(|run| run.finished.is_some() && Some(run.started_at) > read);
+        let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > read);
         let left =
             runs.flat_map(|run| parking::left(run).into_iter().map(move |(key, _)| (run, key)));
-        let told = left.filter(|(_, key)| key.list == List::Undo).filter_map(|(run, key)| {
+        left.filter(|(_, key)| key.list == List::Undo).filter_map(|(run, key)| {
             let StepKind::Action(call) = &run.plan.step(&key.step)?.kind else { return None };
             (call.traits.fences && call.traits.changes == Changes::Data).then_some(())?;
             let args = &run.steps.get(&key.step)?.args;
-            let (name, place) = (call.traits.member(args)?, args.get("to")?.as_str()?);
-            let MemberState { voter, data, host, .. } = look.judgement.members.get(name)?;
-            let is_there = look.evidence.hosts.get(host)?.reachable;
-            (*voter && is_there && *data != Some(DataState::Present)).then(|| {
-                format!(
-                    "the data of {name} may not be lost: {0} moved it aside on {host}, which answers again, and could not \
-                     put it back. It may be the best there is, and this run does not read it. Say no. Then, in \
-                     its data directory and its `wal_dir`, move aside any etcd data that stands there, deleting nothing, and move \
-                     back what lies in .quorate/{0}/{place}; take that run's block away (`quorate doctor` has the command); and start {name}: \
-                     the next attempt reads it",
-                    run.id
-                )
-            })
-        });
-        told.collect()
+            let (member, place) = (call.traits.member(args)?, args.get("to")?.as_str()?);
+            Some(Left { member, run: run.id, place })
+        })
     }
 
     /// What is at stake where a rebuild rests on the word alone that voters are off.

@@ -16,7 +16,7 @@ use super::{
     end::{Ended, Timing},
     history::History,
     reading::Reading,
-    standing::{Vantages, Volume},
+    standing::{Aside, Vantages, Volume},
 };
 use crate::domain::base::{
     id::{ClusterName, EtcdId, HostName, MemberName},
@@ -170,13 +170,16 @@ pub struct Data {
     /// Whether only the volume is seen, and none of its files: a new one in the place of the member's is empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unopened: bool,
+    /// The logs that runs have moved out of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub aside: Vec<Aside>,
 }
 
 impl Data {
     /// What a host sees.
     pub fn seen(state: DataState, mark: Option<String>, volumes: Vec<Volume>) -> Self {
-        let (owner, attached, proves, holds) = (None, None, None, None);
-        Self { state, mark, volumes, owner, attached, proves, holds, unopened: false }
+        let (owner, attached, proves, holds, aside) = (None, None, None, None, Vec::new());
+        Self { state, mark, volumes, owner, attached, proves, holds, unopened: false, aside }
     }
 }
 

@@ -10,7 +10,7 @@ use super::{
     verdict::{self, Judgement, Quorum},
 };
 use crate::domain::base::{
-    id::{EtcdId, MemberName},
+    id::{EtcdId, MemberName, RunId},
     time::Time,
 };
 
@@ -27,6 +27,9 @@ pub struct Observation {
     pub survivor: Option<String>,
     /// What a rebuild from it would lose.
     pub loss: Option<Loss>,
+    /// The members whose hosts show the very log on which they last served in the place `old` of a run, whatever
+    /// stands in its stead.
+    pub aside: Vec<(MemberName, RunId)>,
 }
 
 /// What is known of a cluster beside one look at it.
@@ -63,7 +66,9 @@ impl Observation {
             observed.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
                 || verdict::is_in_step(&evidence, name, judgement.leader.as_ref())
         });
-        let mut seen = Self { evidence: heard, remembered, judgement, survivor: None, loss: None };
+        let aside = observed.map(|row| left_aside(&evidence, row)).unwrap_or_default();
+        let (survivor, loss) = (None, None);
+        let mut seen = Self { evidence: heard, remembered, judgement, survivor, loss, aside };
         seen.weigh(known);
         seen
     }
@@ -86,6 +91,16 @@ impl Known<'_> {
     }
 }
 
+fn left_aside(evidence: &Evidence, row: &Observed) -> Vec<(MemberName, RunId)> {
+    let found = evidence.members.iter().filter_map(|(name, readings)| {
+        let (id, mark) = (row.voters.members.get(name)?.id, row.marks.get(name)?);
+        let mut logs = readings.data.value()?.aside.iter();
+        let log = logs.find(|log| log.mark == *mark && log.owner.is_none_or(|it| it == id))?;
+        Some((name.clone(), log.run))
+    });
+    found.collect()
+}
+
 fn best_survivor(judgement: &Judgement) -> Option<(MemberName, i64)> {
     if !matches!(judgement.quorum, Quorum::Lost { .. }) {
         return None;
@@ -93,4 +108,36 @@ fn best_survivor(judgement: &Judgement) -> Option<(MemberName, i64)> {
     let known = judgement.members.iter().filter(|(_, state)| state.voter && !state.gone);
     let known = known.filter_map(|(name, state)| Some((name.clone(), state.revision?)));
     known.max_by_key(|(_, revision)| *revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::domain::etcd::{reading::Reading, standing::Aside, verdict::fixtures::*};
+
+    /// Rows: E1, E25.
+    #[test]
+    fn the_log_that_a_member_served_on_is_found_aside_although_what_stands_there_is_not_heard() {
+        let row = observed(&["m1", "m2", "m3"], 100);
+        let run = RunId(Uuid::nil());
+        let found = |mark: &str, owner: EtcdId| {
+            let mut readings = stopped();
+            let mut data = readings.0.data.value().unwrap().clone();
+            data.owner = Some(EtcdId(99));
+            data.aside = vec![Aside { run, owner: Some(owner), mark: mark.into() }];
+            readings.0.data = Reading::known(data, NOW, 1);
+            let case = evidence().member("m1", up(100)).member("m2", readings);
+            let (observed, attested) = (Some(&row), &case.attested);
+            let known = Known { observed, writes: Writes::default(), attested, built: None };
+            let look = Observation::judge(case.evidence.clone(), &case.quiesced, known, NOW);
+            assert!(look.evidence.members["m2"].data.is_anothers());
+            look.aside
+        };
+        let (mark, id) = (&row.marks["m2"], row.voters.members["m2"].id);
+        assert_eq!(found(mark, id), [("m2".into(), run)]);
+        assert_eq!(found("of a copy", id), []);
+        assert_eq!(found(mark, EtcdId(98)), []);
+    }
 }

@@ -6,7 +6,21 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::domain::base::time::Time;
+use crate::domain::base::{
+    id::{EtcdId, RunId},
+    time::Time,
+};
+
+/// A log that a run has moved out of a member's data directory, to its place `old`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aside {
+    /// The run; it may be another quorate's, or long forgotten.
+    pub run: RunId,
+    /// The member that it belongs to, by its own word, where that can be read.
+    pub owner: Option<EtcdId>,
+    /// Identity of its directory, which a move does not change.
+    pub mark: String,
+}
 
 /// A file system, as far as it can be told from others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

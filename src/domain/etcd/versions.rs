@@ -228,7 +228,14 @@ mod tests {
     fn gate(case: &Case, tools: Option<&Toolsets>) -> Result<(), String> {
         let (evidence, judgement) = (case.evidence.clone(), case.judge());
         let remembered = judgement.remembered(&evidence, &case.quiesced);
-        let look = Observation { evidence, remembered, judgement, survivor: None, loss: None };
+        let look = Observation {
+            evidence,
+            remembered,
+            judgement,
+            survivor: None,
+            loss: None,
+            aside: Vec::new(),
+        };
         version_gate(&look, &case.quiesced, case.observed.as_ref(), tools)
     }
 

@@ -114,6 +114,9 @@ pub struct Ask {
     /// The members whose hosts answered then: nobody was told to power these off.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub reachable: BTreeSet<MemberName>,
+    /// The members of which it told that a run has left their data aside.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub aside: BTreeSet<MemberName>,
     /// When the question expires.
     pub until: Time,
 }

@@ -251,6 +251,7 @@ fn asked(path: &str) -> RunEvent {
         why: None,
         gist: None,
         reachable: [].into(),
+        aside: [].into(),
         survivor,
         show,
         loss,

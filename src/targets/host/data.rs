@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use super::{files, places::Places, store, volumes, wal};
 use crate::domain::{
-    etcd::evidence::{Data, DataState},
+    base::id::RunId,
+    etcd::{
+        evidence::{Data, DataState},
+        standing::Aside,
+    },
     rules::action::Failure,
 };
 
@@ -22,9 +26,30 @@ pub(crate) async fn holds(places: Places) -> Option<(i64, i64)> {
 pub(crate) fn read(places: &Places) -> Result<Data, Failure> {
     let (state, log) = (files::state(places)?, places.wal());
     let volumes = volumes::of(&[&places.data_dir.join("member"), &log])?;
+    let aside = aside(places, state);
     Ok(if state == DataState::Present {
-        Data { owner: wal::owner(&log), ..Data::seen(state, files::mark(&log), volumes) }
+        // data that is there is told, whatever lies beside it
+        let aside = aside.unwrap_or_default();
+        Data { owner: wal::owner(&log), aside, ..Data::seen(state, files::mark(&log), volumes) }
     } else {
-        Data { attached: volumes::attached(), ..Data::seen(state, None, volumes) }
+        Data { attached: volumes::attached(), aside: aside?, ..Data::seen(state, None, volumes) }
     })
+}
+
+/// The logs of the data that runs have moved aside, wherever the store of those runs is.
+fn aside(places: &Places, state: DataState) -> Result<Vec<Aside>, Failure> {
+    if !files::exists(&places.runs())? {
+        return Ok(Vec::new());
+    }
+    let dirs = files::entries(&places.runs())?;
+    let mut found = Vec::new();
+    for run in dirs.iter().filter_map(|dir| RunId::parse(dir.file_name()?.to_str()?)) {
+        let (data, mut log) = places.old_of(run);
+        // a separate log is moved after the rest, and a run may have ended in between
+        if state != DataState::Present && !files::exists(&log)? && files::exists(&data)? {
+            log = places.wal();
+        }
+        found.extend(files::mark(&log).map(|mark| Aside { run, owner: wal::owner(&log), mark }));
+    }
+    Ok(found)
 }

@@ -57,9 +57,14 @@ impl Places {
         self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("member/wal"))
     }
 
+    /// The directory inside the data directory in which each run has one of its own.
+    pub(crate) fn runs(&self) -> PathBuf {
+        self.data_dir.join(".quorate")
+    }
+
     /// The directory of a place inside the data directory.
     pub(crate) fn beside(&self, place: &str) -> PathBuf {
-        self.data_dir.join(".quorate").join(&self.run).join(place)
+        self.runs().join(&self.run).join(place)
     }
 
     /// The directory of a place for a separate WAL.
@@ -72,6 +77,12 @@ impl Places {
     /// Where a place keeps the member's write-ahead log.
     pub(crate) fn wal_in(&self, place: &str) -> PathBuf {
         self.wal_beside(place).unwrap_or_else(|| self.beside(place).join("member/wal"))
+    }
+
+    /// Where another run keeps the old data, and the log of that.
+    pub(crate) fn old_of(&self, run: RunId) -> (PathBuf, PathBuf) {
+        let its = Self { run: run.to_string(), ..self.clone() };
+        (its.beside("old").join("member"), its.wal_in("old"))
     }
 
     /// The parts of the data, with where a place keeps each.

@@ -92,6 +92,7 @@ fn check_named(case: Case, name: &str, may_return: &[&str]) {
         remembered: Remembered::default(),
         survivor: None,
         loss: None,
+        aside: Vec::new(),
     };
     let declares = Declares::at_dispatch(Destroys::Member, vec![name.into()], &[]);
     let Guard::Permanence { may_return: found } = permanence(Some(&look), &declares) else {

@@ -105,7 +105,7 @@ impl Draft {
             Some(_) => match self.why_unwanted(run).or_else(|| self.against(run, has_weighed(run)))
             {
                 Some(why) => Err(Failure::new(ErrorKind::RefusedByGuard, why)),
-                None => Ok(None),
+                None => self.must_have_told(run, &look).map(|()| None),
             },
             None => self.who_decides(run, &look, chosen.as_ref()),
         };
@@ -215,6 +215,7 @@ impl Draft {
             evidence,
             gist: Some(gist),
             reachable: reachable(look),
+            aside: self.cell.not_put_back(look).iter().map(|left| left.member.into()).collect(),
             commands: listing::commands_left(run, &at.path, &self.cell, look, self.now),
             until: self.now.after(self.approval_timeout(run)),
         };
@@ -269,6 +270,7 @@ impl Draft {
                         "up to {upper} revisions could be lost, {most} were accepted"
                     )));
                 }
+                self.must_have_told(run, look)?;
                 self.guards(run, look, chosen.as_ref(), true)
             }
             (None, Mode::Auto) => {
@@ -283,6 +285,16 @@ impl Draft {
                 Err(refused("nobody approved this run".into()))
             }
         }
+    }
+
+    /// A yes gives up no data that has come into sight since the question, as with a host that is back.
+    fn must_have_told(&self, run: &Run, look: &Observation) -> Result<(), Failure> {
+        let asked = run.ask.as_ref().filter(|_| run.plan.destroys == Destroys::Data);
+        let Some((_, ask)) = asked else { return Ok(()) };
+        let mut aside = self.cell.not_put_back(look).into_iter();
+        let Some(left) = aside.find(|left| !ask.aside.contains(left.member)) else { return Ok(()) };
+        let text = format!("{left}. The question did not tell that; the next attempt asks anew");
+        Err(Failure::new(ErrorKind::RefusedByGuard, text))
     }
 
     /// The guards that a run asks again, with what is known of the loss by now. What a person

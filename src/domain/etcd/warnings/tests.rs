@@ -35,6 +35,7 @@ fn observation(case: &Case) -> Observation {
         judgement: case.judge(),
         survivor: None,
         loss: None,
+        aside: Vec::new(),
     }
 }
 

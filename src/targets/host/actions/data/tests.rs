@@ -221,3 +221,31 @@ async fn backups_need_room_on_their_own_disk() {
         assert_eq!(space.output.get("backups_enough"), Some(&Value::Bool(is_enough)));
     }
 }
+
+/// Rows: E1, E25.
+#[tokio::test]
+async fn a_look_finds_the_log_of_data_that_was_moved_aside_wholly_or_in_part() {
+    let mut bench = Bench::new();
+    let wal = bench.dir.path().join("walfs/m1");
+    fs::create_dir_all(wal.parent().unwrap()).unwrap();
+    fs::rename(bench.dir.path().join("m1/data/member/wal"), &wal).unwrap();
+    Arc::make_mut(&mut bench.cluster).etcd.members[0].wal_dir = Some(wal.clone());
+    let run = Bench::call("etcd.data_out", "to", "old").run;
+    let places = Places::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
+    let look = || crate::targets::host::data::read(&places);
+    let aside = || look().unwrap().aside.into_iter().map(|log| (log.run, log.mark)).next();
+    let served_on = Some((run, look().unwrap().mark.unwrap()));
+    bench.act("etcd.data_out", "to", "old").await.unwrap();
+    assert_eq!(aside(), served_on);
+    bench.fill("in its stead");
+    fs::rename(places.data_dir.join("member/wal"), &wal).unwrap();
+    assert_eq!((look().unwrap().state, aside()), (DataState::Present, served_on.clone()));
+    fs::remove_dir_all(places.data_dir.join("member")).unwrap();
+    fs::remove_dir_all(&wal).unwrap();
+    fs::rename(places.wal_in("old"), &wal).unwrap();
+    assert_eq!(aside(), served_on);
+    fs::remove_dir_all(places.runs()).unwrap();
+    assert_eq!(aside(), None);
+    fs::write(places.runs(), "").unwrap();
+    assert!(look().is_err(), "what cannot be read is not known to be empty");
+}
