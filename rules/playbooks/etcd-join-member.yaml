@@ -196,10 +196,15 @@ spec:
       when: 'etcd.members[params.member].closed'
       host.service.look: {member: "${params.member}"}
     # Of two voters each has every write. Of more, one that was rolled back and a laggard would elect each other.
+    - name: company             # people may have added a voter since
+      when: 'has(steps.ended.output) && !has(etcd.voters) && hosts[hosts.of_member(params.source)].reachable'
+      host.service.look: {member: "${params.source}"}
     - name: outvotes_nobody
       when: 'has(steps.ended.output) && !steps.ended.output.running'
       expect:
-        that: 'steps.promote.output.voters == 2 || has(etcd.voters)'
+        that: >-
+          has(etcd.voters)
+          || (steps.promote.output.voters == 2 && (!has(steps.company.output.lists) || size(steps.company.output.lists) <= 2))
         message: >-
           ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote one that
           alone has a write. First start the other voters that are down and have their data, and ${params.member} once those have a leader; then resume.

@@ -13,11 +13,13 @@ use quorate::{
 use serde_json::{Value as Json, json};
 
 use crate::{
+    abandoned::etcdctl,
     failures::held_after_promotion,
     harness::{GENEROUS, Hosts, Layout, Machines, TestDir, Unit, eventually, use_ring, wait_for},
     members,
     story::{
-        REPAIR, automatic, await_reached, await_run, await_seen, cli, identities, runs, script,
+        REPAIR, alert, automatic, await_reached, await_run, await_seen, cli, identities, runs,
+        script, step,
     },
 };
 
@@ -130,4 +132,33 @@ fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
     etcd.start("m3");
     cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "all three run"]);
     members::await_joined(&etcd, &quorate);
+}
+
+/// There were two voters when it was promoted.
+/// Rows: E1, E19.
+#[test]
+fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
+    let etcd = Layout::of(3).start();
+    let (quorate, hold) = held_after_promotion(automatic(&etcd));
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reached(&hold);
+    let at = format!("--peer-urls={}", etcd.member("m3").peer);
+    eventually(GENEROUS, "a third voter is listed", || {
+        drop(etcdctl(&etcd, &["member", "add", "m3", &at]));
+        etcd.member_list("m1").is_some_and(|list| list.len() == 3)
+    });
+    etcd.kill9("m2");
+    etcd.wait_leaderless("m1");
+    fs::remove_file(&hold).unwrap();
+    let mut states = [""; 2].map(String::from);
+    eventually(GENEROUS, "its start is decided", || {
+        let run = runs(&quorate).remove(0);
+        states = ["outvotes_nobody", "start_voter"]
+            .map(|it| step(&run, &format!("rejoin[m2].join.{it}")));
+        ["done", "failed", "skipped"].contains(&states[0].as_str())
+    });
+    assert_eq!(states, ["failed", "pending"]);
 }
