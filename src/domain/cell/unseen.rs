@@ -19,9 +19,12 @@ use crate::domain::{
     run::{event::List, parking},
 };
 
-/// Of a run that is not known to be over and to have built nothing.
-const UNLESS: &str = "Find that run, which may be another quorate's: if it is still open, or has started a rebuilt member, \
-                      move nothing, or there may be two clusters. Else";
+/// What comes before data is put back, where the run that moved it is not in the journal.
+const UNKNOWN: &str = "Find that run, which may be another quorate's: if it is still open, or has started a rebuilt member, \
+                       move nothing, or there may be two clusters. Else";
+/// The same where it has passed its point of no return.
+const BUILT: &str = "That run has started a rebuilt member, which may hold writes that are nowhere else: start that one, and \
+                     move nothing. Only if its data is lost";
 
 /// A member's data that a run has moved to one of its places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,10 +93,14 @@ impl Cell {
     }
 
     fn how_to_put_back(&self, left: Left<'_>) -> String {
-        let then = if self.left_by_journal().any(|own| own == left) { "Then" } else { UNLESS };
+        let then = match self.state.runs.get(&left.run) {
+            None => UNKNOWN,
+            Some(run) if run.past_return.is_some() => BUILT,
+            Some(_) => "Then",
+        };
         format!(
             "{left}; a log of a `wal_dir` lies under the same path beside that directory. It may be the best there is, and \
-             this run does not read it. Say no. {then} see that {0} is stopped; move aside any etcd data that stands in its \
+             this run does not read it. Say no, unless a true copy of it stands there. {then} see that {0} is stopped; move aside any etcd data that stands in its \
              places, deleting nothing, and move that data back; take that run's block away (`quorate doctor` has the \
              command); and start {0}: the next attempt reads it",
             left.member
