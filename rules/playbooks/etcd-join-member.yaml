@@ -204,10 +204,12 @@ spec:
       expect:
         that: >-
           has(etcd.voters)
-          || (steps.promote.output.voters == 2 && (!has(steps.company.output.lists) || size(steps.company.output.lists) <= 2))
+          || (steps.promote.output.voters == 2 && has(steps.company.output.lists) && size(steps.company.output.lists) <= 2)
         message: >-
           ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote one that
-          alone has a write. First start the other voters that are down and have their data, and ${params.member} once those have a leader; then resume.
+          alone has a write.
+          First start the other voters that are down and have their data, and ${params.member} once those have a leader; where
+          ${params.source} is the only other voter, both. Then resume.
     - name: start_voter         # once, on the log that it was promoted with, and not where somebody wants it off
       when: >-
         has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)
