@@ -15,7 +15,9 @@ use serde_json::{Value as Json, json};
 use crate::{
     abandoned::etcdctl,
     failures::held_after_promotion,
-    harness::{GENEROUS, Hosts, Layout, Machines, TestDir, Unit, eventually, use_ring, wait_for},
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, TestDir, Unit, eventually, use_ring, wait_for,
+    },
     members,
     story::{
         REPAIR, alert, automatic, await_reached, await_run, await_seen, cli, identities, runs,
@@ -138,6 +140,30 @@ fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
 /// Rows: E1, E19.
 #[test]
 fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
+    assert_second_voter_stays_down(|etcd| {
+        let at = format!("--peer-urls={}", etcd.member("m3").peer);
+        eventually(GENEROUS, "a third voter is listed", || {
+            drop(etcdctl(etcd, &["member", "add", "m3", &at]));
+            etcd.member_list("m1").is_some_and(|list| list.len() == 3)
+        });
+        etcd.kill9("m2");
+        etcd.wait_leaderless("m1");
+    });
+}
+
+/// Rows: E1, E19.
+#[test]
+fn a_joiner_that_ends_is_not_started_where_its_source_cannot_tell_whom_it_lists() {
+    assert_second_voter_stays_down(|etcd| {
+        etcd.kill9("m2");
+        etcd.wait_leaderless("m1");
+        fs::remove_file(etcd.member("m1").data.join("member/snap/db")).unwrap();
+    });
+}
+
+/// `meanwhile` comes right after the first promotion of a rebuild, and ends `m2`.
+#[track_caller]
+fn assert_second_voter_stays_down(meanwhile: impl FnOnce(&Etcd)) {
     let etcd = Layout::of(3).start();
     let (quorate, hold) = held_after_promotion(automatic(&etcd));
     await_seen(&quorate, etcd.put_many("m1", "k", 5));
@@ -145,20 +171,11 @@ fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
     etcd.destroy("m3");
     alert(&quorate);
     await_reached(&hold);
-    let at = format!("--peer-urls={}", etcd.member("m3").peer);
-    eventually(GENEROUS, "a third voter is listed", || {
-        drop(etcdctl(&etcd, &["member", "add", "m3", &at]));
-        etcd.member_list("m1").is_some_and(|list| list.len() == 3)
-    });
-    etcd.kill9("m2");
-    etcd.wait_leaderless("m1");
+    meanwhile(&etcd);
     fs::remove_file(&hold).unwrap();
-    let mut states = [""; 2].map(String::from);
+    let state = || step(&runs(&quorate)[0], "rejoin[m2].join.outvotes_nobody");
     eventually(GENEROUS, "its start is decided", || {
-        let run = runs(&quorate).remove(0);
-        states = ["outvotes_nobody", "start_voter"]
-            .map(|it| step(&run, &format!("rejoin[m2].join.{it}")));
-        ["done", "failed", "skipped"].contains(&states[0].as_str())
+        ["done", "failed", "skipped"].contains(&state().as_str())
     });
-    assert_eq!(states, ["failed", "pending"]);
+    assert_eq!((state().as_str(), etcd.pid("m2")), ("failed", None));
 }
