@@ -100,9 +100,9 @@ impl Cell {
         };
         format!(
             "{left}; a log of a `wal_dir` lies under the same path beside that directory. It may be the best there is, and \
-             this run does not read it. Say no, unless a true copy of it stands there. {then} see that {0} is stopped; move aside any etcd data that stands in its \
-             places, deleting nothing, and move that data back; take that run's block away (`quorate doctor` has the \
-             command); and start {0}: the next attempt reads it",
+             this run does not read it. Say no, unless a true copy of it stands there. {then}: stop {0}; move aside any \
+             etcd data that stands in its places, deleting nothing, and move that data back; take that run's block away \
+             (`quorate doctor` has the command); and start {0}. The next attempt reads it",
             left.member
         )
     }
