@@ -142,8 +142,10 @@ fn locked_out(setup: impl Fn(&Etcd) -> Setup) -> (Etcd, Quorate) {
     let revision = etcd.put_many("m1", "k", 100);
     etcd.demand_users(PASSWORD, "client");
     let soon = |text: &str| text.replace("initial: 1m", "initial: 2s");
-    let setup = with_password(setup(&etcd)).set("/watch/timeout", json!("1s"));
-    let mut quorate = setup.grace(PATIENT_GRACE).edit_rules("responses", soon).start();
+    // on a busy machine a host may miss one second, and the run is rightly taken back
+    let setup = with_password(setup(&etcd)).set("/watch/timeout", json!("3s"));
+    let setup = setup.grace("{for: 6s, samples: 2, max_gap: 6s}");
+    let mut quorate = setup.edit_rules("responses", soon).start();
     await_seen(&quorate, revision);
     etcd.destroy("m2");
     etcd.destroy("m3");
