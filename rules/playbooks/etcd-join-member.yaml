@@ -206,10 +206,9 @@ spec:
           has(etcd.voters)
           || (steps.promote.output.voters == 2 && has(steps.company.output.lists) && size(steps.company.output.lists) <= 2)
         message: >-
-          ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote one that
-          alone has a write.
-          First start the other voters that are down and have their data, and ${params.member} once those have a leader; where
-          ${params.source} is the only other voter, both. Then resume.
+          ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote
+          one that alone has a write. Start no member that has lost its data, or was forced or removed. Of the rest, start the other
+          voters first, and ${params.member} once those have a leader, or if ${params.source} is the only other voter. Then resume.
     - name: start_voter         # once, on the log that it was promoted with, and not where somebody wants it off
       when: >-
         has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)
