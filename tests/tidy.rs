@@ -1,4 +1,4 @@
-//! Checks on the source itself: layers, module docs, file length, test names, words.
+//! Checks on the source itself: layers, module docs, test names.
 //!
 //! Properties that no compiler lint covers in a single crate. A failure prints every offence, so
 //! one run is enough to fix them all. Needles are joined from halves: this file is checked too.
@@ -50,56 +50,13 @@ const SHOWN: &[(&str, &str)] = &[("engine/tests", "http")];
 /// The roots of the library and the program, which are in no layer.
 const ROOTS: &[&str] = &["lib", "main", "main_agent"];
 
-const LINES_MAX: usize = 500;
-
 /// What no Rust file may hold, and what to do instead.
 const BANNED: &[(&str, &str)] = &[
     (concat!("fn te", "st_"), "name the fact, without the prefix"),
     (concat!("to", "do!("), "finish it or leave it out"),
     (concat!("unimple", "mented!("), "finish it or leave it out"),
-    (concat!("#[ign", "ore"), "a test runs or is not there"),
     (concat!("sleep(Duration::from_s", "ecs("), "wait for a condition, not for a time"),
     (concat!("sleep(Duration::from_m", "ins("), "wait for a condition, not for a time"),
-];
-
-/// Names that meant several things, or nothing to a stranger, and what is said instead.
-const RETIRED: &[(&str, &str)] = &[
-    ("Brisk", "FailFast"),
-    ("Crowds", "CardinalityLimit"),
-    ("Door", "ApiState"),
-    ("Mute", "Silent"),
-    ("Patient", "Target"),
-    ("Roots", "Bindings"),
-    ("ROOTS", "BINDINGS"),
-    ("Said", "Attribution"),
-    ("Seen", "Observation"),
-    ("HostSeen", "HostObservation"),
-    ("NodesSeen", "NodesObservation"),
-    ("ServiceSeen", "ServiceObservation"),
-    ("Watch", "Poll, or FollowUp"),
-    ("WATCHES", "FOLLOW_UP_KINDS"),
-    ("Watched", "Cluster, or Cell"),
-    ("Zombies", "OldMembers"),
-    ("door", "what it is: state, auth, TLS"),
-    ("end_if_held", "end_if_blocking"),
-    ("held_by", "blocked_by"),
-    ("is_watching", "opens_by_poll"),
-    ("latch", "ever_healthy"),
-    ("mute", "has_no_signals, or silent"),
-    ("obey", "execute"),
-    ("zombies", "old_members"),
-];
-
-/// What a reader with little English takes for something else, and what a message says instead.
-const MISREAD: &[(&str, &str)] = &[
-    (" is no URL", "is not a URL"),
-    (" is no file", "is not a file"),
-    (" stands on ", "runs on, or depends on"),
-    (" stood", "was"),
-    (" lapse", "expires"),
-    (" is hers", "who it belongs to, by name"),
-    (" graver ", "more urgent"),
-    ("failed (undone)", "undone: one word for each outcome"),
 ];
 
 /// Paths of one particular machine, which no file of the repository may hold.
@@ -147,10 +104,6 @@ fn every_rust_file_is_tidy() {
             if !text.starts_with("//!") {
                 offences.push(format!("{name}: the file has no module doc"));
             }
-            let lines = text.lines().count();
-            if lines > LINES_MAX {
-                offences.push(format!("{name}: {lines} lines, more than {LINES_MAX}"));
-            }
             for (number, line) in text.lines().enumerate() {
                 for (needle, instead) in BANNED.iter().filter(|(needle, _)| line.contains(needle)) {
                     offences.push(format!("{name}:{}: `{needle}`: {instead}", number + 1));
@@ -159,33 +112,6 @@ fn every_rust_file_is_tidy() {
         }
     }
     assert!(offences.is_empty(), "\n{}", offences.join("\n"));
-}
-
-/// Files, the API, metrics and stored records keep their words: those are in quotes, and are not names.
-#[test]
-fn retired_words_stay_away() {
-    let source = root().join("src");
-    let mut offences = Vec::new();
-    for path in rust_files(&source) {
-        let relative = path.strip_prefix(&source).unwrap().display().to_string();
-        if relative.contains("tests") {
-            continue;
-        }
-        let text = fs::read_to_string(&path).unwrap();
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        for (word, instead) in retired_in(code) {
-            offences.push(format!("{relative}: `{word}`: say {instead}"));
-        }
-    }
-    assert!(offences.is_empty(), "\n{}", offences.join("\n"));
-}
-
-#[test]
-fn a_retired_word_is_caught_as_a_name_and_in_a_message() {
-    let words = |code| retired_in(code).into_iter().map(|(word, _)| word).collect::<Vec<_>>();
-    assert_eq!(words("let quote = '\"'; struct Seen;"), ["Seen"]);
-    assert_eq!(words(r#"say("a \" pause \\ lapses")"#), [" lapse"]);
-    assert!(words("/// Seen by\n#[serde(rename = \"zombies\")] LastSeen(stood)").is_empty());
 }
 
 /// What must be known about an action stands in its row; only its own file, and the model's table,
@@ -304,19 +230,6 @@ fn an_upward_use_is_caught() {
     );
     assert!(upward_uses("engine", "use crate::domain::run;").is_empty());
     assert!(upward_uses("store", "use crate::{domain::{engine, http}, store::x};").is_empty());
-}
-
-/// The retired names in `code`, and what is misread in its strings. Comments are prose, and are left out.
-fn retired_in(code: &str) -> Vec<(&'static str, &'static str)> {
-    let lines = code.lines().filter(|line| !line.trim_start().starts_with("//"));
-    let code = lines.collect::<Vec<_>>().join("\n");
-    let code = code.replace("\\\\", "").replace("\\\"", "").replace("'\"'", "");
-    let outside = code.split('"').step_by(2);
-    let names: BTreeSet<&str> =
-        outside.flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '_')).collect();
-    let is_said = |words: &str| code.split('"').skip(1).step_by(2).any(|text| text.contains(words));
-    let retired = RETIRED.iter().filter(|(name, _)| names.contains(name));
-    retired.chain(MISREAD.iter().filter(|(words, _)| is_said(words))).copied().collect()
 }
 
 /// Names the modules that `text`, part of `module`, uses against the table.

@@ -74,13 +74,5 @@ static_cargo() {
 build_release() { static_cargo build --release "$@"; }
 
 # The two programs as they are shipped; from the root of the repository.
-build_server() {
-    local built
-    built=$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/$(host_target)/release
-    # only there is lld the linker of rustc
-    [ "$(host_target)" = x86_64-unknown-linux-gnu ] || { build_release "$@"; return; }
-    static_cargo rustc --release "$@" -- -C "link-arg=-Wl,--reproduce=$built/link.tar" || return
-    ([ ! -r "$QUORATE_ENV" ] || load_env; deploy/lib/arrange "$built/link.tar" "$built/quorate") ||
-        say "the server's functions stay in the compiler's order: it works alike, and about 16 MB more of it are resident"
-}
-build_agent() { static_cargo rustc --profile agent "$@" -- -C "link-arg=-Wl,-T,$PWD/deploy/lib/agent.ld"; }
+build_server() { build_release "$@"; }
+build_agent() { static_cargo build --profile agent "$@"; }

@@ -1,6 +1,5 @@
 //! Whether a cluster could be repaired tonight: what a repair needs, tried while nothing is wrong.
 
-use miniz_oxide::{deflate::compress_to_vec, inflate::decompress_to_vec};
 use serde::{Deserialize, Serialize};
 
 /// Something that a repair needs: a closed list, the label `what` of `quorate_capability_ok`.
@@ -111,50 +110,29 @@ impl Finding {
     }
 }
 
-/// Findings as a cell keeps them, in one packed text: they say much the same of each member, and took a tenth of the memory of 10,000 clusters.
+/// The findings of one `doctor` pass over a cluster.
 #[derive(Clone, Debug)]
-pub struct Findings {
-    /// What, whether it is good, and the lengths of its two texts.
-    rows: Box<[(Capability, bool, [u16; 2])]>,
-    texts: Box<[u8]>,
-}
+pub struct Findings(Box<[Finding]>);
 
 impl From<&[Finding]> for Findings {
-    /// Of each text the first 64 KiB.
     fn from(found: &[Finding]) -> Self {
-        let mut texts = String::new();
-        let mut add = |text: &String| {
-            let length = text.floor_char_boundary(u16::MAX.into());
-            texts.push_str(&text[..length]);
-            u16::try_from(length).expect("it was cut to that")
-        };
-        let rows = found.iter().map(|one| (one.what, one.ok, [&one.of, &one.text].map(&mut add)));
-        let rows = rows.collect();
-        Self { rows, texts: compress_to_vec(texts.as_bytes(), 6).as_slice().into() }
+        Self(found.into())
     }
 }
 
 impl Findings {
-    /// Whether any that is not good is about such a thing; nothing is unpacked for that.
+    /// Whether a capability that matches `such` failed its check.
     pub fn lacks(&self, such: impl Fn(Capability) -> bool) -> bool {
-        self.rows.iter().any(|&(what, ok, _)| !ok && such(what))
+        self.outcomes().any(|(what, ok)| !ok && such(what))
     }
 
-    /// What was tried, and whether it is good; nothing is unpacked for that either.
+    /// Each checked capability, and whether it passed.
     pub fn outcomes(&self) -> impl Iterator<Item = (Capability, bool)> {
-        self.rows.iter().map(|&(what, ok, _)| (what, ok))
+        self.0.iter().map(|finding| (finding.what, finding.ok))
     }
 
-    /// In their order.
+    /// The findings, in the order of the checks.
     pub fn iter(&self) -> impl Iterator<Item = Finding> {
-        let (texts, mut at) = (decompress_to_vec(&self.texts).expect("it was packed here"), 0);
-        self.rows.iter().map(move |&(what, ok, lengths)| {
-            let [of, text] = lengths.map(|length| {
-                let text = &texts[at..][..length.into()];
-                at += text.len();
-                String::from_utf8_lossy(text).into_owned()
-            });
-            Finding { what, of, ok, text }
-        })
+        self.0.iter().cloned()
     }
 }
