@@ -12,6 +12,9 @@ client_of() { printf 'http://127.0.0.1:%s' $((base + (${1#m} - 1) * 3)); }
 peer_of() { printf 'http://127.0.0.1:%s' $((base + (${1#m} - 1) * 3 + 1)); }
 metrics_of() { printf '127.0.0.1:%s' $((base + (${1#m} - 1) * 3 + 2)); }
 
+# if_verbose COMMAND…: runs the command unless the caller has set verbose=no.
+if_verbose() { [ "${verbose-}" = no ] || "$@"; }
+
 service() { "$root/deploy/demo/etcd-service" "$work/etcd" "$@"; }
 cli() { "$quorate" --server "$quorate_url" "$@"; }
 api() { curl --silent --fail --max-time 5 "$quorate_url$1"; }
@@ -78,7 +81,7 @@ put_once() { curl --silent --fail --max-time 2 --data '{"key": "aGVsbG8="}' "$(c
 
 # Each key is a write of its own, over one connection.
 write_keys() {
-    say "  write $keys keys …"
+    if_verbose say "  Writing $keys keys …"
     jq --null-input --raw-output --arg url "$(client_of m1)/v3/kv/put" --argjson keys "$keys" '
         range($keys) | tostring | . as $n | {key: ("key-" + . | @base64), value: ("value " + . | @base64)} |
         (if $n == "0" then "" else "next\n" end)
@@ -224,7 +227,7 @@ wait_for() {
             kill -0 "${parts[$part]}" 2>/dev/null || die "$part ended while waiting until $what"
         done
         if [ $(($(clock) - began)) -gt $((seconds * 100)) ]; then die "not within $seconds s: $what"; fi
-        if [ $(($(clock) - began)) -gt 200 ]; then
+        if [ "${verbose-}" != no ] && [ $(($(clock) - began)) -gt 200 ]; then
             [ "$said" = yes ] || printf '  waiting until %s ' "$what"
             said=yes
             printf .
@@ -262,13 +265,13 @@ clean_up() {
     # Whoever interrupts what was kept running has seen all of it.
     [ "$status" != 130 ] || [ -z "${healed_at-}" ] || status=0
     [ "$status" = 0 ] || [ "$status" = 130 ] || show_logs
-    say "ending what was started …"
+    if_verbose say "Stopping the processes …"
     for name in load quorate prometheus alertmanager; do
         [ -z "${parts[$name]-}" ] || end "${parts[$name]}"
     done
     for pid in $(leftovers); do end "$pid"; done
     wait 2>/dev/null
-    if [ "$status" = 0 ]; then rm -rf "$work"; else say "the files stay in $work"; fi
+    if [ "$status" = 0 ]; then rm -rf "$work"; else say "Logs and data are kept in $work"; fi
     exit "$status"
 }
 

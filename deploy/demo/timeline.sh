@@ -20,7 +20,9 @@ micros() {
 tell() {
     local text=$2 colour='' end=''
     case "$text" in *healthy* | *succeeded*) colour=$bold end=$plain ;; *fail* | *parked*) colour=$red end=$plain ;; esac
-    printf '%7s s  %(%H:%M:%S)T  %s%s%s\n' "$(seconds_since_kill "$1")" "${1%%[.,]*}" "$colour" "$text" "$end"
+    printf '%7s s  ' "$(seconds_since_kill "$1")"
+    if_verbose printf '%(%H:%M:%S)T  ' "${1%%[.,]*}"
+    say "$colour$text$end"
     quiet_since=$(clock)
 }
 
@@ -68,6 +70,49 @@ from_cluster() {
         "\($at)\tcluster: \(.verdict), \(.alive) of \(.voters) voters alive: \(.reason)"' <<<"$cluster"
 }
 
+# The default timeline. It is built from API fields and step paths, so it does not depend on quorate's wording.
+main_events() {
+    jq -r "$jq_time"'select(.verdict == "lost") |
+        "\(.looked_at | t)\tProbes show that quorum is lost: \(.alive) of \(.voters) members alive."' <<<"$cluster"
+    api '/api/v1/alerts?state=firing' | jq -r "$jq_time"'
+        .items[] | select(.labels.alertname | startswith("etcd")) |
+        "\(.changed_at | t)\tAlert received: \(.labels.alertname)."'
+    [ -z "$incident" ] || api "/api/v1/incidents/$incident" | jq -r "$jq_time"'
+        "\(.opened_at | t)\tIncident opened. quorate keeps probing to confirm the failure.",
+        (select(.confirmed_at) | "\(.confirmed_at | t)\tConfirmed: quorum stayed lost for the whole grace period."),
+        (select(.closed_at) | "\(.closed_at | t)\tIncident closed: \(.outcome).")'
+    [ -z "$run" ] || main_steps
+}
+
+main_steps() {
+    api "/api/v1/runs/$run" | jq -r "$jq_time"'
+        def title: ((.path | capture("\\[(?<name>[^]]+)").name) // .args.member) as $member | {
+            "save.snapshot": "Saved a snapshot of \($member).",
+            "choose": "Chose \(.output.member? // "") as the survivor, at revision \(.output.revision? // "").",
+            "fence.fence_holds": "Fenced \($member), so that it cannot restart with the old cluster state.",
+            "copy": "Stopped \($member) and backed up its data directory.",
+            "restore": "Restored the snapshot into a new data directory.",
+            "start": "Started \($member) as a new one-member cluster. This is the point of no return.",
+            "rejoin.join.add": "Added \($member) as a learner.",
+            "rejoin.join.promote": "Promoted \($member) to a voting member.",
+            "same": "Verified that all members hold the same data.",
+            "still_writable": "Verified that the cluster accepts writes."
+        }[.path | gsub("\\[[^]]*]"; "")] // empty;
+        "\(.started_at | t)\tStarted playbook \(.playbook).",
+        (.steps[] | select(.at and .state == "done") | "\(.at | t)\t\(title)"),
+        (.steps[] | select(.at and (.state | IN("failed", "undo_failed"))) |
+            "\(.at | t)\tStep \(.path) failed: \(.failure.message // .state)"),
+        (select(.parked) | "\(.parked.at | t)\tThe run is parked: \(.parked.why)")'
+}
+
+events() {
+    if [ "$verbose" = yes ]; then
+        from_prometheus && from_alerts && from_incident && from_run && from_cluster
+    else
+        main_events
+    fi
+}
+
 # tell_new: what the sources say and was not told yet, by its time.
 tell_new() {
     local at text
@@ -75,7 +120,7 @@ tell_new() {
         [ -z "${told[$text]-}" ] || continue
         told[$text]=yes
         tell "$at" "$text"
-    done < <({ from_prometheus && from_alerts && from_incident && from_run && from_cluster; } | sort -n -s -k 1,1)
+    done < <(events | sort -n -s -k 1,1)
 }
 
 # look: which incident and run it is about, and what quorate thinks of the cluster.
@@ -111,10 +156,10 @@ follow() {
     local until=$((SECONDS + $1)) state=''
     incident='' run='' cluster='' quiet_since=$(clock)
     until ended; do
-        [ "$SECONDS" -lt "$until" ] || die "not healed within $1 s"
+        [ "$SECONDS" -lt "$until" ] || die "not repaired within $1 s; waiting for: $(waits_for)"
         look || die "quorate is gone"
         tell_new
-        if [ $(($(clock) - quiet_since)) -gt 200 ]; then
+        if [ "$verbose" = yes ] && [ $(($(clock) - quiet_since)) -gt 200 ]; then
             printf '%9s  %8s  … waiting: %s\n' '' '' "$(waits_for)"
             quiet_since=$(clock)
         fi
