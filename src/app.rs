@@ -26,10 +26,10 @@ use tokio_util::sync::CancellationToken;
 pub use self::{reload::Origin, settings::Targets};
 use self::{
     reload::{InForce, Reach, Reloader},
-    settings::{api_settings, declare, engine_settings, log_access},
+    settings::{api_settings, declare, engine_settings, log_access, log_rules},
 };
 use crate::{
-    config::{Config, Sources},
+    config::{Config, Sources, builtin},
     domain::{
         inventory::Cluster,
         rules::{Rules, action::Catalogue},
@@ -39,7 +39,7 @@ use crate::{
         self, ApiState,
         reload::{Asking, WAITING_MAX},
     },
-    store::{Store, open_embedded},
+    store::{Store, embedded_exists, open_embedded},
     targets::{Target, catalogue::catalogue, cluster::targets},
     telemetry::metrics::Metrics,
 };
@@ -80,7 +80,12 @@ impl Parts {
     /// The real ones.
     pub fn open(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<Self> {
         let sources = Sources::of(origin.file.as_deref(), &config);
+        let is_new = !embedded_exists(&config.store);
         let store = open_embedded(&config.store, VERSION)?;
+        if is_new {
+            builtin::mark_new_store(&config.store)
+                .with_context(|| format!("cannot write to {}", config.store.display()))?;
+        }
         let target = targets();
         let clusters = config.clusters.iter();
         let clusters = clusters.map(|cluster| (cluster.clone(), target(cluster.clone()))).collect();
@@ -129,6 +134,7 @@ impl App {
         declare(&metrics, &clusters, &rules);
         metrics.config_loaded(Some(clock.now()));
         let counts = (clusters.len(), rules.responses.len(), rules.playbooks.len());
+        log_rules(&config, &rules);
         let rules = Arc::new(rules);
         let settings = engine_settings(&config, rules.clone(), catalogue.clone());
         let (bytes, kept, named) = (store.clone(), store.clone(), clusters.clone());
@@ -148,7 +154,8 @@ impl App {
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
         let router = http::router(api.clone());
         let serving = tokio::spawn(http::serve(listener, api.clone(), router, intake.clone()));
-        let (port, (channels, named)) = (address.port(), watch::channel(config.notify.clone()));
+        let (port, (channels, named)) =
+            (address.port(), watch::channel(notify::Settings::of(&config)));
         let folder = config.store.clone();
         let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named, folder);
         threads.effects.spawn(intake.clone().run_until_cancelled_owned(notifying));

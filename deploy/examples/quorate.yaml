@@ -3,7 +3,6 @@
 # addresses and files of yours; `quorate check` finds what is wrong with it, `quorate doctor` what a repair would lack.
 listen: 127.0.0.1:9912
 store: {embedded: {path: /var/lib/quorate}}
-rules: [rules/responses, rules/playbooks]
 clusters:
   - name: prod
     match: '{cluster="prod"}'      # which alerts are about it

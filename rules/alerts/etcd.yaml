@@ -21,7 +21,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdmembersdown
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdmembersdown
           summary: etcd members are down.
           description: >-
             {{ $labels.job }}: {{ $value }} member(s) are down. With a majority left nothing is lost: repair the
@@ -35,7 +35,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdinsufficientmembers
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdinsufficientmembers
           summary: etcd has too few members for a quorum.
           description: >-
             {{ $labels.job }}: only {{ $value }} member(s) answer. Try to bring the others back with their data
@@ -46,7 +46,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdnoleader
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdnoleader
           summary: An etcd member has no leader.
           description: >-
             {{ $labels.job }}: {{ $labels.instance }} sees no leader. One member alone is cut off from a healthy
@@ -65,7 +65,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdhighnumberofleaderchanges
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdhighnumberofleaderchanges
           summary: An etcd cluster changes its leader again and again.
           description: >-
             {{ $labels.job }}: {{ $value | humanize }} leader changes within 15 minutes. Each stops all writes for a
@@ -81,7 +81,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcddatabasequotalowspace
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcddatabasequotalowspace
           summary: An etcd member's database is nearly as large as its quota.
           description: >-
             {{ $labels.job }}: the database of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its quota.
@@ -96,7 +96,7 @@ groups:
         expr: group by (cluster) (up{job=~".*etcd.*|apiserver"}) or on () vector(1)
         labels: {severity: none}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateheartbeat
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateheartbeat
           summary: Fires always, so that quorate can tell silence from deafness.
           description: >-
             Route it to quorate's webhook with a repeat_interval of 5m or less, and to nobody's pager.
@@ -106,7 +106,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterunparked
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterunparked
           summary: A repair has stopped half way and waits for a person.
           description: >-
             {{ $labels.cluster }}: `quorate runs --state parked` names the run, `quorate runs RUN` shows
@@ -121,7 +121,7 @@ groups:
         expr: quorate_cluster_warnings{about="held"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterepairheld
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairheld
           summary: An etcd cluster has no quorum, and a parked repair keeps quorate from bringing it back.
           description: >-
             {{ $labels.cluster }} stays down until somebody ends that run: quorate could not take it back by itself, or a
@@ -132,7 +132,7 @@ groups:
         expr: quorate_runs_waiting{state="awaiting_approval"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateapprovalwaiting
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateapprovalwaiting
           summary: A repair waits for approval; the cluster is down until someone decides.
           description: >-
             {{ $labels.cluster }}: `quorate runs` names the run, `quorate runs RUN` shows the evidence, the survivor,
@@ -145,7 +145,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateasks
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateasks
           summary: A fault is confirmed, and quorate begins no repair without a person's word.
           description: >-
             {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` says what
@@ -156,7 +156,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecannotrepair
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotrepair
           summary: A fault is confirmed, and something is missing that its repair needs.
           description: >-
             {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` names it;
@@ -168,7 +168,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenoticesfail
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratenoticesfail
           summary: quorate has something to tell a person, and a channel does not take it.
           description: >-
             {{ $labels.cluster }}, {{ $labels.channel }}. `quorate why {{ $labels.cluster }}` says what is the matter, and
@@ -178,7 +178,7 @@ groups:
         expr: quorate_incidents_escalated > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateescalated
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateescalated
           summary: quorate has given up on an incident, and leaves it to a person.
           description: >-
             {{ $labels.cluster }}, {{ $labels.response }}: `quorate why {{ $labels.cluster }}` says what was tried, and what
@@ -188,7 +188,7 @@ groups:
         expr: quorate_data_loss_possible > 0
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedatalossopen
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatalossopen
           summary: A repair may have lost writes, and nobody has acknowledged it.
           description: >-
             {{ $labels.cluster }}: `quorate losses` gives the bounds in revisions and the time they span, and names the
@@ -199,7 +199,7 @@ groups:
         expr: quorate_watch_findings{kind!="marks"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratewatchfinding
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratewatchfinding
           summary: After a rebuild, something is not as it was proven.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says what was found. Kind zombies: old
@@ -213,7 +213,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratemarksleft
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratemarksleft
           summary: A cordon, a taint or the pause of another healer outlives its repair.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the run. quorate takes it off by itself
@@ -224,7 +224,7 @@ groups:
         expr: quorate_cluster_stopped > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateclusterstopped
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateclusterstopped
           summary: quorate does not work on a cluster any more; a lost quorum there would not be answered.
           description: >-
             {{ $labels.cluster }}: a fault of quorate's own stopped its work on this cluster alone. Restart quorate: it
@@ -238,7 +238,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratereloadrefused
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratereloadrefused
           summary: quorate works by an older configuration than its files have, and would not start again.
           description: >-
             No change since is in force: no mode, no maintenance window, no token. `quorate check` says what is wrong.
@@ -252,7 +252,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratestorefails
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratestorefails
           summary: quorate cannot write its journal; alerts are refused and nothing is repaired.
           description: >-
             The disk of quorate's store is full, fails or does not answer; its log says which. It goes on by itself once
@@ -264,7 +264,7 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenotcapable
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratenotcapable
           summary: A repair of an etcd cluster would fail tonight; something that it needs is missing.
           description: >-
             {{ $labels.cluster }}, {{ $labels.what }}: `quorate doctor {{ $labels.cluster }}` tries everything again now
@@ -274,7 +274,7 @@ groups:
         expr: quorate_cluster_warnings{about="split"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratesplit
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratesplit
           summary: Members of two etcd clusters have a leader each, and clients may write to both.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who leads whom. Stop the members of the
@@ -285,7 +285,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecannotread
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotread
           summary: quorate cannot read an etcd cluster or a member of it; a lost quorum would not be answered.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who refuses quorate or does not answer,
@@ -296,7 +296,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratevantagedenied
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratevantagedenied
           summary: quorate looks for a member in the wrong place; a lost quorum would wait for a person.
           description: >-
             {{ $labels.cluster }}: a member serves, and its host, its metrics URL or Prometheus says that it does not.
@@ -307,7 +307,7 @@ groups:
         expr: quorate_cluster_warnings{about="diverged"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratediverged
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratediverged
           summary: Members of one etcd cluster hold different data; what a client reads depends on whom it asks.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member. Save a snapshot of each
@@ -317,7 +317,7 @@ groups:
         expr: quorate_cluster_warnings{about="force_new_cluster"} > 0
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateforcenewcluster
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateforcenewcluster
           summary: An etcd member runs with --force-new-cluster; its next start breaks the cluster up.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member and where the flag is.
@@ -328,7 +328,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratecertificateexpires
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecertificateexpires
           summary: A certificate that an etcd cluster rests on expires soon, or has.
           description: >-
             {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names it and its end. With expired peer
@@ -339,7 +339,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoraterepairleftovers
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairleftovers
           summary: A repair was given up past its point of no return, and the cluster is not whole yet.
           description: >-
             {{ $labels.cluster }}: {{ $value }} thing(s) are left to be done by hand. `quorate runs` names the run that
@@ -353,7 +353,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratebackupold
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratebackupold
           summary: The last backup of an etcd cluster is older than two turns of its schedule, or there is none.
           description: >-
             {{ $labels.cluster }}: `quorate runs` shows the last tries and why they failed. None is made while the cluster is
@@ -364,7 +364,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedrillfailed
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedrillfailed
           summary: The rehearsal of a rebuild has failed, and so might a rebuild.
           description: >-
             {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
@@ -384,7 +384,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratedeaf
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedeaf
           summary: quorate hears nothing, or is not there; a lost quorum would not be answered.
           description: >-
             No alert has reached quorate for 15 minutes although QuorateHeartbeat fires always, or quorate is not
@@ -400,7 +400,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quorateclusterdeaf
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateclusterdeaf
           summary: The alerts of one cluster do not reach quorate any more; a lost quorum there would not be answered.
           description: >-
             {{ $labels.cluster }}: its QuorateHeartbeat has not arrived for 15 minutes. Look at its Prometheus,

@@ -15,7 +15,7 @@ groups:
         for: 3m
         labels: {severity: critical}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#kubeapidown
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubeapidown
           summary: No API server answers.
           description: >-
             None of {{ $value }} API server(s) of {{ $labels.cluster }} can be scraped. Look at their etcd first: without a
@@ -26,7 +26,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#kubeapiinstanceunreachable
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubeapiinstanceunreachable
           summary: An API server does not answer.
           description: >-
             {{ $labels.instance }} of {{ $labels.cluster }} cannot be scraped. `quorate clusters {{ $labels.cluster }}` says
@@ -40,7 +40,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#kubenodenotready
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodenotready
           summary: A node is not ready.
           description: >-
             {{ $labels.node }} has been unready for 5 minutes. `quorate clusters {{ $labels.cluster }}` says why, as far as
@@ -54,7 +54,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#kubenodeunreachable
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodeunreachable
           summary: The control plane has lost a node.
           description: >-
             The controllers have not heard from {{ $labels.node }} for 5 minutes. Its pods may still run.
@@ -68,7 +68,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#kubenodejoinfailed
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodejoinfailed
           summary: A new node does not become ready.
           description: >-
             {{ $labels.node }} has registered, and has not been ready once. Mend it, or have its join taken back:

@@ -18,7 +18,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::settings::{Targets, api_settings, declare, engine_settings};
+use super::{
+    notify,
+    settings::{Targets, api_settings, declare, engine_settings},
+};
 use crate::{
     config::{self, Change, Checked, Config, Kind, Reloaded, Sources},
     domain::{
@@ -31,7 +34,7 @@ use crate::{
         self, ApiState,
         reload::{Asked, Outcome},
     },
-    targets::{Target, expiry, notify::Channel},
+    targets::{Target, expiry},
     telemetry::metrics::Metrics,
 };
 
@@ -72,7 +75,7 @@ pub(super) struct Reach {
     pub(super) clock: Clock,
     /// The port that is listened on.
     pub(super) port: u16,
-    pub(super) channels: watch::Sender<Vec<Channel>>,
+    pub(super) channels: watch::Sender<notify::Settings>,
 }
 
 /// The one that reloads.
@@ -223,7 +226,7 @@ impl Reloader {
         let taken = self.reach.handle.reload(reload).await;
         taken.map_err(|error| refused(chain(&error)))?;
         self.reach.api.replace_settings(api);
-        self.reach.channels.send_replace(config.notify.clone());
+        self.reach.channels.send_replace(notify::Settings::of(&config));
         declare(&self.reach.metrics, &clusters, &rules);
         if let Some(sources) = sources {
             self.sources = Some(sources);

@@ -108,6 +108,16 @@ fn warn_of_shared(sender: &Sender, access: &Access) {
     }
 }
 
+pub(super) fn log_rules(config: &Config, rules: &Rules) {
+    let (responses, playbooks) = (rules.responses.len(), rules.playbooks.len());
+    tracing::info!(source = config.rules_source(), responses, playbooks, "rules loaded");
+    if responses == 0 && !config.clusters.is_empty() {
+        tracing::warn!(
+            "no response is loaded, so no alert will lead to a repair: set `rules: builtin`, or list your own under `rules`"
+        );
+    }
+}
+
 pub(super) fn log_access(config: &Config, access: &Access) {
     let has_secrets = !config.tokens.is_empty()
         || matches!(config.webhook.auth, WebhookAuth::Bearer(_) | WebhookAuth::Basic(..));

@@ -73,6 +73,9 @@ pub(crate) enum Verb {
     },
     /// Print what a kind of file may hold, as a JSON Schema for editors.
     Schema(Schema),
+    /// Work with the built-in rules.
+    #[command(subcommand)]
+    Rules(RulesVerb),
     /// Print the least role that quorate needs in a cluster's Kubernetes, for these rules.
     Rbac(Rbac),
     /// Show the clusters and their verdicts, or one with every member's readings.
@@ -219,6 +222,18 @@ pub(crate) struct Child {
 }
 
 #[derive(Debug, Subcommand)]
+pub(crate) enum RulesVerb {
+    /// Write the built-in responses, playbooks, scenarios, schemas and Prometheus alert rules to a folder.
+    Export {
+        /// The folder. It is created if needed, and existing files are never overwritten.
+        dir: PathBuf,
+        /// Where you publish docs/runbooks.md. The alert rules link to it.
+        #[arg(long, value_name = "URL", value_parser = crate::config::parse_runbook_url)]
+        runbook_url: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
 pub(crate) enum StoreVerb {
     /// Read everything and show what cannot be read, where, and the way out.
     Check(Folder),
@@ -253,7 +268,7 @@ pub(crate) struct Folder {
 
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// The configuration. Without it ./quorate.yaml; else loopback, the rules in ./rules, the store in ./data.
+    /// The configuration. Without it ./quorate.yaml; else loopback, ./rules or the built-in rules, the store in ./data.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// What is logged, as `info` or `quorate=debug,info`.

@@ -108,6 +108,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         | Verb::Completions { .. }
         | Verb::Child(_)
         | Verb::Pod(_)
+        | Verb::Rules(_)
         | Verb::Idle => Ok(()),
     }
 }

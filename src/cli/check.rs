@@ -36,12 +36,15 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
     }
     if matches!(format, Format::Full | Format::Concise) {
         let skipped: BTreeSet<&String> = checked.skipped.iter().map(|(file, _)| file).collect();
-        let files = match checked.files.keys().filter(|file| !skipped.contains(file)).count() {
+        let (builtin, own): (Vec<_>, Vec<_>) =
+            checked.files.keys().partition(|file| file.starts_with(config::builtin::FOLDER));
+        let builtin = if builtin.is_empty() { "" } else { " and the built-in rules" };
+        let files = match own.iter().filter(|file| !skipped.contains(**file)).count() {
             1 => "1 file".to_owned(),
             count => format!("{count} files"),
         };
         let summary = Some(summary(&checked.found)).filter(|summary| !summary.is_empty());
-        out.line(format!("{files}: {}", summary.as_deref().unwrap_or("no problems")));
+        out.line(format!("{files}{builtin}: {}", summary.as_deref().unwrap_or("no problems")));
     }
     let failing = checked.count(Severity::Error) > 0
         || (check.strict && checked.count(Severity::Warning) > 0);

@@ -23,6 +23,7 @@ mod local;
 mod out;
 mod rbac;
 pub mod render;
+mod rules;
 mod schema;
 mod store;
 mod story;
@@ -33,7 +34,7 @@ use std::{env, process::ExitCode};
 use clap::{CommandFactory as _, Parser};
 
 use self::{
-    args::{Agent, Cli, HostVerb, StoreVerb, Verb},
+    args::{Agent, Cli, HostVerb, RulesVerb, StoreVerb, Verb},
     out::Out,
 };
 
@@ -139,6 +140,9 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
             .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),
         Verb::Store(StoreVerb::Backup { from, to }) => store::backup(&from.path, &to, out),
+        Verb::Rules(RulesVerb::Export { dir, runbook_url }) => {
+            rules::export(&dir, runbook_url.as_deref(), out)
+        }
         Verb::Rbac(rbac) => rbac::rbac(&rbac, out),
         Verb::Store(StoreVerb::Check(folder)) => store::check(&folder.path, out),
         Verb::Store(StoreVerb::Export(folder)) => store::export(&folder.path, out),

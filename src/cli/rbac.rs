@@ -14,7 +14,7 @@ use crate::{
     domain::rules::{
         Rules,
         action::{ActionSpec, ArgType, Catalogue, Verbs},
-        has_errors,
+        has_errors, load,
         playbook::model::{ActionCall, Arg},
     },
     targets::{KUBERNETES_ALWAYS, catalogue::catalogue},
@@ -22,7 +22,10 @@ use crate::{
 
 /// Prints the role.
 pub(super) fn rbac(rbac: &Rbac, out: &mut Out) -> Result<(), Failed> {
-    let checked = config::check_paths(&rbac.paths, Path::new("."), &catalogue());
+    let mut checked = config::check_paths(&rbac.paths, Path::new("."), &catalogue());
+    if rbac.paths.is_empty() && checked.paths().is_empty() {
+        (checked.rules, checked.found) = load(&config::builtin::rule_files(), &catalogue());
+    }
     if has_errors(&checked.found) {
         return Err(Failed::No("these rules have errors; `quorate check` shows them".into()));
     }

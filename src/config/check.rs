@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    Loaded, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
+    Loaded, builtin, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
     rules_files, schedule,
 };
 use crate::domain::{
@@ -129,8 +129,8 @@ fn check_files(
         let folder = Path::new(name).parent().unwrap_or(Path::new(""));
         let Loaded { config, found, files } = load_asking(name, text, folder, asked);
         if let Some(config) = config {
-            named.extend(config.rules);
-            valid.push((name, text, config.poll.timeout, config.clusters));
+            named.extend(config.rules.clone());
+            valid.push((name, text, config));
         }
         part_of.extend(files.iter().map(|(name, _)| real(Path::new(name))));
         loaded.push((real(Path::new(name)), found, files));
@@ -140,7 +140,8 @@ fn check_files(
         valid.iter().any(|(read, ..)| *read == name) || part_of.contains(&real(Path::new(name)))
     };
     if configs.iter().chain(&clusters).all(|(name, _)| is_read(name)) {
-        checked.clusters = valid.iter().flat_map(|(.., clusters)| clusters).cloned().collect();
+        checked.clusters =
+            valid.iter().flat_map(|(.., config)| &config.clusters).cloned().collect();
     }
     // a file of clusters may look like a configuration of its own
     for (_, problems, files) in loaded.into_iter().filter(|(path, ..)| !part_of.contains(path)) {
@@ -155,15 +156,26 @@ fn check_files(
     let (more, problems) = rules_files(&named);
     found.extend(problems);
     rules.extend(more.into_iter().filter(|(name, _)| !known.contains(&real(Path::new(name)))));
-    let (all, problems) = rules::load(&rules, catalogue);
+    let (mut all, mut problems) = rules::load(&rules, catalogue);
+    // Rules given on the command line are checked instead of the built-in ones, which they may be copies of.
+    let uses_builtin = valid
+        .iter()
+        .any(|(name, _, config)| config.builtin_rules && !part_of.contains(&real(Path::new(name))));
+    if uses_builtin && all.responses.is_empty() && all.playbooks.is_empty() {
+        rules.extend(builtin::rule_files());
+        (all, problems) = rules::load(&rules, catalogue);
+    }
     found.extend(problems);
-    for (name, text, timeout, clusters) in valid {
+    for (name, text, config) in valid {
         if !part_of.contains(&real(Path::new(name))) {
-            found.extend(pace::check(name, text, timeout, &all));
+            found.extend(pace::check(name, text, config.poll.timeout, &all));
+            if !rules::has_errors(&found) {
+                found.extend(builtin::check_responses(name, text, &config, &all));
+            }
             let others = checked.files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
             let files: Vec<_> =
                 [(name.as_str(), text.as_str())].into_iter().chain(others).collect();
-            found.extend(schedule::check(&clusters, &all, &files));
+            found.extend(schedule::check(&config.clusters, &all, &files));
         }
     }
     found.sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));

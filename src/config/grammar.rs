@@ -1,8 +1,8 @@
 //! The keys of `quorate.yaml` beside the clusters, and what each means.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use super::{Config, load, notify::PAGER_DUTY};
+use super::{Config, builtin, load, notify::PAGER_DUTY};
 use crate::domain::rules::{
     form::{Form, Grammar, Key, format_size, key, need, one_of},
     response::Role,
@@ -17,7 +17,6 @@ use values::{FILE, NAME, PATH, URL};
 #[rustfmt::skip]
 pub fn grammar() -> Grammar {
     let usual = Config::without_file(Path::new(""));
-    let shown = |path: &PathBuf| path.display().to_string();
     let path = need("path", PATH, "Its folder; never in a data directory of a member. Without `store` it is `data`.");
     let store = key("embedded", Form::Keys(vec![path]), "In files of this machine.");
     let finished = key("finished", Form::Duration(load::RETENTION), "How long finished incidents and runs are kept.");
@@ -26,12 +25,13 @@ pub fn grammar() -> Grammar {
     let root = vec![
         key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),
         key("tls", Form::Keys(tls()), "TLS of the listener; its files are read again when they change."),
-        key("rules", Form::list(PATH), "Files and folders of responses and playbooks.").or(usual.rules.iter().map(shown).collect::<Vec<_>>()),
+        key("rules", Form::Either(vec![Form::list(PATH), Form::words(&[builtin::KEYWORD])]), "Files and folders of responses and playbooks, `builtin`, or `[]` for none. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
         key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),
         key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "What the journal forgets."),
         key("webhook", Form::Keys(webhook(&usual)), "How alerts are taken."),
         key("api", Form::Keys(vec![tokens]), "Who may use the API. On loopback and without it everybody on the machine may read, and orders need `local.token` of the store's folder."),
         key("notify", Form::Keys(notify()), "Where people are called; nowhere without it."),
+        key("runbook_url", Form::Text("a URL", Some("^(https?|file)://")), "Where you publish `docs/runbooks.md`. `QuorateNotice` alerts link to it. The default is the copy that the Debian package installs."),
         key("watch", Form::Keys(watch(&usual)), "The look at every cluster, healthy ones too."),
         key("runs", Form::Keys(vec![runs.or(usual.runs_concurrent)]), "Limits of all runs."),
         key("shutdown_grace", Form::Duration(load::GRACE), "How long a stop waits for runs to come to where they can go on later.").or_span(usual.shutdown_grace),

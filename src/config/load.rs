@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth,
+    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth, builtin,
     field::{Folder, plain, real, size, target},
     files,
     here::Known,
@@ -94,7 +94,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
         ),
     }
     if !rules_named {
-        config.rules.retain(|path| path.exists());
+        builtin::apply_default(&mut config, folder);
     }
     let (files, mut found) = (inventory.files, sink.finish());
     for too_large in found.iter_mut().filter(|one| one.id == codes::TOO_LARGE.id) {
@@ -117,8 +117,8 @@ fn read<'t>(
     if let Some(address) = listening.and_then(|node| listen(node, sink)) {
         config.listen = address;
     }
-    if let Some(items) = fields.get("rules").and_then(|node| list(node, sink)) {
-        config.rules = items.iter().filter_map(|item| rules(item, folder, sink)).collect();
+    if let Some(node) = fields.get("rules") {
+        rule_sources(node, folder, config, sink);
     }
     if let Some(path) = fields.get("store").and_then(|node| store(node, folder, sink)) {
         config.store = path;
@@ -167,6 +167,9 @@ fn read<'t>(
     listener::check_mtls(root, sink);
     config.notify =
         fields.get("notify").and_then(|node| notify::read(node, folder, sink)).unwrap_or_default();
+    if let Some(url) = fields.get("runbook_url").and_then(|node| notify::runbook_url(node, sink)) {
+        config.runbook_url = url;
+    }
     fields.finish(sink);
     let shared = Shared {
         folder,
@@ -178,6 +181,22 @@ fn read<'t>(
         alone: true,
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
+}
+
+fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sink<'_>) {
+    match node.as_str() {
+        Some(builtin::KEYWORD) => (config.rules, config.builtin_rules) = (Vec::new(), true),
+        Some(other) => {
+            let message = format!("expected `builtin` or a list of paths, found {other:?}");
+            let help = "write `rules: builtin`, or `rules: [rules/responses, rules/playbooks]`";
+            sink.add_help(&codes::WRONG_TYPE, &node.span, message, help);
+        }
+        None => {
+            if let Some(items) = list(node, sink) {
+                config.rules = items.iter().filter_map(|item| rules(item, folder, sink)).collect();
+            }
+        }
+    }
 }
 
 fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {

@@ -14,10 +14,11 @@ use std::{
 use crate::{
     domain::{inventory::Cluster, rules::response::Role},
     http::tls,
-    targets::notify::Channel,
+    targets::notify::{Channel, DEFAULT_RUNBOOK_URL},
 };
 
 mod agent;
+pub(crate) mod builtin;
 mod check;
 mod cluster;
 mod etcd;
@@ -50,6 +51,7 @@ pub use check::{Checked, check_paths, check_text};
 pub use files::rules_files;
 pub use grammar::grammar;
 pub use load::{Loaded, load};
+pub(crate) use notify::parse_runbook_url;
 pub use open::{Opened, open, open_without_secrets};
 pub use reload::{Change, Kind, Reloaded, reload, told};
 pub use sources::Sources;
@@ -62,6 +64,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// Folders and files of the rules; default `rules/responses` and `rules/playbooks`.
     pub rules: Vec<PathBuf>,
+    /// Whether the built-in responses and playbooks apply.
+    pub builtin_rules: bool,
     /// Folder of the embedded store; default `data`.
     pub store: PathBuf,
     /// How long finished incidents and runs are kept; default 90 d, at least 1 h.
@@ -74,6 +78,8 @@ pub struct Config {
     pub tokens: Vec<Token>,
     /// Where people are called; nowhere by default.
     pub notify: Vec<Channel>,
+    /// The runbook page that notifications link to.
+    pub runbook_url: String,
     /// The look at every cluster.
     pub poll: Poll,
     /// Runs at once; default 16, 1 to 1000: each holds tools and copies on the hosts.
@@ -142,11 +148,21 @@ pub struct Poll {
 }
 
 impl Config {
+    /// Where the rules come from, for the log.
+    pub(crate) fn rules_source(&self) -> String {
+        if self.builtin_rules {
+            return builtin::KEYWORD.to_owned();
+        }
+        let paths: Vec<_> = self.rules.iter().map(|path| path.display().to_string()).collect();
+        format!("[{}]", paths.join(", "))
+    }
+
     /// What holds without a file: loopback, no clusters, paths in `folder` (there or not).
     pub fn without_file(folder: &Path) -> Self {
         Self {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 9912)),
             rules: ["rules/responses", "rules/playbooks"].map(|path| folder.join(path)).into(),
+            builtin_rules: false,
             store: folder.join("data"),
             retention_finished: Duration::from_hours(90 * 24),
             tls: None,
@@ -157,6 +173,7 @@ impl Config {
             },
             tokens: Vec::new(),
             notify: Vec::new(),
+            runbook_url: DEFAULT_RUNBOOK_URL.to_owned(),
             poll: Poll {
                 every: Duration::from_secs(10),
                 timeout: Duration::from_secs(8),

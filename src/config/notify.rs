@@ -2,9 +2,12 @@
 
 use super::field::{Folder, only, url};
 use crate::{
-    domain::rules::yaml::{
-        Node,
-        read::{Fields, Sink, boolean},
+    domain::rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, boolean, text},
+        },
     },
     targets::notify::Channel,
 };
@@ -29,4 +32,18 @@ fn pager_duty(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<C
     fields.finish(sink);
     let url = format!("{}/v2/enqueue", base.as_deref().unwrap_or(PAGER_DUTY));
     Some(Channel::PagerDuty { url, key_file: key_file? })
+}
+
+pub(super) fn runbook_url(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let parsed = parse_runbook_url(text(node, sink)?);
+    parsed.map_err(|message| sink.add(&codes::BAD_URL, &node.span, message)).ok()
+}
+
+/// Validates the URL of the runbook page, to which each link appends `#section`.
+pub(crate) fn parse_runbook_url(text: &str) -> Result<String, &'static str> {
+    let url = reqwest::Url::parse(text).ok();
+    url.filter(|url| matches!(url.scheme(), "http" | "https" | "file") && url.fragment().is_none())
+        // Prometheus expands `{{ }}` in annotations.
+        .map(|url| url.as_str().replace('{', "%7B").replace('}', "%7D"))
+        .ok_or("expected an http, https or file URL without a #fragment, such as https://wiki.example.net/runbooks")
 }

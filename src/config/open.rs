@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use super::{
-    Checked, Config, Loaded, files, load, load::load_without_secrets, pace, rules_files, schedule,
+    Checked, Config, Loaded, builtin, files, load, load::load_without_secrets, pace, rules_files,
+    schedule,
 };
 use crate::domain::rules::{self, Rules, action::Catalogue, has_errors};
 
@@ -39,7 +40,7 @@ fn open_by(
     let config = match file {
         None => {
             let mut config = Config::without_file(folder);
-            config.rules.retain(|path| path.exists());
+            builtin::apply_default(&mut config, folder);
             Some(config)
         }
         Some(path) => match files::read(path) {
@@ -59,7 +60,10 @@ fn open_by(
         },
     };
     let Some(config) = config else { return Opened { valid: None, checked } };
-    let (texts, found) = rules_files(&config.rules);
+    let (mut texts, found) = rules_files(&config.rules);
+    if config.builtin_rules {
+        texts.extend(builtin::rule_files());
+    }
     checked.found.extend(found);
     let (rules, found) = rules::load(&texts, catalogue);
     checked.found.extend(found);
@@ -71,6 +75,10 @@ fn open_by(
             [(name.as_str(), checked.text(&name))].into_iter().chain(others).collect();
         let unfit = schedule::check(&config.clusters, &rules, &files);
         checked.found.extend(unfit);
+        if !has_errors(&checked.found) {
+            let idle = builtin::check_responses(&name, checked.text(&name), &config, &rules);
+            checked.found.extend(idle);
+        }
     }
     checked.files.extend(texts);
     let valid = (!has_errors(&checked.found)).then_some((config, rules));

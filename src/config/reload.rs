@@ -210,7 +210,9 @@ const NEED_RESTART: [&str; 2] = ["listen", "store"];
 fn values(config: &Config) -> Vec<(&'static str, String)> {
     let Config {
         listen,
-        rules,
+        rules: _,
+        builtin_rules: _,
+        runbook_url,
         store,
         retention_finished,
         tls,
@@ -241,7 +243,8 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     vec![
         ("listen", listen.to_string()),
         ("store", path(store)),
-        ("rules", paths(rules)),
+        ("rules", config.rules_source()),
+        ("runbook_url", runbook_url.clone()),
         ("retention.finished", format_duration(*retention_finished)),
         ("tls", paths(&tls.cloned().collect::<Vec<_>>())),
         ("webhook.auth", auth),

@@ -34,6 +34,7 @@ use crate::domain::{
     journal::record::{Record, VERSION},
 };
 
+pub(crate) use self::embedded::embedded_exists;
 #[doc(hidden)]
 pub use self::embedded::open_embedded_bounded;
 pub use self::{

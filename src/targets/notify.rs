@@ -20,8 +20,8 @@ const LASTS: Duration = Duration::from_mins(4);
 /// `PagerDuty` refuses a longer summary.
 const SUMMARY_BYTES_MAX: usize = 1024;
 
-const RUNBOOK: &str =
-    "https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#quoratenotice";
+/// Where the Debian package installs the runbooks. The shipped alert rules link there too.
+pub(crate) const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
 
 /// The kind of what a playbook says: it happens, and is never over.
 pub const NOTE: &str = "note";
@@ -92,12 +92,27 @@ impl Channel {
 
     /// Tells that it stands, or that it is over.
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
+        self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL).await
+    }
+
+    /// Like [`Self::send`], with a link to the given runbook page.
+    pub(crate) async fn deliver(
+        &self,
+        told: &Notification,
+        stands: bool,
+        now: Time,
+        runbook_url: &str,
+    ) -> Result<(), String> {
         let (url, endpoint, body) = match self {
             Self::Alertmanager => {
                 let Some(at) = &told.alertmanager else {
                     return if stands { Err(told.has_nowhere_to_go()) } else { Ok(()) };
                 };
-                (format!("{}/api/v2/alerts", at.url), Some(at), told.alert(stands, now))
+                (
+                    format!("{}/api/v2/alerts", at.url),
+                    Some(at),
+                    told.alert(stands, now, runbook_url),
+                )
             }
             Self::Webhook(_) | Self::PagerDuty { .. } if told.kind == NOTE && !stands => {
                 return Ok(());
@@ -137,13 +152,14 @@ impl Notification {
         )
     }
 
-    fn alert(&self, stands: bool, now: Time) -> Json {
+    fn alert(&self, stands: bool, now: Time, runbook_url: &str) -> Json {
         let labels = json!({
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
             "severity": self.severity(),
         });
+        let link = format!("{runbook_url}#quoratenotice");
         let annotations =
-            json!({"summary": self.text, "description": self.command, "runbook_url": RUNBOOK});
+            json!({"summary": self.text, "description": self.command, "runbook_url": link});
         // Alertmanager keeps the earliest start of an alert that it has
         json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(LASTS) } else { now }}])
     }

@@ -4,6 +4,7 @@
 mod api;
 mod app;
 mod auth;
+mod builtin;
 mod child;
 mod cli;
 mod crowd;

@@ -24,7 +24,9 @@ async fn start(config: &str) -> (Child, String, Lines<BufReader<ChildStderr>>) {
 }
 
 /// The same, with what was logged before.
-async fn start_heard(config: &str) -> (Child, String, Lines<BufReader<ChildStderr>>, String) {
+pub(crate) async fn start_heard(
+    config: &str,
+) -> (Child, String, Lines<BufReader<ChildStderr>>, String) {
     // through a shell that lowers the soft limit, as most systems do
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -Sn 500; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_quorate")]);

@@ -37,7 +37,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: kube-etcd, namespace: kube-system, endpoint: metrics}
             exp_annotations:
-              runbook_url: https://github.com/quorate/quorate/blob/main/rules/alerts/README.md#etcdinsufficientmembers
+              runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdinsufficientmembers
               summary: etcd has too few members for a quorum.
               description: >-
                 kube-etcd: only 1 member(s) answer. Try to bring the others back with their data

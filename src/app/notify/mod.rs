@@ -18,18 +18,32 @@ use tokio::{
 
 use self::{memory::Memory, outbox::Outbox};
 use crate::{
-    engine::Handle, http::ApiState, targets::notify::Channel, telemetry::metrics::Metrics,
+    config::Config, engine::Handle, http::ApiState, targets::notify::Channel,
+    telemetry::metrics::Metrics,
 };
 
 /// Between two looks at all clusters.
 const EVERY: Duration = Duration::from_secs(2);
+
+/// The notification settings, which a reload may replace.
+#[derive(Debug)]
+pub(super) struct Settings {
+    channels: Vec<Channel>,
+    runbook_url: String,
+}
+
+impl Settings {
+    pub(super) fn of(config: &Config) -> Self {
+        Self { channels: config.notify.clone(), runbook_url: config.runbook_url.clone() }
+    }
+}
 
 /// Until it is dropped.
 pub(super) async fn run(
     handle: Handle,
     api: Arc<ApiState>,
     metrics: Arc<Metrics>,
-    channels: watch::Receiver<Vec<Channel>>,
+    settings: watch::Receiver<Settings>,
     store: PathBuf,
 ) {
     let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
@@ -41,7 +55,7 @@ pub(super) async fn run(
     loop {
         tokio::select! {
             _ = looks.tick() => {
-                follow(&mut outboxes, &channels.borrow(), &memory);
+                follow(&mut outboxes, &settings.borrow().channels, &memory);
                 if !outboxes.is_empty() {
                     let standing = standing::all(handle.state(), memory.epoch, &api.heartbeats(), &mut known);
                     let standing = memory.due(standing, Instant::now());
@@ -66,8 +80,10 @@ pub(super) async fn run(
             for (told, stands) in outbox.due(channel.repeats(), Instant::now()) {
                 let (channel, now) = (channel.clone(), handle.state().now());
                 let metrics = Arc::clone(&metrics);
+                let runbook_url = settings.borrow().runbook_url.clone();
                 under_way.push(async move {
-                    let sent = channel.send(&told, stands, now).await.map(|()| stands);
+                    let sent =
+                        channel.deliver(&told, stands, now, &runbook_url).await.map(|()| stands);
                     if sent.is_err() {
                         metrics.notice_failed(&told.cluster, channel.label());
                     }

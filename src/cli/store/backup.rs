@@ -9,6 +9,7 @@ use super::open;
 use crate::{
     app::VERSION,
     cli::{Failed, out::Out},
+    config::builtin::STORE_MARKER,
     domain::{
         base::id::RunId,
         journal::record::Record,
@@ -59,10 +60,10 @@ pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(),
     Ok(())
 }
 
-/// Adds the audit log, and parks what is at work; answers which runs.
+/// Adds the audit log and the marker for built-in rules, and parks what is at work; answers which runs.
 fn finish(dir: &Path, to: &Path) -> Result<Vec<RunId>, String> {
     let log = Path::new(audit::FILE);
-    for file in [log.with_added_extension("1"), log.into()] {
+    for file in [log.with_added_extension("1"), log.into(), STORE_MARKER.into()] {
         match fs::copy(dir.join(&file), to.join(&file)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(format!("{}: {error}", file.display()));

@@ -227,3 +227,33 @@ fn looks_that_take_longer_than_a_response_waits_for_them_are_told() {
     let opened = open(Some(&file), folder.path(), &catalogue());
     assert_eq!((opened.checked.found, opened.valid.is_some()), (found, true));
 }
+
+/// Responses that `serve` loads from `dir`, and whether it warns of having none. `check` must agree.
+fn responses_in(dir: &Path, rules_key: &str) -> (usize, bool) {
+    let file = dir.join("quorate.yaml");
+    fs::write(&file, format!("{rules_key}{INVENTORY}")).unwrap();
+    let opened = open(Some(&file), dir, &catalogue());
+    let warns = |checked: &super::Checked| checked.found.iter().any(|one| one.id == "Q425");
+    let served = (opened.valid.unwrap().1.responses.len(), warns(&opened.checked));
+    let checked = check_paths(&[file], dir, &catalogue());
+    assert_eq!((checked.rules.responses.len(), warns(&checked)), served);
+    served
+}
+
+#[test]
+fn builtin_rules_apply_without_key_and_folder() {
+    let (dir, all) = (tempfile::tempdir().unwrap(), shipped().responses.len());
+    assert_eq!(responses_in(dir.path(), ""), (all, false));
+    assert_eq!(responses_in(dir.path(), "rules: []"), (0, true));
+    fs::create_dir(dir.path().join("rules")).unwrap();
+    assert_eq!(responses_in(dir.path(), ""), (0, true));
+    assert_eq!(responses_in(dir.path(), "rules: builtin"), (all, false));
+}
+
+#[tokio::test]
+async fn builtin_rules_are_opt_in_for_an_older_store() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::store::open_embedded(&dir.path().join("data"), "0.1.0").unwrap().close().await.unwrap();
+    assert_eq!(responses_in(dir.path(), ""), (0, true));
+    assert_eq!(responses_in(dir.path(), "rules: builtin"), (shipped().responses.len(), false));
+}

@@ -109,6 +109,7 @@ codes! {
     OPEN_SECRET "Q422" Warning "A secret that every user of the machine can read, or that opens two doors.";
     BACKUPS_WITH_DATA "Q423" Warning "Backups are kept in a member's data directory, and lost with it.";
     TWICE "Q424" Warning "Two clusters have the same member or `match`, or two members of one machine the same commands.";
+    NO_RESPONSES "Q425" Warning "Clusters are configured but no response is loaded, so no alert leads to a repair.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";

@@ -269,3 +269,8 @@ impl Drop for Embedded {
         }
     }
 }
+
+/// Whether `dir` already holds a database.
+pub(crate) fn embedded_exists(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}

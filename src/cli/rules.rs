@@ -1,0 +1,44 @@
+//! `quorate rules export`: writes the built-in rules out for editing.
+
+use std::{fs, io, path::Path};
+
+use super::{Failed, out::Out};
+use crate::{config::builtin, targets::notify::DEFAULT_RUNBOOK_URL};
+
+/// Writes the files that are missing in `dir`, or nothing if an existing file differs.
+pub(super) fn export(dir: &Path, runbook_url: Option<&str>, out: &mut Out) -> Result<(), Failed> {
+    let mut missing = Vec::new();
+    for (name, text) in builtin::shipped() {
+        let path = dir.join(name);
+        let text = text.replace(DEFAULT_RUNBOOK_URL, runbook_url.unwrap_or(DEFAULT_RUNBOOK_URL));
+        match fs::read(&path) {
+            Ok(existing) if existing == text.as_bytes() => {}
+            Ok(_) => {
+                return Err(Failed::No(format!(
+                    "{} exists with different content. Nothing was written. Export to a new folder and compare the two.",
+                    path.display()
+                )));
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => missing.push((path, text)),
+            Err(error) => return Err(cannot_write(&path, &error)),
+        }
+    }
+    for (path, text) in &missing {
+        fs::create_dir_all(path.parent().unwrap_or(dir))
+            .and_then(|()| fs::write(path, text))
+            .map_err(|error| cannot_write(path, &error))?;
+    }
+    out.line(format!(
+        "Exported the built-in rules to {} (new files: {}).",
+        dir.display(),
+        missing.len()
+    ));
+    out.line(
+        "To use them, list the responses and playbooks folders under `rules` in quorate.yaml.",
+    );
+    Ok(())
+}
+
+fn cannot_write(path: &Path, error: &io::Error) -> Failed {
+    Failed::No(format!("cannot write {}: {error}. Choose a writable folder.", path.display()))
+}
