@@ -15,10 +15,10 @@ use crate::{
 
 #[tokio::test]
 async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for() {
-    let written = fs::read_to_string(repository("rules/README.md")).unwrap();
+    let written = fs::read_to_string(repository("docs/reference/rules.md")).unwrap();
     assert!(
         said(&["explain"], &[]).await.stdout == written,
-        "run `quorate explain >rules/README.md`"
+        "run `quorate explain >docs/reference/rules.md`"
     );
     for (id, part) in [
         ("q217", "takes it back"),
@@ -57,7 +57,7 @@ fn items<'v>(
 
 #[test]
 fn the_runbook_has_a_section_for_each_alert_and_each_response_and_no_other() {
-    let runbook = text("rules/alerts/README.md");
+    let runbook = text("docs/runbooks.md");
     let sections = runbook.split("\n## ").skip(1).map(|part| part.split_once('\n').unwrap());
     let mut sections: BTreeMap<&str, &str> = sections.collect();
     let mut take = |name: &str| {
@@ -67,7 +67,7 @@ fn the_runbook_has_a_section_for_each_alert_and_each_response_and_no_other() {
     };
     for rule in items(&all_in("rules/alerts"), "groups", "rules") {
         let (name, url) = (rule["alert"].as_str().unwrap(), &rule["annotations"]["runbook_url"]);
-        let place = format!("/rules/alerts/README.md#{}", name.to_lowercase());
+        let place = format!("/docs/runbooks.md#{}", name.to_lowercase());
         assert!(url.as_str().is_some_and(|url| url.ends_with(&place)), "{name}");
         take(name);
     }

@@ -12,13 +12,6 @@ use regex::Regex;
 
 use crate::app::repository;
 
-/// Blocks of `text`: how each begins, a file, and what in that file shows that it is what the block pictures.
-const PICTURES: &[(&str, &str, &str)] = &[
-    ("+0.0 s  m1 and m2 are dead", "tests/run", "bounded deploy/demo/run --ci"),
-    ("Prometheus ──► Alertmanager", "tests/lab/pipeline.rs", "fn what_prometheus_sees_is_healed"),
-    ("src/domain      pure", "tests/tidy.rs", "fn the_layers_of_the_source_hold"),
-];
-
 /// What stands between two fences.
 #[derive(Debug)]
 struct Block {
@@ -26,6 +19,8 @@ struct Block {
     place: String,
     language: String,
     text: String,
+    /// Whether `docs/generate` fills it.
+    is_sample: bool,
 }
 
 fn pages_below(folder: &Path) -> Vec<PathBuf> {
@@ -52,7 +47,10 @@ fn read(page: &Path) -> (Vec<Block>, String) {
         match (fence, &mut open) {
             (Some(language), None) => {
                 let place = format!("{}:{number}", name.display());
-                let block = Block { place, language: language.into(), text: String::new() };
+                let is_sample =
+                    prose.lines().next_back().is_some_and(|line| line.starts_with("<!-- sample: "));
+                let block =
+                    Block { place, language: language.into(), text: String::new(), is_sample };
                 open = Some((block, line.len() - bare.len()));
             }
             (Some(_), Some(_)) => blocks.extend(open.take().map(|(block, _)| block)),
@@ -81,16 +79,14 @@ fn assert_none(faults: &[String]) {
 }
 
 #[test]
-fn a_block_is_yaml_commands_or_a_picture_of_what_a_test_runs() {
+fn every_block_is_checked_generated_or_a_diagram() {
     let is_known = |block: &Block| match block.language.as_str() {
-        "yaml" | "sh" => true,
-        "text" => PICTURES.iter().any(|(begins, file, shows)| {
-            block.text.trim_start().starts_with(begins) && holds(file, shows)
-        }),
+        "yaml" | "sh" | "mermaid" => true,
+        "text" => block.is_sample,
         _ => false,
     };
     let told = |block: Block| {
-        format!("{}: call it `yaml` or `sh`, or name its test in PICTURES", block.place)
+        format!("{}: use `yaml` or `sh`, or make it a sample for docs/generate", block.place)
     };
     assert_none(&blocks().filter(|block| !is_known(block)).map(told).collect::<Vec<_>>());
 }

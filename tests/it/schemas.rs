@@ -59,9 +59,9 @@ async fn the_schemas_and_the_page_of_the_configuration_are_what_the_program_prin
             said(&["schema", kind], &[]).await.stdout == fs::read_to_string(&file).unwrap();
         assert!(is_same, "run `quorate schema {kind} >rules/schemas/{name}`");
     }
-    let page = fs::read_to_string(repository("deploy/configuration.md")).unwrap();
+    let page = fs::read_to_string(repository("docs/reference/configuration.md")).unwrap();
     let is_same = said(&["schema", "config", "--markdown"], &[]).await.stdout == page;
-    assert!(is_same, "run `quorate schema config --markdown >deploy/configuration.md`");
+    assert!(is_same, "run `quorate schema config --markdown >docs/reference/configuration.md`");
     for told in
         ["(a duration, 1s to 5m; default `10s`)", "(a size, 1KiB to 256MiB; default `10MiB`)"]
     {

@@ -14,11 +14,12 @@ use crate::{
 
 /// How a command begins, the test that runs it or its like, and the words by which it does.
 const ELSEWHERE: &[(&str, &str, &str)] = &[
-    ("deploy/demo/run", "tests/run", "bounded deploy/demo/run --ci"),
+    ("deploy/demo/run", "tests/support/stages.sh", "bounded deploy/demo/run --ci"),
     // the model has no hosts to examine
     ("quorate doctor", "tests/lab/package.rs", "quorate doctor"),
-    ("quorate test rules", "tests/run", r#""$program" test "#),
-    ("tests/run", ".ci/run", "/../tests/run"),
+    ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
+    ("tests/run", ".ci/run", "tests/run"),
+    ("cargo install --locked ", "tests/support/stages.sh", "cargo install --locked"),
     ("systemctl enable --now quorate", "tests/lab/package.rs", "systemctl start quorate"),
     ("podman build --file deploy/Containerfile ", "tests/image", "--file deploy/Containerfile"),
     (
@@ -31,7 +32,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/installed.rs",
         "deploy/kubernetes/patient/kubeconfig",
     ),
-    ("mkdir mine ", "tests/lab/installed.rs", r#"from_the_readme("mkdir mine ""#),
+    ("mkdir mine ", "tests/lab/installed.rs", r#"from_the_manual("mkdir mine ""#),
     ("kubectl apply -k mine", "tests/lab/installed.rs", r#""-k", mine"#),
     (
         "kubectl --namespace quorate create secret generic quorate ",

@@ -102,6 +102,8 @@ async fn check(text: &str) -> Result<(), String> {
     let is_scenario = part["kind"] == "Scenario";
     let verb: &[&str] = if is_scenario {
         &["test", "rules/responses", "rules/playbooks"]
+    } else if part["kind"] == "Response" {
+        &["check", "--format", "concise", "rules/playbooks"]
     } else {
         &["check", "--format", "concise"]
     };
