@@ -84,7 +84,7 @@
 //!   row, what it reads before, what it does, what a probe finds and what a person would type; one
 //!   line in that room's list. [`targets::catalogue`], `check`, plans and approvals follow from the
 //!   row; `sim/model` wants one of the same name. A new room is named in `targets/catalogue.rs`.
-//!   `quorate explain` and `quorate schema` write `rules/README.md` and `rules/schemas` anew.
+//!   Then regenerate the references and schemas with `docs/generate`.
 //! - *Where does a new fault domain go?* A room in [`domain`] with its evidence and its verdict, one
 //!   implementation of [`domain::cell::fault::FaultDomain`] beside that trait, and a word in
 //!   [`domain::rules::response::About`] and in its `ALL`; the compiler then names each `match` that has to
@@ -110,6 +110,10 @@ pub mod store;
 pub mod targets;
 pub mod telemetry;
 pub mod trial;
+
+#[cfg(test)]
+#[path = "../tests/support/seed.rs"]
+mod test_seed;
 
 /// Ten thousand clusters and a million alerts are many small blocks that live long and are made on many
 /// threads: glibc's allocator takes a fifth more memory for them, and half as much time again for a look.

@@ -1,15 +1,17 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --image | --control-plane]
+#   deploy/lib/install.sh [--tests | --hosts | --image | --control-plane]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
 # Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go and micromamba, from where they
 # are set up to fetch. What Debian's own release lacks is unpacked into $QUORATE_CACHE, beside the system.
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
-# ALERTMANAGER_NEW and, with --tests, CARGO_DENY, GRAFANA_PYTHON and HOST_ROOT, each an absolute path. --control-plane adds
-# KUBERNETES, CRDS (folders) and KWOK, and does nothing else: they take minutes, and `tests/run` begins meanwhile.
-# --image is --tests with buildah.
+# ALERTMANAGER_NEW, each an absolute path. The options add to it:
+#   --tests          CARGO_DENY and GRAFANA_PYTHON, a Python that also has ruff and mypy
+#   --hosts          the same, namespace tools, and HOST_ROOT, the image of the systemd test hosts
+#   --image          the same, and buildah
+#   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
@@ -25,12 +27,13 @@ etcd_dir="$QUORATE_CACHE/etcd-$newer_suite"
 alertmanager_dir="$QUORATE_CACHE/alertmanager-$newer_suite"
 deny_dir="$QUORATE_CACHE/cargo-deny"
 
-tests=no image=no
+tests=no hosts=no image=no
 case "${1-}" in
     --tests) tests=yes ;;
-    --image) tests=yes image=yes ;;
+    --hosts) tests=yes hosts=yes ;;
+    --image) tests=yes hosts=yes image=yes ;;
     --control-plane | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --image | --control-plane]" ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --hosts | --image | --control-plane]" ;;
 esac
 
 did_something=no
@@ -82,7 +85,7 @@ check_rust() {
 # wanted_packages: one per line, each only if what it brings is not there.
 wanted_packages() {
     local pair
-    for pair in protoc=protobuf-compiler gcc=gcc ld=binutils pkg-config=pkg-config curl=curl jq=jq ps=procps \
+    for pair in protoc=protobuf-compiler gcc=gcc make=make ld=binutils pkg-config=pkg-config curl=curl jq=jq ps=procps \
         setsid=util-linux prometheus=prometheus prometheus-alertmanager=prometheus-alertmanager; do
         command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
     done
@@ -90,11 +93,16 @@ wanted_packages() {
     [ -e /usr/include/stdlib.h ] || say libc6-dev
     [ -e /etc/ssl/certs/ca-certificates.crt ] || say ca-certificates
     if [ "$tests" = yes ]; then
-        for pair in ip=iproute2 iptables=iptables strace=strace faketime=faketime openssl=openssl git=git \
-            ssh=openssh-client systemd-nspawn=systemd-container mmdebstrap=mmdebstrap; do
+        for pair in openssl=openssl git=git ssh=openssh-client shellcheck=shellcheck; do
             command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
         done
         python3 -c 'import ensurepip' 2>/dev/null || say python3-venv
+    fi
+    if [ "$hosts" = yes ]; then
+        for pair in ip=iproute2 iptables=iptables strace=strace faketime=faketime systemd-nspawn=systemd-container \
+            mmdebstrap=mmdebstrap; do
+            command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
+        done
     fi
     [ "$image" = no ] || command -v buildah >/dev/null || say buildah
 }
@@ -240,6 +248,14 @@ find_grafana_python() {
     done_step
 }
 
+find_python_linters() {
+    local wanted=(ruff==0.17.8 mypy==2.5.0)
+    "$grafana_python" -m pip install --quiet --no-index "${wanted[@]}" >/dev/null 2>&1 && return
+    step "${wanted[*]}" "15 s"
+    tries "$grafana_python" -m pip install --quiet "${wanted[@]}" || die "pip could not install ${wanted[*]}"
+    done_step
+}
+
 write_env() {
     local new="$QUORATE_ENV.new"
     {
@@ -255,7 +271,8 @@ write_env() {
     } >"$new"
     # What an earlier run found that looked for more stays known.
     local later=KUBERNETES\|KWOK\|CRDS
-    [ "$tests" = no ] && later+=\|CARGO_DENY\|GRAFANA_PYTHON\|HOST_ROOT
+    [ "$tests" = no ] && later+=\|CARGO_DENY\|GRAFANA_PYTHON
+    [ -z "$host_root" ] && later+=\|HOST_ROOT
     [ -r "$QUORATE_ENV" ] && grep -E "^($later)=" "$QUORATE_ENV" >>"$new"
     mv "$new" "$QUORATE_ENV"
 }
@@ -299,13 +316,13 @@ check_rust
 system_packages
 find_etcd
 find_alertmanagers
-[ "$tests" = no ] || { find_cargo_deny && find_grafana_python; }
+[ "$tests" = no ] || { find_cargo_deny && find_grafana_python && find_python_linters; }
 host_root=''
-[ "$tests" = no ] || find_host_root
+[ "$hosts" = no ] || find_host_root
 write_env
 exec 9>&-
 # Without the newer generation both names stand for one program: it is told once.
 alertmanagers=$(printf '%s\n' "$(version_of "$alertmanager")" "$(version_of "$alertmanager_new")" | uniq | paste -sd, | sed 's/,/ and /')
-if [ "$did_something" = yes ]; then verb=installed; else verb='everything is there'; fi
+if [ "$did_something" = yes ]; then verb=installed; else verb='tools found'; fi
 say "$verb: etcd $(version_of "$etcd_bin/etcd"), $(prometheus --version 2>&1 | cut -d' ' -f1-3 | head -n 1)," \
     "Alertmanager $alertmanagers ($(since "$began"))"

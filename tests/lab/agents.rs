@@ -39,6 +39,7 @@ fn process(quorate: &Quorate, member: &str) -> Value {
 /// return a run may turn back instead: then the next one does it.
 /// Rows: B8, E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 300);
@@ -82,6 +83,7 @@ fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
 /// A network that is cut tells nobody: the connection stays, and says nothing.
 /// Rows: E2.
 #[test]
+#[ignore = "tier: full"]
 fn an_agent_that_is_silent_is_given_up_and_a_new_one_answers() {
     let etcd = Layout::of(3).start();
     let mut quorate = automatic(&etcd).by_agents().set("/watch/timeout", json!("2s")).start();
@@ -103,6 +105,7 @@ fn an_agent_that_is_silent_is_given_up_and_a_new_one_answers() {
 
 /// Rows: E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_host_without_an_agent_says_nothing_about_its_member_and_is_told_with_what_to_do() {
     let etcd = Layout::of(3).start();
     let absent = json!({"command": ["/usr/bin/env", "no-such-quorate", "agent"]});

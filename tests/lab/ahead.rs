@@ -22,6 +22,7 @@ fn watcher(etcd: &Etcd, name: &str) -> Daemon {
 /// any more. Their watches end, and do not wait in silence for a revision that is gone.
 /// Rows: E17.
 #[test]
+#[ignore = "tier: full"]
 fn clients_that_may_know_of_lost_writes_are_named_after_a_rebuild_and_hear_of_it() {
     let etcd = Layout::of(3).start();
     let watchers = ["m1", "m2"].map(|name| watcher(&etcd, name));

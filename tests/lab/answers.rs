@@ -43,6 +43,7 @@ pub(crate) fn without_metrics(setup: Setup) -> Setup {
 /// The certificate of quorate expires, or is exchanged for one that nobody knows. The members go on.
 /// Rows: E9, E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_healthy_cluster_that_refuses_our_certificate_is_left_alone_and_the_certificate_is_named() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -93,6 +94,7 @@ fn a_healthy_cluster_that_refuses_our_certificate_is_left_alone_and_the_certific
 /// Only quorate's way to the client ports is cut; clients write on.
 /// Rows: E9, E10.
 #[test]
+#[ignore = "tier: full"]
 fn client_ports_that_only_we_cannot_reach_are_never_called_leaderless() {
     let test = "answers::client_ports_that_only_we_cannot_reach_are_never_called_leaderless";
     Hosts::with(3, test, |hosts| {
@@ -121,6 +123,7 @@ fn client_ports_that_only_we_cannot_reach_are_never_called_leaderless() {
 /// same.
 /// Rows: E4, E11.
 #[test]
+#[ignore = "tier: full"]
 fn members_whose_peer_urls_are_written_otherwise_are_known_told_and_rebuilt() {
     assert_rebuilt_with_peers(|url| url.replace("127.0.0.1", "localhost"));
 }
@@ -128,6 +131,7 @@ fn members_whose_peer_urls_are_written_otherwise_are_known_told_and_rebuilt() {
 /// Members refuse to join at a URL that is not their own: etcd's list has it.
 /// Rows: E11.
 #[test]
+#[ignore = "tier: all"]
 fn members_whose_peer_urls_have_the_wrong_scheme_are_known_told_and_rebuilt() {
     assert_rebuilt_with_peers(|url| url.replace("http://", "https://"));
 }
@@ -158,6 +162,7 @@ fn assert_rebuilt_with_peers(written: impl Fn(&str) -> String) {
 /// Somebody added `m4` by hand. It lives, and may hold what nobody else has.
 /// Rows: E11, E20.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_the_inventory_does_not_name_is_asked_about_before_a_rebuild() {
     let etcd = Layout::of(4).start();
     let (quorate, stranger) = beside_a_stranger(&etcd);
@@ -181,6 +186,7 @@ fn a_voter_that_the_inventory_does_not_name_is_asked_about_before_a_rebuild() {
 /// It died with the others, and nobody would ever name it: the page lists its URL, and so does a person.
 /// Rows: E11, E20, E25.
 #[test]
+#[ignore = "tier: all"]
 fn a_voter_that_is_known_by_its_url_alone_is_given_up_by_that_and_the_others_are_rebuilt() {
     let etcd = Layout::of(4).start();
     let (quorate, _) = beside_a_stranger(&etcd);
@@ -226,6 +232,7 @@ fn members(config: &mut Value) -> &mut Vec<Value> {
 /// helps.
 /// Rows: E11, E20.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_was_added_and_never_started_is_named_as_that_with_what_to_do() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -267,6 +274,7 @@ fn a_voter_that_was_added_and_never_started_is_named_as_that_with_what_to_do() {
 /// Nothing was ever read of these: the scheme, the port or the authority is wrong, or no certificate is named.
 /// Rows: B20, E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_could_never_be_read_says_why() {
     let etcd = Layout::of(3).with_tls().start();
     let plain = |url: &str| json!(url.replace("https://", "http://"));
@@ -297,6 +305,7 @@ fn a_cluster_that_could_never_be_read_says_why() {
 
 /// Rows: B20, E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_never_let_our_user_read_says_why() {
     let etcd = Layout::of(3).start();
     etcdctl(&etcd, &["user", "add", &format!("guest:{PASSWORD}")]).unwrap();

@@ -88,6 +88,7 @@ fn a_denied_repair_changes_nothing_on_the_patient() {
 
 /// Rows: B11, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_returns_while_a_person_is_asked_cancels_the_run() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -111,6 +112,7 @@ fn a_majority_that_returns_while_a_person_is_asked_cancels_the_run() {
 /// The run is held in its fence; the members that it fences come back.
 /// Rows: B11, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_returns_after_the_approval_cancels_the_run_and_all_is_put_back() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -140,6 +142,7 @@ fn a_majority_that_returns_after_the_approval_cancels_the_run_and_all_is_put_bac
 /// the fence down by hand and starts the two others.
 /// Rows: E5, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_somebody_brings_back_behind_the_fence_cancels_the_run() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -183,6 +186,7 @@ fn a_majority_that_somebody_brings_back_behind_the_fence_cancels_the_run() {
 /// The approval rests on two lost disks; then the disk of `m3` is found again, before the answer.
 /// Rows: E25.
 #[test]
+#[ignore = "tier: full"]
 fn an_approval_of_what_is_not_there_any_more_touches_no_member() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -210,6 +214,7 @@ fn an_approval_of_what_is_not_there_any_more_touches_no_member() {
 /// It rests on a person's word, which is taken back while the survivor is being stopped.
 /// Rows: E25.
 #[test]
+#[ignore = "tier: full"]
 fn an_approval_is_void_at_the_last_moment_too_and_everything_is_put_back() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);

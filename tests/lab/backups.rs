@@ -71,6 +71,7 @@ fn await_succeeded(quorate: &Quorate, count: usize) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "tier: ci"]
 fn backups_are_made_on_time_and_kept_in_their_number_but_only_when_they_restore() {
     let etcd = Layout::of(3).start();
     etcd.put_many("m1", "k", 100);
@@ -116,6 +117,7 @@ fn backups_are_made_on_time_and_kept_in_their_number_but_only_when_they_restore(
 }
 
 #[test]
+#[ignore = "tier: ci"]
 fn a_drill_is_measured_touches_no_member_and_names_what_is_in_its_way() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -148,6 +150,7 @@ fn a_drill_is_measured_touches_no_member_and_names_what_is_in_its_way() {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn a_drill_whose_first_copy_is_killed_fails_at_once() {
     let etcd = Layout::of(3).start();
     let quorate = Setup::of(&etcd, CLUSTER).start();
@@ -168,6 +171,7 @@ fn a_drill_whose_first_copy_is_killed_fails_at_once() {
 
 /// The member is compacted to its newest revision before the snapshot, and written to before that is hashed.
 #[test]
+#[ignore = "tier: full"]
 fn a_backup_is_made_of_a_member_that_was_just_compacted_to_its_head() {
     let etcd = Layout::of(1).start();
     let (revision, setup) = (etcd.put_many("m1", "k", 10), Setup::of(&etcd, CLUSTER));
@@ -277,6 +281,7 @@ fn assert_restored_again(etcd: &Etcd, quorate: &Quorate, backup: &str) {
 
 /// Rows: E17.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_of_one_is_restored_from_its_backup_once_its_data_is_gone() {
     let etcd = Layout::of(1).start();
     let (revision, quorate) = (etcd.put_many("m1", "k", 30), automatic(&etcd).start());
@@ -295,6 +300,7 @@ fn a_cluster_of_one_is_restored_from_its_backup_once_its_data_is_gone() {
 
 /// Rows: E17.
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_that_is_gone_and_given_up_keeps_nobody_from_the_backups_of_the_others() {
     let etcd = Layout::of(3).start();
     let mut quorate = automatic(&etcd).by_agents().start();
@@ -331,6 +337,7 @@ fn await_gone(quorate: &Quorate, count: usize) {
 /// The survivor was down when the last keys were written, and only the backups of the lost members have them.
 /// Rows: E20, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_backup_that_holds_more_than_the_survivor_is_told_and_outlasts_the_backups_after_the_rebuild() {
     let etcd = Layout::of(3).start();
     let setup = automatic(&etcd).set("/clusters/0/etcd/backups/keep", json!(1));

@@ -73,6 +73,7 @@ fn at_rest(quorate: &Quorate) -> Value {
 
 /// Rows: E2, E5, E7.
 #[test]
+#[ignore = "tier: full"]
 fn they_stay_down_while_a_silent_survivor_is_copied() {
     Hosts::with(3, "blank::they_stay_down_while_a_silent_survivor_is_copied", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -90,6 +91,7 @@ fn they_stay_down_while_a_silent_survivor_is_copied() {
 /// Somebody has spoilt its settings since it was last started: it comes up, and no peer hears it.
 /// Rows: E2, E5, E7.
 #[test]
+#[ignore = "tier: full"]
 fn they_stay_blocked_until_the_survivor_is_back() {
     Hosts::with(3, "blank::they_stay_blocked_until_the_survivor_is_back", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -115,6 +117,7 @@ fn they_stay_blocked_until_the_survivor_is_back() {
 /// Its volume is mounted late, and the run has ended the tries of its service.
 /// Rows: E5, E19.
 #[test]
+#[ignore = "tier: all"]
 fn one_whose_data_is_back_during_the_question_is_started() {
     Hosts::with(3, "blank::one_whose_data_is_back_during_the_question_is_started", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -153,6 +156,7 @@ fn without_disks(machines: &Machines<'_>) -> (Etcd, Quorate) {
 
 /// Rows: E2, E7, E21.
 #[test]
+#[ignore = "tier: full"]
 fn those_whose_disks_have_died_stay_down_too() {
     Hosts::with(3, "blank::those_whose_disks_have_died_stay_down_too", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -168,6 +172,7 @@ fn those_whose_disks_have_died_stay_down_too() {
 
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked() {
     let test = "blank::no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked";
     Hosts::with(3, test, |hosts| {
@@ -214,6 +219,7 @@ fn heard(machines: &Machines<'_>, on: &[u8], change: &str) -> (Value, bool) {
 
 /// Rows: E7, E16.
 #[test]
+#[ignore = "tier: all"]
 fn a_survivor_with_a_key_of_its_own_making_is_heard() {
     Hosts::with(3, "blank::a_survivor_with_a_key_of_its_own_making_is_heard", |hosts| {
         let found = heard(&Machines::boot_all(hosts), &[1, 2, 3], "1i ETCD_PEER_AUTO_TLS=true");
@@ -223,6 +229,7 @@ fn a_survivor_with_a_key_of_its_own_making_is_heard() {
 
 /// Rows: E7, E16.
 #[test]
+#[ignore = "tier: all"]
 fn one_whose_unit_shows_no_certificate_stays_blocked() {
     Hosts::with(3, "blank::one_whose_unit_shows_no_certificate_stays_blocked", |hosts| {
         assert_eq!(heard(&Machines::boot_all(hosts), &[2], ""), (json!("refused"), true));
@@ -250,6 +257,7 @@ fn down_by_commands() -> (Etcd, Quorate) {
 /// Between two tries of a supervisor they look as if they were down.
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: ci"]
 fn those_that_commands_manage_are_masked_for_the_copy_alone() {
     let (etcd, quorate) = down_by_commands();
     etcd.start("m1");
@@ -283,6 +291,7 @@ fn asked_by_hand(quorate: &Quorate, down: &[&str]) -> Value {
 /// It may be started at any moment, and then it loads.
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_survivor_that_is_down_is_not_taken_for_one_that_hangs() {
     let (etcd, quorate) = down_by_commands();
     let run = asked_by_hand(&quorate, &["m1"]);
@@ -302,6 +311,7 @@ fn assert_masked_until_denied(etcd: &Etcd, quorate: &Quorate, run: &Value) {
 /// Of five, one has data that cannot be read and the one that is chosen is down: neither hangs.
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn nor_is_one_whose_data_cannot_be_read() {
     let etcd = Layout::of(5).start();
     let quorate = by_commands(&etcd).start();
@@ -324,6 +334,7 @@ fn nor_is_one_whose_data_cannot_be_read() {
 /// The one that is chosen answers nobody, and the laggard that does is the first to be fenced. Then the run turns back.
 /// Rows: E5, E7.
 #[test]
+#[ignore = "tier: full"]
 fn they_are_masked_for_as_long_as_the_fence_stops_the_one_that_answers_them() {
     let (etcd, blank) = (Layout::of(5).start(), ["m2", "m3", "m4"]);
     let turn = "    - {name: turn, expect: {that: 'false', message: back}}\n    - name: fenced\n";
@@ -357,6 +368,7 @@ fn they_are_masked_for_as_long_as_the_fence_stops_the_one_that_answers_them() {
 /// It hangs on a volume that has died, and its port stays open.
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: all"]
 fn nobody_waits_for_the_answer_of_one_that_hangs_without_data() {
     let etcd = Layout::of(3).start();
     let quorate = by_commands(&etcd).start();
@@ -373,6 +385,7 @@ fn nobody_waits_for_the_answer_of_one_that_hangs_without_data() {
 /// With a file of settings etcd heeds no argument.
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn one_that_could_not_be_told_to_join_is_named_before_the_question() {
     let test = "blank::one_that_could_not_be_told_to_join_is_named_before_the_question";
     Hosts::with(3, test, |hosts| {

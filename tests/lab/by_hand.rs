@@ -66,12 +66,14 @@ fn check(token: &str) {
 
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_restored_under_the_old_ids_is_left_alone_and_believed_on_people_s_word() {
     check("lab");
 }
 
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_restored_under_new_ids_is_left_alone_and_believed_on_people_s_word() {
     check("restored");
 }
@@ -79,6 +81,7 @@ fn a_cluster_restored_under_new_ids_is_left_alone_and_believed_on_people_s_word(
 /// Somebody sees a member that ended, and has it started; nothing was alerted.
 /// Rows: B18.
 #[test]
+#[ignore = "tier: full"]
 fn a_person_has_a_member_started_that_ended() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).start();
@@ -97,6 +100,7 @@ fn a_person_has_a_member_started_that_ended() {
 /// data join it.
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_began_anew_alone_is_not_believed_however_much_it_is_written_to() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -149,6 +153,7 @@ fn begin_alone(etcd: &Etcd) {
 
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_began_anew_alone_is_not_believed_although_nobody_saw_it_behind() {
     let etcd = Layout::of(3).start();
     check_unseen(&etcd, || begin_alone(&etcd));
@@ -177,6 +182,7 @@ fn grown() -> Etcd {
 
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
     let etcd = grown();
     check_unseen(&etcd, || begin_alone(&etcd));
@@ -185,6 +191,7 @@ fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
 /// It has compacted all that it could be compared by.
 /// Rows: E1, E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
     let etcd = grown();
     let revision = etcd.put_many("m1", "k", 20);
@@ -217,6 +224,7 @@ fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
 /// Ids and member list are the old ones. Its log lacks the entries that leases took.
 /// Rows: E4, E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_began_anew_is_not_believed_although_nobody_saw_it_behind() {
     let etcd = Layout::of(3).start();
     for _ in 0..15 {

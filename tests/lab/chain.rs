@@ -131,6 +131,7 @@ fn assert_panels_have_data(prometheus: &Prometheus) {
 
 /// Rows: C4, C9, C14, C19, C(f), E9, E24.
 #[test]
+#[ignore = "tier: ci"]
 fn etcd_is_rebuilt_then_the_one_broken_node_is_repaired_and_nothing_else() {
     let test = "chain::etcd_is_rebuilt_then_the_one_broken_node_is_repaired_and_nothing_else";
     Hosts::with(4, test, |hosts| {

@@ -63,6 +63,7 @@ fn backups_of(etcd: &Etcd) -> Value {
 
 /// Rows: E22, B12.
 #[test]
+#[ignore = "tier: full"]
 fn a_restore_ends_with_quorate_and_is_made_anew_by_the_resumed_run() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -103,6 +104,7 @@ fn read_by_copy(setup: Setup, etcd: &Etcd, dir: &TestDir) -> Quorate {
 
 /// Rows: E2, E22, B12.
 #[test]
+#[ignore = "tier: full"]
 fn a_scratch_copy_ends_with_quorate_and_is_started_again_by_the_resumed_run() {
     let etcd = Layout::of(3).start();
     let dir = TestDir::new("stuck");
@@ -121,6 +123,7 @@ fn a_scratch_copy_ends_with_quorate_and_is_started_again_by_the_resumed_run() {
 /// quorate lives on, and has it done over a new connection.
 /// Rows: E2, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_scratch_copy_and_its_tool_end_with_the_agent_that_started_them() {
     let etcd = Layout::of(3).start();
     let dir = TestDir::new("stuck");

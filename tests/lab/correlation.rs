@@ -189,6 +189,7 @@ fn check(situations: &[Situation]) {
 
 /// Rows: C9, E9.
 #[test]
+#[ignore = "tier: full"]
 fn with_alerts_about_the_quorum_etcd_goes_first_where_it_is_to_blame() {
     let etcd_first = &[
         ("etcd-quorum-lost", "etcd-start-members"),
@@ -239,6 +240,7 @@ fn with_alerts_about_the_quorum_etcd_goes_first_where_it_is_to_blame() {
 
 /// Rows: C4, C9, C14, E24.
 #[test]
+#[ignore = "tier: all"]
 fn without_them_one_node_is_told_from_many_and_from_the_api() {
     check(&[
         Situation {
@@ -305,6 +307,7 @@ fn without_them_one_node_is_told_from_many_and_from_the_api() {
 
 /// Rows: C9, E10.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_run_without_a_leader_hold_all_other_repairs_back() {
     let test = "correlation::members_that_run_without_a_leader_hold_all_other_repairs_back";
     Hosts::with(3, test, |hosts| {
@@ -329,6 +332,7 @@ fn members_that_run_without_a_leader_hold_all_other_repairs_back() {
 
 /// Rows: C4, E24.
 #[test]
+#[ignore = "tier: all"]
 fn a_node_that_flaps_under_two_alerts_is_one_incident_and_never_confirmed() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
@@ -359,6 +363,7 @@ fn a_node_that_flaps_under_two_alerts_is_one_incident_and_never_confirmed() {
 /// The quorum is lost a second time while the nodes are left alone, and quorate is killed at each turn.
 /// Rows: C9, E9, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_quarantine_outlives_quorate_and_begins_anew_with_the_next_loss() {
     let etcd = Layout::of(3).start();
     let kubernetes = Kubernetes::on(&etcd, &NODES);
@@ -403,6 +408,7 @@ fn a_quarantine_outlives_quorate_and_begins_anew_with_the_next_loss() {
 /// The clocks of two nodes are decades off, either way: a lease counts by whether it moves. Beside them a zone is away.
 /// Rows: E9, E24.
 #[test]
+#[ignore = "tier: all"]
 fn neither_a_wrong_clock_nor_a_zone_that_is_away_is_held_against_another_node() {
     let etcd = Layout::of(3).start();
     let kubernetes = Kubernetes::on(&etcd, &NODES);

@@ -262,12 +262,14 @@ fn assert_one_directory(etcd: &Etcd, run: &str) {
 
 /// Rows: E22, B12.
 #[test]
+#[ignore = "tier: all"]
 fn killed_around_the_stop_of_the_survivor() {
     killed_around_command("service", "stop-m1", false);
 }
 
 /// Rows: E22, B12.
 #[test]
+#[ignore = "tier: full"]
 fn killed_around_the_fence() {
     // A mask that is there may be set again: the step says so.
     killed_around_command("service", "mask-m2", true);
@@ -275,6 +277,7 @@ fn killed_around_the_fence() {
 
 /// Rows: E22, B12, E4.
 #[test]
+#[ignore = "tier: all"]
 fn killed_around_the_restore() {
     // What nobody started may be made anew: the run's token gives it the same ids.
     killed_around_command("etcdutl", "snapshot-restore", true);
@@ -288,6 +291,7 @@ fn killed_around_the_point_of_no_return() {
 
 /// Rows: E22, B12, E6.
 #[test]
+#[ignore = "tier: all"]
 fn killed_around_the_first_learner() {
     killed_around_change(ADD, |etcd| {
         let members = eventually_some(GENEROUS, "m1 lists its members", || etcd.member_list("m1"));
@@ -297,6 +301,7 @@ fn killed_around_the_first_learner() {
 
 /// Rows: E22, B12, A20.
 #[test]
+#[ignore = "tier: full"]
 fn killed_around_the_promotion() {
     killed_around_change(PROMOTE, has_two_voters);
 }
@@ -304,6 +309,7 @@ fn killed_around_the_promotion() {
 /// Without a quorum no list is read that raft has agreed on, and nothing else is repaired while the run lasts.
 /// Rows: E6, E22.
 #[test]
+#[ignore = "tier: full"]
 fn killed_before_the_answer_to_a_promotion_whose_member_ends_too() {
     let mut scene = killed_before_the_answer(PROMOTE, has_two_voters);
     scene.etcd.kill9("m2");

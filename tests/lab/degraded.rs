@@ -53,6 +53,7 @@ fn await_back(etcd: &Etcd, quorate: &Quorate, playbook: &str) -> Value {
 /// Clients of the others go on meanwhile.
 /// Rows: B13, E10.
 #[test]
+#[ignore = "tier: ci"]
 fn a_member_that_hangs_is_restarted_and_nobody_else() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -70,6 +71,7 @@ fn a_member_that_hangs_is_restarted_and_nobody_else() {
 /// Its peers got certificates of another authority, and it never read the new one: a restart makes it.
 /// Rows: E10, E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_finds_no_leader_is_restarted_while_the_others_have_one() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -85,6 +87,7 @@ fn a_member_that_finds_no_leader_is_restarted_while_the_others_have_one() {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_whose_process_ended_is_started_while_the_others_have_the_quorum() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -97,6 +100,7 @@ fn a_member_whose_process_ended_is_started_while_the_others_have_the_quorum() {
 
 /// Rows: E9.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_only_we_do_not_reach_is_not_restarted() {
     let test = "degraded::a_member_that_only_we_do_not_reach_is_not_restarted";
     Hosts::with(3, test, |hosts| {
@@ -124,6 +128,7 @@ END"#;
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
     let test = "degraded::a_member_that_hangs_is_restarted_by_systemd_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -146,6 +151,7 @@ fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
 /// The one that was restarted lives and is cut off, so the verdict is not `lost`.
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_restart_does_not_wait_for_its_member_once_nobody_leads() {
     let test = "degraded::a_restart_does_not_wait_for_its_member_once_nobody_leads";
     Hosts::with(3, test, |hosts| {

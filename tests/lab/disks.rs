@@ -38,6 +38,7 @@ pub(crate) fn assert_refused_for_room(quorate: &Quorate, member: &str) {
 /// could not join again. At last it has a new one, which is root's.
 /// Rows: E6, E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_writes() {
     let test =
         "disks::a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_writes";
@@ -107,6 +108,7 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
 /// `m1` has the first peer URL, and would give the learner a list without it.
 /// Rows: E6, E11.
 #[test]
+#[ignore = "tier: full"]
 fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it() {
     let test =
         "disks::a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it";
@@ -142,6 +144,7 @@ fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it(
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
     let etcd = Layout::of(3).start();
     let quorate = patient(&etcd).edit_rules("playbooks", larger).start();
@@ -154,6 +157,7 @@ fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn of_two_that_are_replaced_together_the_second_needs_room_too() {
     let etcd = Layout::of(5).start();
     let second = |text: &str| {
@@ -173,6 +177,7 @@ fn of_two_that_are_replaced_together_the_second_needs_room_too() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: all"]
 fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
     let etcd = Layout::of(3).start();
     let setup = patient(&etcd).edit_rules("playbooks", larger);
@@ -205,6 +210,7 @@ fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some() {
     let test =
         "disks::a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some";

@@ -12,6 +12,7 @@ use crate::{
 
 /// A newcomer follows its lines and ends with a cluster that can be repaired.
 #[test]
+#[ignore = "tier: full"]
 fn what_a_repair_would_miss_is_told_with_what_to_do_until_it_is_there() {
     let etcd = Layout::of(3).start();
     let nowhere = etcd.dir().join("no-tools/etcdutl");
@@ -61,6 +62,7 @@ pub(crate) fn await_bad(quorate: &Quorate, words: &[&str]) {
 
 /// Rows: E15, E16.
 #[test]
+#[ignore = "tier: full"]
 fn certificates_that_end_a_backup_folder_and_monitoring_out_of_reach_are_told() {
     let soon = jiff::Zoned::now().date() + jiff::Span::new().days(3);
     let etcd = Layout::of(1).with_tls_until(soon).start();
@@ -78,6 +80,7 @@ fn certificates_that_end_a_backup_folder_and_monitoring_out_of_reach_are_told() 
 
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_user_who_may_only_read_is_told() {
     let etcd = Layout::of(1).start();
     let add = format!("user add reader:{PASSWORD}");
@@ -93,6 +96,7 @@ fn a_user_who_may_only_read_is_told() {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
     let etcd = Layout::of(3).start();
     let library = format!("LD_PRELOAD={}", libfaketime().display());
@@ -120,6 +124,7 @@ fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
 
 /// Rows: E9, E23.
 #[test]
+#[ignore = "tier: full"]
 fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
     let test = "doctor::why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names";
     Hosts::with(2, test, |hosts| {

@@ -391,6 +391,7 @@ fn people_are_told_beside_the_cluster(kubernetes: &Kubernetes) {
 }
 
 #[test]
+#[ignore = "tier: full, kubernetes"]
 fn nodes_are_worked_on_without_harm_to_what_is_others() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
@@ -409,6 +410,7 @@ fn nodes_are_worked_on_without_harm_to_what_is_others() {
 /// Its kubelet lives and says that the runtime does not. Pods are waited for until they are two minutes overdue.
 /// Rows: E24.
 #[test]
+#[ignore = "tier: all"]
 fn pods_that_a_broken_runtime_keeps_are_told_as_stuck() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::bare(&etcd);

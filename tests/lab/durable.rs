@@ -80,6 +80,7 @@ fn every_acknowledged_alert_survives_a_kill_right_after_the_answer() {
 
 /// Rows: E22, for alerts: the order of the system calls around one webhook.
 #[test]
+#[ignore = "tier: full"]
 fn the_log_is_synced_before_the_answer_goes_out() {
     let mut quorate = without_clusters().write();
     let trace = quorate.path("trace");
@@ -159,6 +160,7 @@ impl Drop for SmallDisk {
 
 /// Rows: E15, for our own disk.
 #[test]
+#[ignore = "tier: full"]
 fn a_full_disk_is_answered_503_until_there_is_room_and_nothing_acknowledged_is_lost() {
     let disk = SmallDisk::new("8m");
     let data = disk.dir.join("data");
@@ -192,6 +194,7 @@ fn a_full_disk_is_answered_503_until_there_is_room_and_nothing_acknowledged_is_l
 
 /// Rows: E21, for two responders on one store.
 #[test]
+#[ignore = "tier: full"]
 fn a_second_server_on_the_same_store_is_refused_with_the_holders_pid() {
     let mut first = without_clusters().start();
     let pid = first.daemon().pid().unwrap();
@@ -225,6 +228,7 @@ fn slow_writes(dir: &Path, slow: &Path) -> PathBuf {
 /// Between an alert and its incident lies one write; nothing repeats the alert.
 /// Rows: E22.
 #[test]
+#[ignore = "tier: full"]
 fn an_acknowledged_alert_opens_its_incident_where_quorate_was_killed_between_the_two() {
     let etcd = Layout::of(1).start();
     let mut quorate = Setup::of(&etcd, CLUSTER).write();

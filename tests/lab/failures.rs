@@ -22,6 +22,7 @@ use crate::{
 
 /// Rows: E14, E16.
 #[test]
+#[ignore = "tier: full"]
 fn without_etcdutl_nothing_is_touched_and_the_missing_tool_is_named() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -38,6 +39,7 @@ fn without_etcdutl_nothing_is_touched_and_the_missing_tool_is_named() {
 
 /// Rows: E14.
 #[test]
+#[ignore = "tier: full"]
 fn a_tool_of_another_minor_is_named_and_nothing_is_touched() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -56,6 +58,7 @@ fn a_tool_of_another_minor_is_named_and_nothing_is_touched() {
 
 /// A real mount in a lost member's way, in place while etcd runs. Rows: E6, E15.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_is_a_mount_point_is_noticed_before_anything_is_touched() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -79,6 +82,7 @@ fn data_that_is_a_mount_point_is_noticed_before_anything_is_touched() {
 /// The survivor has been stopped by then, so the second attempt finds it silent and reads a copy.
 /// Rows: B18, E2, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_restore_that_fails_is_taken_back_and_the_next_attempt_loses_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -115,6 +119,7 @@ fn a_restore_that_fails_is_taken_back_and_the_next_attempt_loses_nothing() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_disk_without_room_for_the_copy_is_noticed_before_anything_is_touched() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -135,6 +140,7 @@ fn a_disk_without_room_for_the_copy_is_noticed_before_anything_is_touched() {
 /// There was room when it was looked at; the run is held at the survivor's stop while it goes.
 /// Rows: E3, E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_disk_that_fills_up_before_the_copy_takes_the_repair_back() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -164,6 +170,7 @@ fn a_disk_that_fills_up_before_the_copy_takes_the_repair_back() {
 /// The restored member itself: the point of no return is passed, and nothing runs.
 /// Rows: E22, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_restored_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -190,6 +197,7 @@ fn a_restored_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_
 /// them would be an empty cluster.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: all"]
 fn members_that_are_not_told_to_join_are_stopped_and_the_start_command_is_named() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -216,6 +224,7 @@ fn members_that_are_not_told_to_join_are_stopped_and_the_start_command_is_named(
 /// The member that all is rebuilt from is lost before the last one has followed: it cannot follow any more.
 /// Rows: E5, E20.
 #[test]
+#[ignore = "tier: all"]
 fn a_rebuilt_member_that_is_lost_during_the_rejoin_parks_the_run_at_once() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -238,6 +247,7 @@ fn a_rebuilt_member_that_is_lost_during_the_rejoin_parks_the_run_at_once() {
 
 /// Rows: E6, E20, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -309,6 +319,7 @@ fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
 
 /// Rows: E6, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_ends_as_it_is_promoted_is_started_again() {
     let (etcd, quorate) = kill_the_promoted(|_| {});
     let run = await_run(&quorate, &["succeeded", "parked"]);
@@ -319,6 +330,7 @@ fn a_joiner_that_ends_as_it_is_promoted_is_started_again() {
 
 /// Rows: E4, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
     let (etcd, quorate) = kill_the_promoted(|etcd| etcd.wipe("m2"));
     let run = await_run(&quorate, &["succeeded", "parked"]);
@@ -339,6 +351,7 @@ fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
 
 /// Rows: E19, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_joiner_that_is_masked_as_it_is_promoted_is_left_to_people() {
     let mask = |etcd: &Etcd| etcd.dir().join("m2/masked");
     let (etcd, quorate) = kill_the_promoted(|etcd| fs::write(mask(etcd), "").unwrap());
@@ -356,6 +369,7 @@ fn a_joiner_that_is_masked_as_it_is_promoted_is_left_to_people() {
 /// Started, it would tell the rebuilt member that it was removed.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_is_forced_as_it_is_promoted_is_not_started() {
     let (etcd, quorate) = kill_the_promoted(|etcd| {
         etcd.pause("m1");
@@ -454,6 +468,7 @@ impl Drop for SmallDisk {
 /// As with gigabytes on a slow disk.
 /// Rows: E2, E23.
 #[test]
+#[ignore = "tier: all"]
 fn a_copy_that_loads_for_more_than_a_minute_is_waited_for() {
     let etcd = Layout::of(3).start();
     let setup = crate::members::patient(&etcd).set("/clusters/0/mode", json!("propose"));

@@ -116,6 +116,7 @@ fn destroy(etcd: &Etcd) {
 
 /// Two members end; then two lose their data, and again, for the script.
 #[test]
+#[ignore = "tier: all"]
 fn of_three_machines_over_ssh() {
     let test = "figures::of_three_machines_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -171,6 +172,7 @@ fn of_three_machines_over_ssh() {
 
 /// Two members lose their data; and again, for the script.
 #[test]
+#[ignore = "tier: all"]
 fn of_static_pods() {
     Hosts::with(3, "figures::of_static_pods", |hosts| {
         let machines = Machines::boot_for_containers(hosts);
@@ -194,6 +196,7 @@ fn of_static_pods() {
 
 /// Two members lose their volumes; and again, for a person.
 #[test]
+#[ignore = "tier: all"]
 fn of_a_stateful_set() {
     Hosts::with(1, "figures::of_a_stateful_set", |hosts| {
         let machines = Machines::boot_for_containers(hosts);
@@ -240,6 +243,7 @@ fn drain(kubernetes: &Kubernetes, quorate: &Quorate, node: &str) -> usize {
 }
 
 #[test]
+#[ignore = "tier: all"]
 fn of_five_thousand_nodes() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::bare(&etcd);
@@ -272,6 +276,7 @@ fn of_five_thousand_nodes() {
 /// From the alert to the new process, less the grace; with exactly the playbook's role, and then with one verb less.
 /// Rows: C14, C15.
 #[test]
+#[ignore = "tier: all"]
 fn of_a_kubelet_that_is_restarted() {
     Hosts::with(3, "figures::of_a_kubelet_that_is_restarted", |hosts| {
         let machines = Machines::boot_all(hosts);

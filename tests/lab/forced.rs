@@ -87,6 +87,7 @@ fn lost(setup: impl FnOnce(&Etcd) -> Setup) -> (Etcd, Quorate, (u64, u64), i64) 
 /// it; whoever accepts that gets the cluster back under its old id.
 /// Rows: E3, E4, E5, E8, E14.
 #[test]
+#[ignore = "tier: ci"]
 fn a_cluster_keeps_its_id_and_every_write_and_an_etcd_with_faults_has_to_be_accepted() {
     let dir = TestDir::new("old");
     let real = Tools::find().etcd.display();
@@ -138,6 +139,7 @@ fn astray(dir: &TestDir) -> Value {
 /// Killed while the copy runs with the flag, when the member is about to start, and while others join.
 /// Rows: B12, E8, E22.
 #[test]
+#[ignore = "tier: full"]
 fn whenever_quorate_is_killed_no_member_is_left_with_the_flag() {
     let dir = TestDir::new("astray");
     let (etcd, mut quorate, before, revision) = lost(|etcd| {
@@ -173,6 +175,7 @@ fn whenever_quorate_is_killed_no_member_is_left_with_the_flag() {
 /// The survivor's sshd is killed while the flag is at work there, and a machine boots while its member joins.
 /// Rows: E8, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots() {
     let test =
         "forced::a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots";
@@ -213,6 +216,7 @@ fn a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boot
 
 /// Rows: E17.
 #[test]
+#[ignore = "tier: all"]
 fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
     let test = "forced::api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised";
     Hosts::with(2, test, |hosts| {
@@ -247,6 +251,7 @@ fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
 
 /// Rows: E17.
 #[test]
+#[ignore = "tier: ci"]
 fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
     let test = "forced::the_static_pods_of_a_control_plane_are_restarted_the_api_server_first";
     Hosts::with(1, test, |hosts| {
@@ -288,6 +293,7 @@ fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
 /// The survivor crashed right after a write: its database has that, and its log does not say that it was committed.
 /// Rows: E3, E13.
 #[test]
+#[ignore = "tier: full"]
 fn no_member_votes_without_a_write_that_the_forced_survivor_has() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).set("/clusters/0/etcd/allow", json!([ACCEPTED]));

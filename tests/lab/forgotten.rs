@@ -51,6 +51,7 @@ fn copy(from: &Path, to: &Path) {
 /// `m2` lags, and only `m3` has the last writes: with the vote of `m1`, `m2` would lead.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_lags_is_not_started_beside_one_that_runs_on_an_emptied_directory() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -71,6 +72,7 @@ fn a_member_that_lags_is_not_started_beside_one_that_runs_on_an_emptied_director
 /// As etcd's guide has it, one host after the other; with the old token the ids stay.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
     let etcd = Layout::of(3).start();
     await_member_at(&etcd, "m1", etcd.put_many("m1", "k", 5));
@@ -95,6 +97,7 @@ fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
 /// Its machine was rolled back to a snapshot: the directory is the same one.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full, versions"]
 fn members_that_together_lack_what_was_acknowledged_are_not_started_together() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -113,6 +116,7 @@ fn members_that_together_lack_what_was_acknowledged_are_not_started_together() {
 /// A leader that was cut off has taken entries that nobody else got: its log is long enough, and of an earlier term.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -159,6 +163,7 @@ fn write_unseen(etcd: &Etcd, grace: &str, end_first: impl FnOnce()) -> Quorate {
 
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() {
     let etcd = Layout::of(3).start();
     let mut quorate = write_unseen(&etcd, PATIENT_GRACE, || etcd.pause("m1"));
@@ -173,6 +178,7 @@ fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() 
 /// The one that has it is masked at first: nobody else may be elected in its place.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_write_that_quorate_has_not_seen_and_one_log_holds_outlasts_the_start_of_all() {
     let etcd = Layout::of(3).start();
     let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
@@ -195,6 +201,7 @@ fn a_write_that_quorate_has_not_seen_and_one_log_holds_outlasts_the_start_of_all
 /// Nothing was forgotten: the leader has taken an entry that nobody else got, as under any load.
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -216,6 +223,7 @@ fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
 /// `m2` was rolled back and hangs, `m3` lags. Should `m2` wake up while `m1` is out of reach, the two would elect one of their own.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn one_that_hangs_counts_as_a_vote_against_what_is_known_to_be_acknowledged() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -255,6 +263,7 @@ fn start_slowly(etcd: &Etcd, others: &str) -> Quorate {
 
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_is_still_starting_makes_no_room_for_another_one_that_lags() {
     let etcd = Layout::of(3).start();
     assert_kept(&etcd, &start_slowly(&etcd, "sleep 5"), ["m2", "m3"], 1);
@@ -262,6 +271,7 @@ fn a_member_that_is_still_starting_makes_no_room_for_another_one_that_lags() {
 
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_that_ends_again_after_its_start_makes_room() {
     let etcd = Layout::of(3).start();
     let ends =
@@ -275,6 +285,7 @@ fn a_member_that_ends_again_after_its_start_makes_room() {
 
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_that_is_given_up_while_it_waits_for_its_turn_is_not_started() {
     let etcd = Layout::of(3).start();
     let quorate = start_slowly(&etcd, "true");
@@ -292,6 +303,7 @@ fn a_member_that_is_given_up_while_it_waits_for_its_turn_is_not_started() {
 /// Its log cannot be read by quorate, and it does not start. Given up, it holds nobody back.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_whose_log_is_not_read_is_waited_for_until_it_is_given_up() {
     let etcd = Layout::of(3).start();
     let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
@@ -325,6 +337,7 @@ fn a_member_whose_log_is_not_read_is_waited_for_until_it_is_given_up() {
 /// not start.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts() {
     let test =
         "forgotten::a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts";
@@ -353,6 +366,7 @@ fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_start
 /// The same where nobody has seen the last writes, and the machine of `m2` is off.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote() {
     let test =
         "forgotten::a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote";

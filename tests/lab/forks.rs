@@ -46,6 +46,7 @@ fn assert_refused(etcd: &Etcd, quorate: &Quorate, playbook: &[&str], said: &str)
 
 /// Rows: E4, E21, E23.
 #[test]
+#[ignore = "tier: full"]
 fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_them() {
     let (etcd, mut quorate) = begin();
     etcd.stop("m3");
@@ -66,6 +67,7 @@ fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_
 /// They have followed their runbook up to the first `member add`.
 /// Rows: E4, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_fork_of_a_member_that_was_given_up_is_left_alone_also_where_it_has_grown() {
     let (etcd, mut quorate) = begin();
     etcd.stop("m3");
@@ -83,6 +85,7 @@ fn a_fork_of_a_member_that_was_given_up_is_left_alone_also_where_it_has_grown() 
 /// Started, it would tell the others that they were removed, and they would end.
 /// Rows: E4, E5, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
     let (etcd, mut quorate) = begin();
     etcd.kill9("m3"); // its database is ahead of what its log calls committed, and keeps a member that is thrown out
@@ -109,6 +112,7 @@ fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
 /// They acknowledged what the forced one lacks. One of them is refused, and that keeps the other one not out.
 /// Rows: E1, E4, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_was_forced_out_keeps_its_data_and_whoever_has_none_joins() {
     let etcd = Layout::of(3).start();
     let soon = |text: &str| text.replace("initial: 1m", "initial: 1s");
@@ -138,6 +142,7 @@ fn a_majority_that_was_forced_out_keeps_its_data_and_whoever_has_none_joins() {
 
 /// Rows: E4, E25.
 #[test]
+#[ignore = "tier: full"]
 fn another_cluster_in_the_place_of_a_voter_is_given_up_only_by_who_says_so() {
     let (etcd, mut quorate) = begin();
     etcd.stop("m3");

@@ -8,6 +8,7 @@ fn is_led(etcd: &Etcd, member: &str) -> bool {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn members_come_back_with_their_machines_and_lose_nothing() {
     let test = "hosts::members_come_back_with_their_machines_and_lose_nothing";
     Hosts::with(3, test, |hosts| {
@@ -28,6 +29,7 @@ fn members_come_back_with_their_machines_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_is_itself_after_a_reboot_and_silent_while_its_cable_is_out() {
     let test = "hosts::a_machine_is_itself_after_a_reboot_and_silent_while_its_cable_is_out";
     Hosts::with(2, test, |hosts| {

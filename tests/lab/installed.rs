@@ -56,6 +56,7 @@ impl Kubectl {
 
 /// The namespace lets no pod in that is not restricted, and the real controller makes this one there.
 #[test]
+#[ignore = "tier: full, kubernetes"]
 fn an_api_server_takes_all_that_is_installed_and_lets_its_pod_in() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
@@ -71,7 +72,7 @@ fn an_api_server_takes_all_that_is_installed_and_lets_its_pod_in() {
 
     let dir = TestDir::new("readme");
     std::os::unix::fs::symlink(repository("deploy"), dir.path().join("deploy")).unwrap();
-    let script = from_the_readme("mkdir mine ", "\nEND\n");
+    let script = from_the_manual("mkdir mine ", "\nEND\n");
     let made = Command::new("sh").args(["-ec", &script]).current_dir(dir.path()).status();
     assert!(made.unwrap().success(), "{script}");
     let mine = dir.path().join("mine");
@@ -83,13 +84,14 @@ fn an_api_server_takes_all_that_is_installed_and_lets_its_pod_in() {
 }
 
 /// Some lines of it, from these words up to and with those.
-fn from_the_readme(begins: &str, ends: &str) -> String {
-    let page = fs::read_to_string(repository("README.md")).unwrap();
+fn from_the_manual(begins: &str, ends: &str) -> String {
+    let page = fs::read_to_string(repository("docs/install.md")).unwrap();
     let rest = &page[page.find(begins).unwrap()..];
     rest[..rest.find(ends).unwrap() + ends.len()].to_owned()
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
@@ -148,6 +150,7 @@ fn as_in_a_pod(quorate: &mut Quorate, kubernetes: &Kubernetes, kubeconfig: &Path
 /// The API server and its exec are real; what plays the kubelet starts the command on this machine.
 /// Rows: C19.
 #[test]
+#[ignore = "tier: full"]
 fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
@@ -182,6 +185,7 @@ fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth(
 
 /// With mounts of its own, as a container has them.
 #[test]
+#[ignore = "tier: full"]
 fn the_command_of_the_pod_starts_the_agent_on_its_node() {
     Hosts::with(1, "installed::the_command_of_the_pod_starts_the_agent_on_its_node", |hosts| {
         let machines = Machines::boot_all(hosts);

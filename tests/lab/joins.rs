@@ -130,6 +130,7 @@ fn refuses_a_host_that_could_not_join(bed: &Bed<'_>) {
 
 /// Rows: A1, A2, A3, A13, A14, A15, A19, A20, A21, A22, A23.
 #[test]
+#[ignore = "tier: ci"]
 fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted() {
     let test =
         "joins::a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reverted";
@@ -182,6 +183,7 @@ fn leaves_what_is_not_its_own(bed: &Bed<'_>) {
 
 /// Rows: A1, A4, A6, A14, A22.
 #[test]
+#[ignore = "tier: all"]
 fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told() {
     let test = "joins::wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_rest_is_told";
     Bed::with(Unit::Debian, test, |bed| {
@@ -220,6 +222,7 @@ fn wherever_a_join_fails_or_quorate_is_killed_the_cluster_is_as_before_or_the_re
 
 /// Rows: A1, A14, A20, A22.
 #[test]
+#[ignore = "tier: all"]
 fn a_machine_of_kubeadm_joins_by_its_static_pod_or_is_taken_back() {
     let test = "joins::a_machine_of_kubeadm_joins_by_its_static_pod_or_is_taken_back";
     Bed::with(Unit::Kubeadm, test, |bed| {
@@ -254,6 +257,7 @@ fn revert(bed: &Bed<'_>, datastore: &str) -> (String, String) {
 
 /// Rows: A7, A8, A10, A15, A16, A17, A21, A23.
 #[test]
+#[ignore = "tier: all"]
 fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for() {
     let test = "joins::what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for";
     Bed::with(Unit::Debian, test, |bed| {
@@ -344,6 +348,7 @@ fn do_as_told_of_two_voters(bed: &Bed<'_>) {
 /// Two voters that live are enough to take the third out. As long as that is not done, its data stays where it is.
 /// Rows: A9, A11, A12, A13.
 #[test]
+#[ignore = "tier: full"]
 fn a_dead_voter_of_three_is_taken_out_and_its_data_moved_only_then() {
     let (etcd, below) = (Layout::of(3).start(), Layout::of(1).start());
     let (kubernetes, data) = (Kubernetes::bare(&below), etcd.member("m3").data.join("member"));

@@ -127,6 +127,7 @@ fn assert_whole(shell: &Shell, etcd: &Etcd, quorate: &Quorate) {
 
 /// Rows: E2, E7, E13.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other() {
     let test = "k3s::a_cluster_of_k3s_is_rebuilt_and_its_first_server_joins_like_any_other";
     with_servers(test, |shell, etcd, quorate| {
@@ -164,6 +165,7 @@ fn await_silent_survivor(shell: &Shell, quorate: &Quorate) {
 /// The survivor has a server to join in its configuration, with which k3s refuses a reset.
 /// Rows: E8, E13.
 #[test]
+#[ignore = "tier: all"]
 fn k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself() {
     let test = "k3s::k3s_resets_a_copy_of_its_survivor_and_never_the_data_itself";
     with_servers(test, |shell, etcd, quorate| {

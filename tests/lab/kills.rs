@@ -242,24 +242,28 @@ fn killed_on_the_way_back(seed: u64) {
 
 /// Rows: E22, B12, E4, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_repair_that_is_killed_at_any_instant_ends_whole() {
     killed_on_the_way(SEED);
 }
 
 /// Rows: E22, B12, E4, E23.
 #[test]
+#[ignore = "tier: all"]
 fn a_repair_that_is_killed_at_any_other_instant_ends_whole() {
     killed_on_the_way(Dice::fresh());
 }
 
 /// Rows: A6, E22, B12, B18.
 #[test]
+#[ignore = "tier: all"]
 fn a_repair_that_is_killed_at_any_instant_on_its_way_back_takes_all_back() {
     killed_on_the_way_back(SEED);
 }
 
 /// Rows: A6, E22, B12, B18.
 #[test]
+#[ignore = "tier: all"]
 fn a_repair_that_is_killed_at_any_other_instant_on_its_way_back_takes_all_back() {
     killed_on_the_way_back(Dice::fresh());
 }

@@ -11,6 +11,7 @@ use crate::{
 
 /// Rows: C13, C14, C(i).
 #[test]
+#[ignore = "tier: all, kubernetes"]
 fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
     let test = "kubelets::of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted";
     Hosts::with(3, test, |hosts| {
@@ -57,6 +58,7 @@ fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
 /// The cause is gone, and its kubelet would wait for 160 s more.
 /// Rows: C13, C(i).
 #[test]
+#[ignore = "tier: all"]
 fn an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait() {
     let test = "kubelets::an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait";
     Hosts::with(1, test, |hosts| {
@@ -85,6 +87,7 @@ fn an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait() {
 /// The runtime hangs, and the API server above it does, too; then the runtime hangs, and the API server has ended.
 /// Rows: C13, C(i), C(n).
 #[test]
+#[ignore = "tier: all"]
 fn an_api_server_above_a_runtime_that_hangs_is_back_after_one_run() {
     let test = "kubelets::an_api_server_above_a_runtime_that_hangs_is_back_after_one_run";
     Hosts::with(1, test, |hosts| {

@@ -74,6 +74,7 @@ fn assert_says(said: &str, words: &[&str]) {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: ci"]
 fn a_firewall_between_the_peer_ports_is_named_and_one_open_direction_is_enough() {
     let test =
         "leaderless::a_firewall_between_the_peer_ports_is_named_and_one_open_direction_is_enough";
@@ -124,6 +125,7 @@ fn restart_with(etcd: &Etcd, name: &str) {
 
 /// Rows: E10, E16.
 #[test]
+#[ignore = "tier: all"]
 fn peer_certificates_that_nobody_takes_are_told_with_their_reason() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -160,6 +162,7 @@ fn restart_with_own(etcd: &Etcd) {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_clock_by_which_good_certificates_are_bad_is_what_is_named() {
     let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
     let etcd = Layout::of(3).with_tls_until(today.saturating_add(Span::new().days(20))).start();
@@ -186,6 +189,7 @@ fn a_clock_by_which_good_certificates_are_bad_is_what_is_named() {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn names_that_lead_nowhere_are_told() {
     let test = "leaderless::names_that_lead_nowhere_are_told";
     Hosts::with(3, test, |hosts| {
@@ -237,6 +241,7 @@ fn update(etcd: &Etcd, name: &str, url: &str) {
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn disks_that_stall_are_told_and_not_waited_for() {
     let test = "leaderless::disks_that_stall_are_told_and_not_waited_for";
     Hosts::with(3, test, |hosts| {
@@ -257,6 +262,7 @@ fn disks_that_stall_are_told_and_not_waited_for() {
 /// The commonest one, where it is met: on machines of their own, over ssh, unasked.
 /// Rows: E10, E16.
 #[test]
+#[ignore = "tier: all"]
 fn peer_certificates_that_expired_are_named_over_ssh_and_nothing_is_touched() {
     let test =
         "leaderless::peer_certificates_that_expired_are_named_over_ssh_and_nothing_is_touched";
@@ -317,6 +323,7 @@ fn expire(certs: &Certs, machines: &Machines<'_>) {
 /// Its threads are in no other state than those of a member that has nothing to do.
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_whose_cgroup_is_frozen_is_named() {
     Hosts::with(3, "leaderless::a_member_whose_cgroup_is_frozen_is_named", |hosts| {
         let machines = Machines::boot_all(hosts);

@@ -77,6 +77,7 @@ fn only_loss(quorate: &Quorate) -> Value {
 /// Only quorate's way to the client ports breaks; clients write on, and the majority dies later.
 /// Rows: E1, E9.
 #[test]
+#[ignore = "tier: full"]
 fn writes_that_quorate_could_not_see_are_in_the_window() {
     let etcd = Layout::of(3).start();
     let lines: Vec<SlowLine> =
@@ -119,6 +120,7 @@ fn writes_that_quorate_could_not_see_are_in_the_window() {
 /// Nobody writes for a while; then hundreds of writes come in the last moment, between two looks.
 /// Rows: E1.
 #[test]
+#[ignore = "tier: full"]
 fn a_burst_in_the_last_moment_is_in_the_window() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).set("/watch/every", json!("10s")).start();
@@ -140,6 +142,7 @@ fn a_burst_in_the_last_moment_is_in_the_window() {
 /// `m3` was away for a while, and the majority died; a learner has followed to the end.
 /// Rows: E1, E12.
 #[test]
+#[ignore = "tier: full"]
 fn writes_that_only_a_learner_holds_are_not_given_up_unasked() {
     let etcd = Layout::of(4).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -172,6 +175,7 @@ fn writes_that_only_a_learner_holds_are_not_given_up_unasked() {
 /// Two looks find no majority; between them there was one, which is lost with what it wrote.
 /// Rows: E1, E5.
 #[test]
+#[ignore = "tier: all"]
 fn what_a_majority_wrote_that_came_back_between_two_looks_is_in_the_window() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).set("/watch/every", json!("10s")).start();
@@ -201,6 +205,7 @@ fn what_a_majority_wrote_that_came_back_between_two_looks_is_in_the_window() {
 /// The leader is cut off and still claims to lead, while the others elect, commit and die.
 /// Rows: E1, E5.
 #[test]
+#[ignore = "tier: full"]
 fn that_the_survivor_led_proves_nothing() {
     let test = "losses::that_the_survivor_led_proves_nothing";
     Hosts::with(3, test, |hosts| {

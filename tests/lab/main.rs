@@ -14,6 +14,7 @@ mod approval;
 mod backups;
 mod blank;
 mod breaker;
+mod builtin;
 mod by_hand;
 mod chain;
 mod checks;
@@ -73,6 +74,8 @@ mod story;
 mod survivors;
 mod systemd;
 mod targets;
+#[path = "../support/seed.rs"]
+mod test_seed;
 mod unasked;
 mod undecided;
 mod unheard;

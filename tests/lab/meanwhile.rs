@@ -119,6 +119,7 @@ impl<'a> Bed<'a> {
 
 /// Rows: E21, E25.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_that_is_masked_during_the_question_is_left_alone() {
     let test = "meanwhile::a_member_that_is_masked_during_the_question_is_left_alone";
     Hosts::with(3, test, |hosts| {
@@ -142,6 +143,7 @@ fn a_member_that_is_masked_during_the_question_is_left_alone() {
 
 /// Rows: E22, E25.
 #[test]
+#[ignore = "tier: all"]
 fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
     let test = "meanwhile::no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question";
     Hosts::with(3, test, |hosts| {
@@ -180,6 +182,7 @@ fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
 
 /// Rows: E6, E7, E21.
 #[test]
+#[ignore = "tier: full"]
 fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
     let test = "meanwhile::no_member_is_started_on_data_that_people_have_restored_meanwhile";
     Hosts::with(3, test, |hosts| {
@@ -211,6 +214,7 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
 
 /// Rows: E7, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
     let test = "meanwhile::a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built";
     Hosts::with(3, test, |hosts| {
@@ -238,6 +242,7 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
 
 /// Rows: E7, E25.
 #[test]
+#[ignore = "tier: all"]
 fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up() {
     let test = "meanwhile::nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up";
     Hosts::with(3, test, |hosts| {
@@ -262,6 +267,7 @@ fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_
 
 /// Rows: E6, E8.
 #[test]
+#[ignore = "tier: all"]
 fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
     let test =
         "meanwhile::nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out";
@@ -302,6 +308,7 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
 /// A machine that is installed anew gets what its distribution has now.
 /// Rows: E14.
 #[test]
+#[ignore = "tier: full"]
 fn tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data() {
     let test = "meanwhile::tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data";
     Hosts::with(3, test, |hosts| {
@@ -330,6 +337,7 @@ fn tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data() {
 /// What its unit needs takes longer than a start is waited for.
 /// Rows: E8, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_restored_member_that_comes_up_late_and_ends_is_started_again() {
     let test = "meanwhile::a_restored_member_that_comes_up_late_and_ends_is_started_again";
     Hosts::with(3, test, |hosts| {
@@ -354,6 +362,7 @@ fn a_restored_member_that_comes_up_late_and_ends_is_started_again() {
 /// People had prepared a recovery by hand.
 /// Rows: E8.
 #[test]
+#[ignore = "tier: all"]
 fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
     let test = "meanwhile::a_rebuild_gives_no_company_to_a_member_that_has_the_flag";
     Hosts::with(3, test, |hosts| {
@@ -385,6 +394,7 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
 /// The rebuilt one comes up after all, and its revision is the higher.
 /// Rows: E5, E21.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up() {
     let test =
         "meanwhile::a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up";

@@ -130,6 +130,7 @@ fn a_voter_whose_disk_is_gone_is_replaced_while_the_others_serve() {
 /// all the time, and both newcomers have every write that was acknowledged.
 /// Rows: A21, B9, E6, E19, E20.
 #[test]
+#[ignore = "tier: full"]
 fn two_voters_of_five_whose_disks_are_gone_are_both_replaced_while_the_others_serve() {
     let etcd = Layout::of(5).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -170,6 +171,7 @@ fn two_voters_of_five_whose_disks_are_gone_are_both_replaced_while_the_others_se
 /// A person gives it up although its data is there.
 /// Rows: E6, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_a_person_gave_up_is_replaced_and_its_data_is_kept() {
     let (etcd, quorate) = begin();
     etcd.kill9("m3");
@@ -182,6 +184,7 @@ fn a_voter_that_a_person_gave_up_is_replaced_and_its_data_is_kept() {
 /// While a person thinks about it one more is lost: taken out now, the first one would be missed.
 /// Rows: A23, E5, E11, E25.
 #[test]
+#[ignore = "tier: full"]
 fn no_voter_is_taken_out_once_the_others_are_no_quorum() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -203,6 +206,7 @@ fn no_voter_is_taken_out_once_the_others_are_no_quorum() {
 /// The cluster took it out, and its process ended for good. Its data is of no use to anybody, and is kept.
 /// Rows: E5, E6.
 #[test]
+#[ignore = "tier: ci, versions"]
 fn a_member_that_was_removed_joins_again_and_its_old_data_is_kept() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -215,6 +219,7 @@ fn a_member_that_was_removed_joins_again_and_its_old_data_is_kept() {
 /// against the quorum.
 /// Rows: A21, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_was_added_on_old_data_is_taken_out_and_joins_on_an_empty_directory() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -231,6 +236,7 @@ fn a_voter_that_was_added_on_old_data_is_taken_out_and_joins_on_an_empty_directo
 /// Nobody could add another one beside it.
 /// Rows: A18, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_learner_that_never_started_is_started_and_promoted() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -243,6 +249,7 @@ fn a_learner_that_never_started_is_started_and_promoted() {
 /// It was added and started by hand, and then forgotten.
 /// Rows: A20, A24.
 #[test]
+#[ignore = "tier: ci"]
 fn a_learner_that_nobody_promoted_is_promoted_and_not_restarted() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -258,6 +265,7 @@ fn a_learner_that_nobody_promoted_is_promoted_and_not_restarted() {
 /// The learner does not start: everything is as it was, no learner is left to block others, and the next try joins.
 /// Rows: A1, A2, A4, A13, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_cannot_join_gets_its_old_data_back() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -285,6 +293,7 @@ fn a_member_that_cannot_join_gets_its_old_data_back() {
 /// Its host booted without the volume: on what lies below the mount point it would fill another disk.
 /// Rows: E6, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had() {
     let test = "members::a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had";
     Hosts::with(1, test, |_| {
@@ -310,6 +319,7 @@ fn a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had() {
 /// Its directory was mistaken for another one's. It runs, and waits for members that nobody here knows.
 /// Rows: E4, E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_on_the_data_of_another_cluster_joins_its_own_one() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -327,6 +337,7 @@ fn a_member_on_the_data_of_another_cluster_joins_its_own_one() {
 /// It was taken out to be a cluster of its own, and its entry was forgotten. What it acknowledged, nobody else has.
 /// Rows: E4, E23.
 #[test]
+#[ignore = "tier: full"]
 fn another_cluster_that_serves_where_a_member_stood_is_left_alone() {
     let (etcd, quorate) = begin();
     remove(&etcd);
@@ -345,6 +356,7 @@ fn another_cluster_that_serves_where_a_member_stood_is_left_alone() {
 /// Its disk is gone, and it was started all the same, as units do: etcd ends at once, and leaves traces.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_that_was_started_on_an_empty_disk_is_replaced() {
     let (etcd, quorate) = begin();
     etcd.destroy("m3");
@@ -356,6 +368,7 @@ fn a_voter_that_was_started_on_an_empty_disk_is_replaced() {
 /// disk is replaced.
 /// Rows: E6, E9, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member_over_ssh() {
     let test = "members::a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -388,6 +401,7 @@ fn a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member
 /// only a person knows.
 /// Rows: E7, E19, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_ssh() {
     let test =
         "members::a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_ssh";
@@ -430,6 +444,7 @@ fn a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_
 /// Its unit starts it again and again, and each time it is told that it was removed.
 /// Rows: E5, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_was_removed_and_is_restarted_for_ever_joins_again_over_ssh() {
     let test = "members::a_member_that_was_removed_and_is_restarted_for_ever_joins_again_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -457,6 +472,7 @@ fn assert_nothing_left(machines: &Machines<'_>) {
 /// After a crash etcd's own flag drops the last entry from the log, although the database has it.
 /// Rows: E6, E8.
 #[test]
+#[ignore = "tier: full"]
 fn a_learner_that_lacks_a_write_of_a_cluster_that_people_forced_does_not_vote() {
     let (etcd, quorate) = begin();
     await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());

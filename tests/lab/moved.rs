@@ -37,6 +37,7 @@ fn name_another(quorate: &mut Quorate, there: &Etcd) {
 /// Nothing is done before a person says that the old one is off: by the URL, which is all that is left of it.
 /// Rows: A21, B9, E6, E11, E23, E25.
 #[test]
+#[ignore = "tier: ci"]
 fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).start();
@@ -76,6 +77,7 @@ fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
 /// Without a quorum no list is read, and the old voter keeps its name.
 /// Rows: A21, E6, E11, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_rebuild_adds_a_member_on_the_machine_that_its_entry_has_named_since_the_outage() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).start();
@@ -97,6 +99,7 @@ fn a_rebuild_adds_a_member_on_the_machine_that_its_entry_has_named_since_the_out
 /// Its volume is attached to another machine, which has never shown it.
 /// Rows: E1, E5, E25.
 #[test]
+#[ignore = "tier: all"]
 fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).start();
@@ -127,6 +130,7 @@ fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
 /// The new machine was made from an earlier snapshot of its disk.
 /// Rows: E1, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_log_on_a_machine_that_never_showed_the_member_bounds_no_loss() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).start();
@@ -171,6 +175,7 @@ fn give_up_for(etcd: &Etcd, quorate: &mut Quorate, there: &Etcd) {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn no_member_moves_to_a_disk_that_is_too_small() {
     let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
     there.names().for_each(|name| there.destroy(name));
@@ -183,6 +188,7 @@ fn no_member_moves_to_a_disk_that_is_too_small() {
 /// It wants TLS, and the inventory has none.
 /// Rows: E4, E23.
 #[test]
+#[ignore = "tier: full"]
 fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves_there() {
     let (etcd, mut quorate) = begin();
     let there = Layout::of(3).with_tls().start();
@@ -196,6 +202,7 @@ fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves
 /// The same where it is met: a fourth machine has the unit, and has never run it.
 /// Rows: A21, E6, E23.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
     let test = "moved::a_member_whose_machine_is_gone_joins_on_another_one_over_ssh";
     Hosts::with(4, test, |hosts| {
@@ -233,6 +240,7 @@ fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
 /// Its URLs are right, and the way to its host leads to the machine of `m2`.
 /// Rows: E10, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_is_not_stopped_for_a_member_whose_host_is_mistaken_for_its_own() {
     let (etcd, mut quorate) = begin();
     let url = etcd.member("m3").peer.clone();
@@ -281,6 +289,7 @@ fn refusal(quorate: &Quorate, playbook: &str) -> String {
 
 /// Rows: E10, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_restart_stops_no_other_member_even_one_that_hangs() {
     let (etcd, mut quorate) = begin();
     mistake(&mut quorate, &etcd, "m2");
@@ -294,6 +303,7 @@ fn a_restart_stops_no_other_member_even_one_that_hangs() {
 /// Its machine has other work by now, at other URLs.
 /// Rows: E4, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_rejoin_stops_no_etcd_of_another_cluster() {
     let theirs = Layout::of(1).start();
     theirs.put_many("m1", "theirs", 5);
@@ -309,6 +319,7 @@ fn a_rejoin_stops_no_etcd_of_another_cluster() {
 /// No look sees one that the inventory does not name.
 /// Rows: E23, E25.
 #[test]
+#[ignore = "tier: all"]
 fn the_word_on_an_old_member_ends_where_its_removal_finds_it_alive() {
     let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
     there.names().for_each(|name| there.destroy(name));

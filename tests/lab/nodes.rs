@@ -49,6 +49,7 @@ fn await_nodes(quorate: &Quorate, api: &str, nodes: [&str; 3]) {
 
 /// Rows: C4, C9, C17, E9.
 #[test]
+#[ignore = "tier: full, kubernetes"]
 fn a_silent_node_is_told_from_a_silent_api_server() {
     let etcd = Layout::of(3).start();
     let kubernetes = Kubernetes::on(&etcd, &NODES);
@@ -86,6 +87,7 @@ fn a_silent_node_is_told_from_a_silent_api_server() {
 /// What exports the nodes' state loses them with the API server, and their alerts resolve although nothing got well.
 /// Rows: C9, E9.
 #[test]
+#[ignore = "tier: all"]
 fn an_alert_that_resolves_while_the_api_is_down_is_no_recovery() {
     let etcd = Layout::of(1).start();
     let mut kubernetes = Kubernetes::on(&etcd, &NODES);
@@ -139,6 +141,7 @@ fn by_context(kubernetes: &Kubernetes) -> Value {
 /// is shown where there is one, in `figures`.
 /// Rows: C15, C(l), E9.
 #[test]
+#[ignore = "tier: full"]
 fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_terminal() {
     let etcd = Layout::of(1).start();
     let mut kubernetes = Kubernetes::on(&etcd, &NODES);

@@ -16,6 +16,7 @@ fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_
     let etcd = Layout::of(3).start();
     let alertmanager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
     let setup = Setup::of(&etcd, CLUSTER).grace(GRACE).alertmanager(&alertmanager);
+    let setup = setup.set("/runbook_url", json!("https://wiki.example/q"));
     let quorate = setup.set("/notify", json!({"alertmanager": true})).start();
     let prometheus = Prometheus::wanted().scrape_etcd(&etcd, CLUSTER).shipped_rules("1s");
     let _prometheus = prometheus.alert_straight_to(quorate.url()).start();
@@ -27,6 +28,7 @@ fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_
         let all = alertmanager.alerts();
         let found = all.as_array()?.iter().find(|one| one["labels"]["kind"] == kind)?;
         assert_eq!(found["labels"]["cluster"], CLUSTER);
+        assert_eq!(found["annotations"]["runbook_url"], "https://wiki.example/q#quoratenotice");
         found["annotations"]["description"].as_str().map(str::to_owned)
     };
     for kind in ["ask", "loss"] {
@@ -58,6 +60,7 @@ spec:
 "#;
 
 #[test]
+#[ignore = "tier: full"]
 fn a_run_silences_its_noise_alone_until_it_ends_and_goes_on_without_an_alertmanager() {
     let etcd = Layout::of(1).start();
     let mut manager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();

@@ -21,6 +21,7 @@ use crate::{
 /// are two of the old three, elect a leader and answer. The rebuilt cluster goes on without them.
 /// Rows: E4, E5, E6.
 #[test]
+#[ignore = "tier: full"]
 fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -94,6 +95,7 @@ fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
 /// one lives is for a person to say. Nobody is added, nobody is stopped.
 /// Rows: E5, E20.
 #[test]
+#[ignore = "tier: full"]
 fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -146,6 +148,7 @@ fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named
 /// The same, while a learner is already in and has yet to vote: it is taken out again.
 /// Rows: E5, E6.
 #[test]
+#[ignore = "tier: all"]
 fn a_learner_that_is_in_when_the_old_majority_returns_is_removed_and_the_run_parks() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);

@@ -56,6 +56,7 @@ impl Drop for Stuck {
 /// Needs root, to mount.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_claim_that_a_finished_run_left_holds_no_later_one_back_even_where_it_cannot_be_removed() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -83,6 +84,7 @@ fn rebuilds(quorate: &Quorate) -> usize {
 /// as if it only had to be started.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -127,6 +129,7 @@ fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which()
 /// Both wait for the end of the same grace.
 /// Rows: C7, E21.
 #[test]
+#[ignore = "tier: full"]
 fn two_quorates_that_begin_at_once_rebuild_a_cluster_once() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -155,6 +158,7 @@ fn two_quorates_that_begin_at_once_rebuild_a_cluster_once() {
 /// Whoever was woken does not wait for the question, and makes the survivor a cluster of its own.
 /// Rows: E21, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_person_who_repairs_by_hand_while_a_run_asks_is_left_alone() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -178,6 +182,7 @@ fn a_person_who_repairs_by_hand_while_a_run_asks_is_left_alone() {
 /// While the run brings the second one back, a person adds a voter who never starts: no further one can join.
 /// Rows: E21, E6, E11.
 #[test]
+#[ignore = "tier: all"]
 fn a_voter_that_a_person_adds_during_a_rejoin_is_named_with_what_to_do() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -201,6 +206,7 @@ fn a_voter_that_a_person_adds_during_a_rejoin_is_named_with_what_to_do() {
 /// While the run adds a member, a person removes it and adds another one, which has yet to start.
 /// Rows: E21, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_person_who_changes_the_members_during_a_rejoin_parks_the_run_and_is_told() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -231,6 +237,7 @@ fn a_person_who_changes_the_members_during_a_rejoin_parks_the_run_and_is_told() 
 /// While quorate is away a cluster of one gets a second voter, which does not run.
 /// Rows: E6, E21.
 #[test]
+#[ignore = "tier: full"]
 fn nobody_joins_a_cluster_that_was_last_read_as_one_voter_and_has_no_leader() {
     let (etcd, mut quorate) = members::begin();
     for name in ["m2", "m3"] {

@@ -28,6 +28,7 @@ use crate::{
 /// Its sshd is restarted. Whoever gave up at once would leave a member stopped, or take a whole repair back.
 /// Rows: E2, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_host_that_is_out_of_reach_for_a_moment_is_waited_for() {
     use_ring();
     let dir = TestDir::new("away");
@@ -52,6 +53,7 @@ fn a_host_that_is_out_of_reach_for_a_moment_is_waited_for() {
 /// Its power fails for some seconds right after its old member was taken out: there is no way back by then.
 /// Rows: E6, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_that_boots_in_the_middle_of_a_replacement_gets_its_new_member_over_ssh() {
     let test =
         "outages::a_machine_that_boots_in_the_middle_of_a_replacement_gets_its_new_member_over_ssh";
@@ -79,6 +81,7 @@ fn a_machine_that_boots_in_the_middle_of_a_replacement_gets_its_new_member_over_
 /// Once taken out it could not join again: its unit cannot be kept from starting it empty.
 /// Rows: A21, E6, E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh() {
     let test = "outages::a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -114,6 +117,7 @@ fn a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh() {
 /// The joiner may have been rolled back, and the voter that is down may be the only one with a write.
 /// Rows: E1, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
     let etcd = Layout::of(3).start();
     let (quorate, hold) = held_after_promotion(members::patient(&etcd));
@@ -139,6 +143,7 @@ fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
 /// There were two voters when it was promoted.
 /// Rows: E1, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
     assert_second_voter_stays_down(|etcd| {
         let at = format!("--peer-urls={}", etcd.member("m3").peer);
@@ -153,6 +158,7 @@ fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
 
 /// Rows: E1, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_joiner_that_ends_is_not_started_where_its_source_cannot_tell_whom_it_lists() {
     assert_second_voter_stays_down(|etcd| {
         etcd.kill9("m2");

@@ -63,6 +63,7 @@ fn assert_kept(etcd: &Etcd, mut quorate: Quorate, name: &str, why: &str) {
 
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn what_the_survivor_acknowledged_while_quorate_was_away_is_not_replaced_by_its_snapshot() {
     let etcd = Layout::of(3).start();
     let (setup, hold) = held_at(automatic(&etcd), &etcd, "stop", "m1");
@@ -75,6 +76,7 @@ fn what_the_survivor_acknowledged_while_quorate_was_away_is_not_replaced_by_its_
 
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_people_have_built_on_an_emptied_member_is_not_moved_aside() {
     let etcd = Layout::of(3).start();
     let (setup, hold) = held_at(automatic(&etcd), &etcd, "mask", "m2");
@@ -86,6 +88,7 @@ fn a_cluster_that_people_have_built_on_an_emptied_member_is_not_moved_aside() {
 
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_people_have_built_behind_the_fence_is_not_rebuilt_over() {
     let etcd = Layout::of(3).start();
     let (setup, hold) = held_at(automatic(&etcd), &etcd, "stop", "m1");
@@ -97,6 +100,7 @@ fn a_cluster_that_people_have_built_behind_the_fence_is_not_rebuilt_over() {
 
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_people_have_built_meanwhile_is_not_replaced_by_a_backup() {
     let etcd = Layout::of(3).start();
     let (revision, setup) = (etcd.put_many("m1", "k", 50), automatic(&etcd));
@@ -124,6 +128,7 @@ fn a_cluster_that_people_have_built_meanwhile_is_not_replaced_by_a_backup() {
 /// The member is started the moment that its mask is gone, as by a boot; later it ends once more.
 /// Rows: E22, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_boot_that_starts_the_restored_member_finds_the_point_of_no_return_passed() {
     let etcd = Layout::of(3).start();
     let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m2");
@@ -146,6 +151,7 @@ fn a_boot_that_starts_the_restored_member_finds_the_point_of_no_return_passed() 
 
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: full"]
 fn the_only_voter_is_started_again_with_its_data_and_left_to_a_person_without() {
     let etcd = Layout::of(1).start();
     etcd.put_many("m1", "k", 50);

@@ -48,6 +48,7 @@ fn install(shell: &Shell, n: u8, args: &[&str]) {
 
 /// Install, write the configuration, start, ask the doctor: that is all there is to a Monday.
 #[test]
+#[ignore = "tier: ci"]
 fn a_team_installs_it_and_the_doctor_finds_nothing_to_do() {
     let test = "package::a_team_installs_it_and_the_doctor_finds_nothing_to_do";
     Hosts::with(3, test, |hosts| {

@@ -20,6 +20,7 @@ const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
 
 /// Rows: E10.
 #[test]
+#[ignore = "tier: ci"]
 fn three_members_that_live_without_a_leader_are_never_forced() {
     let test = "partition::three_members_that_live_without_a_leader_are_never_forced";
     Hosts::with(3, test, |hosts| {
@@ -48,6 +49,7 @@ fn three_members_that_live_without_a_leader_are_never_forced() {
 /// The network to all members is gone, ours only; what stands elsewhere answers us.
 /// Rows: E9.
 #[test]
+#[ignore = "tier: full"]
 fn three_members_that_only_we_cannot_reach_are_never_forced() {
     let test = "partition::three_members_that_only_we_cannot_reach_are_never_forced";
     Hosts::with(3, test, |hosts| {
@@ -79,6 +81,7 @@ fn three_members_that_only_we_cannot_reach_are_never_forced() {
 /// process runs, and it is no vote.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_came_back_on_an_empty_directory_does_not_make_a_majority() {
     let test = "partition::a_member_that_came_back_on_an_empty_directory_does_not_make_a_majority";
     Hosts::with(3, test, |hosts| {

@@ -11,6 +11,7 @@ use crate::harness::{
 
 /// What a survivor can be asked without a quorum.
 #[test]
+#[ignore = "tier: full"]
 fn a_lone_survivor_is_leaderless_and_still_reads_its_own_disk() {
     let etcd = Layout::of(3).start();
     let written = etcd.put_many("m1", "k", 50);
@@ -28,6 +29,7 @@ fn a_lone_survivor_is_leaderless_and_still_reads_its_own_disk() {
 
 /// The same, over mutual TLS, and back again.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_returns_with_its_data_elects_a_leader() {
     let etcd = Layout::of(3).with_tls().start();
     let written = etcd.put("m3", "k", "v").unwrap();
@@ -41,6 +43,7 @@ fn a_majority_that_returns_with_its_data_elects_a_leader() {
 
 /// What quorate's `command` service manager rests on.
 #[test]
+#[ignore = "tier: full"]
 fn the_service_script_stops_a_member_only_by_its_end() {
     let etcd = Layout::of(1).start();
     let pid = etcd.pid("m1").unwrap();
@@ -59,6 +62,7 @@ fn the_service_script_stops_a_member_only_by_its_end() {
 
 /// A member that cannot start says why.
 #[test]
+#[ignore = "tier: full"]
 fn the_service_script_says_why_a_start_failed() {
     let etcd = Layout::of(1).start();
     etcd.stop("m1");
@@ -68,6 +72,7 @@ fn the_service_script_says_why_a_start_failed() {
 
 /// What the old majority does after a rebuild is tried with this.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_revived_on_its_old_data_finds_its_cluster_again() {
     let etcd = Layout::of(3).start();
     etcd.stop("m3");
@@ -86,6 +91,7 @@ fn a_member_revived_on_its_old_data_finds_its_cluster_again() {
 
 /// What `leaderless_alive` looks like.
 #[test]
+#[ignore = "tier: full"]
 fn members_whose_peer_ports_are_blocked_live_on_without_a_leader() {
     let test = "parts::members_whose_peer_ports_are_blocked_live_on_without_a_leader";
     Hosts::with(3, test, |hosts| {
@@ -102,6 +108,7 @@ fn members_whose_peer_ports_are_blocked_live_on_without_a_leader() {
 
 /// The whole way of an alert up to the webhook, in both generations.
 #[test]
+#[ignore = "tier: full"]
 fn a_lost_quorum_reaches_the_webhook() {
     let etcd = Layout::of(3).start();
     let relays = [Generation::Debian, Generation::Newer].map(|generation| {
@@ -136,6 +143,7 @@ fn a_lost_quorum_reaches_the_webhook() {
 
 /// Why 503 is safe to answer while nothing can be made durable.
 #[test]
+#[ignore = "tier: full"]
 fn alertmanager_sends_again_what_was_answered_503_and_survives_a_restart() {
     let relay = Relay::start();
     relay.answer(503);
@@ -153,6 +161,7 @@ fn alertmanager_sends_again_what_was_answered_503_and_survives_a_restart() {
 
 /// What every test of the server starts from.
 #[test]
+#[ignore = "tier: full"]
 fn a_setup_writes_the_configuration_of_its_cluster() {
     let etcd = Layout::of(1).start();
     let quorate: Quorate =

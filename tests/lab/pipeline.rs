@@ -64,18 +64,21 @@ fn healed_through(generation: Generation) {
 
 /// Rows: B8, B14.
 #[test]
+#[ignore = "tier: all"]
 fn what_prometheus_sees_is_healed_through_the_alertmanager_of_the_older_generation() {
     healed_through(Generation::Debian);
 }
 
 /// Rows: B8, B14.
 #[test]
+#[ignore = "tier: ci"]
 fn what_prometheus_sees_is_healed_through_the_alertmanager_of_the_newer_generation() {
     healed_through(Generation::Newer);
 }
 
 /// Rows: B8. A webhook that is refused, and an Alertmanager that restarts, cost time and no alert.
 #[test]
+#[ignore = "tier: all"]
 fn nothing_is_lost_while_the_webhook_is_refused_and_alertmanager_restarts() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -105,6 +108,7 @@ fn nothing_is_lost_while_the_webhook_is_refused_and_alertmanager_restarts() {
 
 /// Not in the rows: an alert is a state, and its Alertmanager holds it.
 #[test]
+#[ignore = "tier: full"]
 fn what_no_webhook_told_is_learnt_from_alertmanager_at_start() {
     let etcd = Layout::of(1).start();
     let swallowed = Relay::start();
@@ -153,6 +157,7 @@ fn what_no_webhook_told_is_learnt_from_alertmanager_at_start() {
 
 /// Not in the rows: a person who silenced the alert wants no repair.
 #[test]
+#[ignore = "tier: full"]
 fn a_silenced_alert_is_context_and_never_a_trigger() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -189,6 +194,7 @@ fn a_silenced_alert_is_context_and_never_a_trigger() {
 
 /// Not in the rows: what is not signed with the token is not taken.
 #[test]
+#[ignore = "tier: full"]
 fn alertmanager_is_let_in_by_its_token_only() {
     let etcd = Layout::of(1).start();
     let setup = Setup::of(&etcd, CLUSTER);
@@ -216,6 +222,7 @@ fn alertmanager_is_let_in_by_its_token_only() {
 
 /// Not in the rows: the bodies of both generations, as they were sent.
 #[test]
+#[ignore = "tier: full"]
 fn every_recorded_body_of_both_generations_is_taken() {
     let etcd = Layout::of(1).start();
     let quorate = Setup::of(&etcd, CLUSTER).start();
@@ -248,6 +255,7 @@ fn every_recorded_body_of_both_generations_is_taken() {
 
 /// Not in the rows: `repeat_interval` and pairs of Alertmanagers cost nothing.
 #[test]
+#[ignore = "tier: full"]
 fn an_unchanged_repeat_writes_nothing_and_changes_nothing() {
     let etcd = Layout::of(1).start();
     // One look at the start and no more for minutes: what is written afterwards, the repeats have written.

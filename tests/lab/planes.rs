@@ -75,6 +75,7 @@ fn alert(quorate: &Quorate, name: &str) {
 /// is seen all the same, and ends it.
 /// Rows: C9, C13, C(h), C(i), C(j).
 #[test]
+#[ignore = "tier: all"]
 fn repair_api_server_recovers_on_second_control_plane_node() {
     let test = "planes::repair_api_server_recovers_on_second_control_plane_node";
     with_planes(test, By::Unit, |machines, etcd, planes| {
@@ -100,6 +101,7 @@ fn repair_api_server_recovers_on_second_control_plane_node() {
 /// The first one, which the kubeconfig leads to, goes on serving watches from what it had.
 /// Rows: E9, E24.
 #[test]
+#[ignore = "tier: all"]
 fn nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd() {
     let test = "planes::nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd";
     with_planes(test, By::Unit, |machines, etcd, planes| {
@@ -122,6 +124,7 @@ fn nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd() {
 /// member of its machine.
 /// Rows: C13, C(i), E7, E24.
 #[test]
+#[ignore = "tier: full"]
 fn a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along() {
     let test = "planes::a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along";
     with_planes(test, By::Unit, |machines, etcd, planes| {
@@ -155,6 +158,7 @@ fn a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along() {
 
 /// Rows: C11, C13, C(f), C(j), C(m).
 #[test]
+#[ignore = "tier: full"]
 fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
     let test = "planes::repair_api_server_fails_after_exhausting_all_control_plane_nodes";
     with_planes(test, By::Unit, |machines, etcd, planes| {
@@ -176,6 +180,7 @@ fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
 /// The kubelet runs, and is left alone: restarted now, it would end and start nothing any more.
 /// Rows: C13, C(i).
 #[test]
+#[ignore = "tier: ci"]
 fn a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone() {
     let test = "planes::a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone";
     with_planes(test, By::Kubelet, |machines, etcd, planes| {
@@ -219,6 +224,7 @@ fn admin(machines: &Machines<'_>, etcd: &Etcd, entry: Value) -> Quorate {
 /// Somebody cordons the second one, gives it an etcd that is not there, and uncordons it.
 /// Rows: C9, C13, C(i).
 #[test]
+#[ignore = "tier: all"]
 fn a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one() {
     let test = "planes::a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one";
     with_planes(test, By::Unit, |machines, etcd, planes| {
@@ -269,6 +275,7 @@ fn a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one() {
 /// The kubeconfig leads to the third machine, where nobody listens.
 /// Rows: C13, E9.
 #[test]
+#[ignore = "tier: all"]
 fn a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it() {
     let test = "planes::a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it";
     with_planes(test, By::Unit, |machines, etcd, planes| {

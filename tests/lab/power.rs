@@ -21,6 +21,7 @@ use crate::{
 /// Nobody can log in without a quorum, also not from the machines themselves.
 /// Rows: B8, E6, E16.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_behind_passwords_is_rebuilt_over_ssh_with_its_users() {
     let test = "power::a_cluster_behind_passwords_is_rebuilt_over_ssh_with_its_users";
     rebuilt_with_users(test, 3, false);
@@ -29,6 +30,7 @@ fn a_cluster_behind_passwords_is_rebuilt_over_ssh_with_its_users() {
 /// Two truths of five: both are read, the better one wins, and the other joins again like the lost ones.
 /// Rows: B8, E6, E16, E20.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_of_five_is_rebuilt_over_ssh_with_tls_and_its_users() {
     let test = "power::a_cluster_of_five_is_rebuilt_over_ssh_with_tls_and_its_users";
     rebuilt_with_users(test, 5, true);
@@ -38,6 +40,7 @@ fn a_cluster_of_five_is_rebuilt_over_ssh_with_tls_and_its_users() {
 /// two, whom systemd starts each second, from forming an empty cluster.
 /// Rows: E2, E7, E16.
 #[test]
+#[ignore = "tier: full"]
 fn members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_copied() {
     let test = "power::members_without_data_form_no_cluster_while_a_survivor_that_lets_nobody_in_is_copied";
     Hosts::with(3, test, |hosts| {
@@ -156,6 +159,7 @@ fn await_members(etcd: &Etcd, quorate: &Quorate, count: usize) {
 /// Its old member starts with it, alone among those that it remembers. The other one never answers again.
 /// Rows: E5, E6, E20.
 #[test]
+#[ignore = "tier: all"]
 fn a_machine_that_was_given_up_joins_the_rebuilt_cluster_when_it_boots() {
     let test = "power::a_machine_that_was_given_up_joins_the_rebuilt_cluster_when_it_boots";
     Hosts::with(3, test, |hosts| {
@@ -176,6 +180,7 @@ fn a_machine_that_was_given_up_joins_the_rebuilt_cluster_when_it_boots() {
 /// It is ended, and what it took is kept.
 /// Rows: E4, E5, E6.
 #[test]
+#[ignore = "tier: all"]
 fn an_old_majority_that_boots_after_a_rebuild_is_ended_and_joins() {
     let test = "power::an_old_majority_that_boots_after_a_rebuild_is_ended_and_joins";
     Hosts::with(3, test, |hosts| {

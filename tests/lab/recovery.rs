@@ -105,6 +105,7 @@ fn what_it_keeps_goes_after_its_watches(etcd: &Etcd, quorate: &mut Quorate, run:
 /// asked, although no budget allows any loss.
 /// Rows: B8, E1, E2.
 #[test]
+#[ignore = "tier: full"]
 fn the_member_that_holds_most_is_kept_wherever_it_stands_and_whether_it_runs() {
     let etcd = Layout::of(3).start();
     let quorate = Setup::of(&etcd, CLUSTER)
@@ -143,6 +144,7 @@ fn the_member_that_holds_most_is_kept_wherever_it_stands_and_whether_it_runs() {
 /// What was written while the only survivor was away is lost, and counted exactly.
 /// Rows: B14, B15, B17, E1, E2.
 #[test]
+#[ignore = "tier: full, versions"]
 fn a_survivor_that_was_restarted_and_is_silent_is_read_by_copy_and_its_loss_is_counted() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s")).start();
@@ -187,6 +189,7 @@ fn a_survivor_that_was_restarted_and_is_silent_is_read_by_copy_and_its_loss_is_c
 /// below what was last seen, and is still known to be what this run built.
 /// Rows: E1, E17.
 #[test]
+#[ignore = "tier: all"]
 fn a_restore_without_a_bump_is_believed_although_its_revision_goes_back() {
     let etcd = Layout::of(3).start();
     let setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
@@ -228,6 +231,7 @@ fn approve_unseen(quorate: &Quorate) {
 /// The host of `m3` answers nothing, and a person says that it will not come back.
 /// Rows: E5, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_whose_host_does_not_answer_is_left_out_and_reported() {
     let etcd = Layout::of(3).start();
     let (quorate, down) = beside_hosts(&etcd);
@@ -253,6 +257,7 @@ fn a_member_whose_host_does_not_answer_is_left_out_and_reported() {
 /// Neither host answers: what is left is a cluster of one, which works and is not whole.
 /// Rows: E5, E20.
 #[test]
+#[ignore = "tier: full"]
 fn one_voter_that_is_left_alone_ends_the_incident_which_says_who_is_missing() {
     let etcd = Layout::of(3).start();
     let (quorate, down) = beside_hosts(&etcd);
@@ -307,6 +312,7 @@ fn lose_hosts(etcd: &Etcd, down: &Path, members: &[&str]) {
 
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_survivor_behind_client_certificates_is_kept() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -328,6 +334,7 @@ fn a_survivor_behind_client_certificates_is_kept() {
 /// fenced like the dead and comes back with the others.
 /// Rows: E1, E2, E20.
 #[test]
+#[ignore = "tier: full"]
 fn of_two_survivors_the_better_one_is_kept_and_the_other_one_is_fenced() {
     let etcd = Layout::of(5).start();
     let quorate = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s")).start();

@@ -22,6 +22,7 @@ const LONG_GRACE: &str = "{for: 8s, samples: 4, max_gap: 3s}";
 
 /// Rows: B11, B22.
 #[test]
+#[ignore = "tier: full"]
 fn a_majority_that_is_back_within_the_grace_is_left_alone_and_the_incident_closes() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -58,6 +59,7 @@ fn alerts_about_a_healthy_cluster_are_not_confirmed() {
 
 /// Rows: B5.
 #[test]
+#[ignore = "tier: full"]
 fn one_member_down_leads_to_nothing_destructive() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -73,6 +75,7 @@ fn one_member_down_leads_to_nothing_destructive() {
 
 /// Rows: B8, E7.
 #[test]
+#[ignore = "tier: full"]
 fn without_a_survivor_nothing_is_invented() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -96,6 +99,7 @@ fn without_a_survivor_nothing_is_invented() {
 /// They cannot be started, and may still come back.
 /// Rows: B8, E5.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_may_return_are_asked_about_and_a_persons_word_settles_it() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -131,6 +135,7 @@ fn members_that_may_return_are_asked_about_and_a_persons_word_settles_it() {
 /// how many those are nobody can say: a person decides.
 /// Rows: E4, E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_came_back_on_empty_directories_count_as_gone() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -169,6 +174,7 @@ fn members_that_came_back_on_empty_directories_count_as_gone() {
 /// Somebody wants them off: they are not started, and whoever is asked about them is told so.
 /// Rows: E5, E21.
 #[test]
+#[ignore = "tier: full"]
 fn masked_members_stay_off_and_the_question_names_the_mask() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -191,6 +197,7 @@ fn masked_members_stay_off_and_the_question_names_the_mask() {
 
 /// Rows: E9.
 #[test]
+#[ignore = "tier: full"]
 fn a_responder_that_is_cut_off_itself_trusts_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -215,6 +222,7 @@ fn a_responder_that_is_cut_off_itself_trusts_nothing() {
 
 /// Rows: B20.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_was_never_seen_healthy_is_never_acted_on() {
     let etcd = Layout::of(3).start();
     etcd.put("m1", "k", "v").unwrap();
@@ -230,6 +238,7 @@ fn a_cluster_that_was_never_seen_healthy_is_never_acted_on() {
 
 /// Rows: C3, E24.
 #[test]
+#[ignore = "tier: full"]
 fn node_alerts_of_a_cluster_without_quorum_are_held_back_and_the_reason_is_told() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -258,6 +267,7 @@ fn node_alerts_of_a_cluster_without_quorum_are_held_back_and_the_reason_is_told(
 
 /// Rows: B12, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_responder_that_is_restarted_within_the_grace_begins_it_anew() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -284,6 +294,7 @@ fn a_responder_that_is_restarted_within_the_grace_begins_it_anew() {
 
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_paused_cluster_is_left_alone_until_the_pause_ends() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();

@@ -56,6 +56,7 @@ fn an_agent_that_is_not_root_is_told(etcd: &Etcd, machines: &Machines<'_>) {
 /// Its keeper says what quorate may touch, on the machine itself: no entry of an inventory widens that.
 /// Rows: C19, C(n), E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
     let test = "remote::a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else";
     Hosts::with(3, test, |hosts| {
@@ -109,6 +110,7 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
 /// Nothing of quorate is installed there. Two of them are made from one image, and one is narrowed by its keeper.
 /// Rows: E2.
 #[test]
+#[ignore = "tier: all"]
 fn machines_without_quorate_get_the_server_s_own_over_ssh_where_nobody_narrowed_it() {
     let test =
         "remote::machines_without_quorate_get_the_server_s_own_over_ssh_where_nobody_narrowed_it";
@@ -205,6 +207,7 @@ fn rebuilt(test: &str, unit: Unit, with_tls: bool) {
 
 /// Rows: B8, B14, B15, E3, E6.
 #[test]
+#[ignore = "tier: ci, versions"]
 fn a_cluster_of_debian_s_units_is_rebuilt_over_ssh_with_tls() {
     let test = "remote::a_cluster_of_debian_s_units_is_rebuilt_over_ssh_with_tls";
     rebuilt(test, Unit::Debian, true);
@@ -212,6 +215,7 @@ fn a_cluster_of_debian_s_units_is_rebuilt_over_ssh_with_tls() {
 
 /// Rows: B8, B14, B15, E3, E6.
 #[test]
+#[ignore = "tier: all"]
 fn a_cluster_of_the_guides_units_is_rebuilt_over_ssh() {
     rebuilt("remote::a_cluster_of_the_guides_units_is_rebuilt_over_ssh", Unit::Tarball, false);
 }
@@ -219,6 +223,7 @@ fn a_cluster_of_the_guides_units_is_rebuilt_over_ssh() {
 /// Its disk is new, and somebody wanted it off: systemd reads its unit as empty until it is unmasked.
 /// Rows: E21, E26.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so() {
     let test = "remote::a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so";
     Hosts::with(3, test, |hosts| {
@@ -251,6 +256,7 @@ fn a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so() {
 /// else is done.
 /// Rows: E4.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
     let test = "remote::members_that_stay_down_after_a_power_cut_are_started_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -285,6 +291,7 @@ fn members_that_stay_down_after_a_power_cut_are_started_over_ssh() {
 
 /// Rows: E8.
 #[test]
+#[ignore = "tier: full"]
 fn a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another() {
     let test = "remote::a_look_asks_systemd_only_where_a_member_s_process_or_its_unit_is_another";
     Hosts::with(1, test, |hosts| {

@@ -91,6 +91,7 @@ impl Bed<'_> {
 
 /// Rows: A22, E23.
 #[test]
+#[ignore = "tier: all"]
 fn only_a_machine_of_which_nothing_answers_loses_its_volumes() {
     with_bed("replacements::only_a_machine_of_which_nothing_answers_loses_its_volumes", |bed| {
         deploy(&bed.kubernetes, "web", "n3");
@@ -130,6 +131,7 @@ fn only_a_machine_of_which_nothing_answers_loses_its_volumes() {
 /// A machine that was ordered replaced takes its time to go, whatever becomes of its node meanwhile.
 /// Rows: E24.
 #[test]
+#[ignore = "tier: all"]
 fn whoever_replaces_what_the_control_plane_needs_is_told() {
     with_bed("replacements::whoever_replaces_what_the_control_plane_needs_is_told", |bed| {
         let (shell, quorum) = (bed.machines.shell(), "etcd has no quorum without");

@@ -38,6 +38,7 @@ fn held_etcdutl(dir: &Path) -> PathBuf {
 
 /// Rows: E22, B12, B14, B15.
 #[test]
+#[ignore = "tier: full"]
 fn told_to_stop_during_a_run_it_ends_the_step_and_goes_on_after_the_restart() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 200);
@@ -90,6 +91,7 @@ fn told_to_stop_during_a_run_it_ends_the_step_and_goes_on_after_the_restart() {
 
 /// Rows: E13, E21. Ten minutes after a rebuild all members are compared once more.
 #[test]
+#[ignore = "tier: full"]
 fn the_proof_is_repeated_ten_minutes_later_on_the_cluster_that_was_built() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -149,6 +151,7 @@ pub(crate) fn libfaketime() -> PathBuf {
 
 /// Rows: B12. Neither a clock that is put forward nor a restart shortens the grace.
 #[test]
+#[ignore = "tier: full"]
 fn a_wall_clock_that_is_stepped_during_the_grace_brings_no_early_repair() {
     const FOR: Duration = Duration::from_secs(12);
     let etcd = Layout::of(3).start();

@@ -28,6 +28,7 @@ fn at_once(setup: Setup) -> Setup {
 /// rebuilt: nothing is given up that can be had.
 /// Rows: E1, E5, E7.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_is_back_before_the_point_of_no_return_ends_the_rebuild_and_is_kept() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -65,6 +66,7 @@ fn data_that_is_back_before_the_point_of_no_return_ends_the_rebuild_and_is_kept(
 /// and is lost again before anybody looks. The snapshot lacks them, and the survivor does not.
 /// Rows: E1, E5.
 #[test]
+#[ignore = "tier: full"]
 fn what_was_written_between_the_snapshot_and_the_fence_is_read_anew_and_kept() {
     let etcd = Layout::of(3).start();
     let quorate = back_before_the_fence(&etcd, &["m2"]);
@@ -78,6 +80,7 @@ fn what_was_written_between_the_snapshot_and_the_fence_is_read_anew_and_kept() {
 /// The same without the survivor: what it never heard of is gone, and in the record.
 /// Rows: E1, E5.
 #[test]
+#[ignore = "tier: full"]
 fn what_others_wrote_between_the_snapshot_and_the_fence_is_in_the_record() {
     let etcd = Layout::of(3).start();
     let quorate = back_before_the_fence(&etcd, &["m2", "m3"]);
@@ -138,6 +141,7 @@ fn back_before_the_fence(etcd: &Etcd, back: &[&str]) -> Quorate {
 /// is kept, and whoever looks for lost writes is told where.
 /// Rows: E5, E7.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_is_back_after_the_point_of_no_return_is_kept_and_told() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -165,6 +169,7 @@ fn data_that_is_back_after_the_point_of_no_return_is_kept_and_told() {
 /// something else.
 /// Rows: E7, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_word_on_data_that_was_out_of_reach_ends_when_that_can_be_read_again() {
     let test = "returns::a_word_on_data_that_was_out_of_reach_ends_when_that_can_be_read_again";
     Hosts::with(1, test, |_| {
@@ -188,6 +193,7 @@ fn a_word_on_data_that_was_out_of_reach_ends_when_that_can_be_read_again() {
 /// them. Nobody is told to restore a backup, and who would give a member up reads what that may do.
 /// Rows: E5, E9.
 #[test]
+#[ignore = "tier: full"]
 fn members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly() {
     let test = "returns::members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly";
     Hosts::with(3, test, |hosts| {
@@ -233,6 +239,7 @@ fn members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly() {
 /// all. Each is told, and nothing is done before it is mended.
 /// Rows: E2, E23.
 #[test]
+#[ignore = "tier: full"]
 fn a_pid_file_that_is_out_of_date_is_neither_a_member_that_lives_nor_kept_to_itself() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);

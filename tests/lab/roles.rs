@@ -193,6 +193,7 @@ fn a_hook_is_called_after_the_yes(kubernetes: &Kubernetes, quorate: &Quorate) {
 
 /// Whoever ships another one has it lack a verb, too.
 #[test]
+#[ignore = "tier: ci"]
 fn these_are_all_that_need_more_than_a_look_does() {
     let least = Kubernetes::role_for(&["etcd-start-members"]);
     let files =
@@ -210,6 +211,7 @@ fn these_are_all_that_need_more_than_a_look_does() {
 
 /// Rows: C14, C(k), E26.
 #[test]
+#[ignore = "tier: ci, kubernetes"]
 fn each_runs_with_exactly_its_role_and_says_which_verb_it_lacks() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
@@ -293,6 +295,7 @@ fn looked_after(kubernetes: &Kubernetes, node: &str) -> [String; 2] {
 /// killed while all are paused, and a budget holds the drain up.
 /// Rows: C(k), E26.
 #[test]
+#[ignore = "tier: all"]
 fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);
@@ -357,6 +360,7 @@ fn keep_all(kubernetes: &Kubernetes, name: &str) -> String {
 /// A budget holds the drain up. A person stops it by uncordoning; the next time its way back is gone with the quorum.
 /// Rows: C9, C(d), E26.
 #[test]
+#[ignore = "tier: all"]
 fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
     let etcd = Layout::of(3).start();
     let kubernetes = Kubernetes::on(&etcd, &["n1"]);

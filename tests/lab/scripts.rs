@@ -57,6 +57,7 @@ fn run(quorate: &Quorate, playbook: &str, word: &str, state: &str) -> Value {
 /// for no log, and its host's keeper decides which there are.
 /// Rows: E2, E16, E22.
 #[test]
+#[ignore = "tier: full"]
 fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
     let test = "scripts::people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -118,6 +119,7 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
 /// A cable that is pulled tells neither end.
 /// Rows: E2, E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated() {
     let test = "scripts::a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated";
     Hosts::with(1, test, |hosts| {

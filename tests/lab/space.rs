@@ -48,6 +48,7 @@ fn lower_quota(etcd: &Etcd) {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full, versions"]
 fn a_cluster_that_is_full_of_history_takes_writes_after_its_rebuild() {
     let (etcd, quorate) = full(5);
     alert(&quorate);
@@ -61,6 +62,7 @@ fn a_cluster_that_is_full_of_history_takes_writes_after_its_rebuild() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_whose_keys_fill_it_is_parked_with_what_to_do() {
     let (etcd, quorate) = full(1000);
     // Where the file ends just below the quota a small write still fits.
@@ -77,6 +79,7 @@ fn a_cluster_whose_keys_fill_it_is_parked_with_what_to_do() {
 /// Every member tells of the alarm, and only the one that it is about is out.
 /// Rows: E13.
 #[test]
+#[ignore = "tier: full"]
 fn an_alarm_about_the_data_of_a_dead_member_stops_neither_the_repair_nor_clients() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).start();
@@ -133,6 +136,7 @@ fn assert_room(etcd: &Etcd, quorate: &Quorate) {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: ci"]
 fn a_cluster_that_is_full_of_history_takes_writes_again_without_a_restart() {
     let etcd = Layout::of(3).arg(QUOTA).start();
     let quorate = fill(&etcd, automatic(&etcd), 60);
@@ -144,6 +148,7 @@ fn a_cluster_that_is_full_of_history_takes_writes_again_without_a_restart() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_whose_keys_fill_its_quota_is_told_to_raise_it() {
     let etcd = Layout::of(3).arg(QUOTA).start();
     let quorate = fill(&etcd, automatic(&etcd), 1000);
@@ -156,6 +161,7 @@ fn a_cluster_whose_keys_fill_its_quota_is_told_to_raise_it() {
 /// A defragmented file is written beside the old one.
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn nobody_is_defragmented_where_a_disk_has_no_room_for_a_copy() {
     let etcd = Layout::of(3).arg(QUOTA).start();
     let _disk = Volume::under(&etcd, "m3");
@@ -174,6 +180,7 @@ fn nobody_is_defragmented_where_a_disk_has_no_room_for_a_copy() {
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_is_full_of_history_takes_writes_again_over_ssh() {
     let test = "space::a_cluster_that_is_full_of_history_takes_writes_again_over_ssh";
     Hosts::with(3, test, |hosts| {
@@ -187,6 +194,7 @@ fn a_cluster_that_is_full_of_history_takes_writes_again_over_ssh() {
 /// Without metrics nobody tells the quota.
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn history_is_kept_where_nothing_shows_that_it_fills_the_store() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -206,6 +214,7 @@ fn history_is_kept_where_nothing_shows_that_it_fills_the_store() {
 
 /// Rows: E15, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_hangs_in_its_defragmentation_keeps_no_lost_quorum_waiting() {
     let etcd = Layout::of(3).start();
     let value = "f".repeat(1_000_000);

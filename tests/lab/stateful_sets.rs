@@ -62,6 +62,7 @@ fn assert_put_back(pods: &Pods, before: &Value) {
 /// The survivor is not ordinal 0. First the same pods are only deleted, and form their cluster again by themselves.
 /// Rows: B8, B10, B14, B15, B16, B17, B18, B19, B22, B(e), E18, E19.
 #[test]
+#[ignore = "tier: ci, versions"]
 fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
     let test =
         "stateful_sets::a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor";
@@ -121,6 +122,7 @@ fn assert_told(pods: &Pods, quorate: &Quorate, survivor: u64) {
 /// ordinal, whose pod the set does not make again, is rebuilt from under druid, and quorate is killed again and again.
 /// Rows: B12, E2, E18, E19, E22.
 #[test]
+#[ignore = "tier: all"]
 fn an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kills() {
     let test = "stateful_sets::an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kills";
     Hosts::with(1, test, |hosts| {
@@ -177,6 +179,7 @@ fn an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kil
 /// the API server is restarted, and keeps its id.
 /// Rows: B(i), E8, E18, E23.
 #[test]
+#[ignore = "tier: all"]
 fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
     let test = "stateful_sets::a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag";
     Hosts::with(1, test, |hosts| {
@@ -217,6 +220,7 @@ fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
 /// is taken out again.
 /// Rows: A21, B(g), E18, E23.
 #[test]
+#[ignore = "tier: all"]
 fn a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end() {
     let test =
         "stateful_sets::a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end";
@@ -258,6 +262,7 @@ fn a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end() {
 /// Somebody scales the set up while its survivor is stopped. It has all its pods then, and is not let go for that.
 /// Rows: E18, E19.
 #[test]
+#[ignore = "tier: all"]
 fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
     let test = "stateful_sets::pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster";
     Hosts::with(1, test, |hosts| {
@@ -295,6 +300,7 @@ fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
 /// with the shipped policy nobody can.
 /// Rows: E18, E26.
 #[test]
+#[ignore = "tier: ci"]
 fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
     let test = "stateful_sets::a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown";
     Hosts::with(1, test, |hosts| {
@@ -360,6 +366,7 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
 
 /// Rows: B(d), E18, E19.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
     let below = Layout::of(1).start();
     let (kubernetes, labels) = (Kubernetes::bare(&below), json!({"app": "etcd"}));

@@ -67,6 +67,7 @@ fn await_next(quorate: &Quorate, earlier: usize) -> Value {
 /// One of the two kubelets ends its pod when it is told to, and the other one does not.
 /// Rows: B8, E6, E8, E19.
 #[test]
+#[ignore = "tier: ci, versions"]
 fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
     let test = "static_pods::a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again";
     Hosts::with(3, test, |hosts| {
@@ -112,6 +113,7 @@ fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
 /// again and again without data: while it is stopped for its copy, they would form an empty cluster.
 /// Rows: E2, E3, E7, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
     let test = "static_pods::a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod";
     Hosts::with(3, test, |hosts| {
@@ -141,6 +143,7 @@ fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
 
 /// Rows: E6, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for() {
     let test = "static_pods::a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for";
     Hosts::with(3, test, |hosts| {
@@ -206,6 +209,7 @@ fn configure_by_file(shell: &Shell, n: u8) {
 
 /// Rows: E2, E7.
 #[test]
+#[ignore = "tier: all"]
 fn pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone() {
     let test = "static_pods::pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone";
     Hosts::with(3, test, |hosts| {

@@ -56,6 +56,7 @@ fn approve(quorate: &Quorate, run: &Value) -> Value {
 /// After a power cut `m1` alone is up, silent; `m2` comes back while somebody is asked.
 /// Rows: E2, E5, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_silent_survivor_is_up_while_a_person_thinks_and_a_majority_that_returns_has_quorum() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -88,6 +89,7 @@ fn a_silent_survivor_is_up_while_a_person_thinks_and_a_majority_that_returns_has
 /// `m3` died long ago; since then the store was compacted beyond what it holds.
 /// Rows: E1, E13.
 #[test]
+#[ignore = "tier: full"]
 fn data_from_before_the_last_compaction_is_passed_over_and_vetoes_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -113,6 +115,7 @@ fn data_from_before_the_last_compaction_is_passed_over_and_vetoes_nothing() {
 /// The older one lacks nothing that was compacted: its data is compared, at one compaction.
 /// Rows: E1, E13.
 #[test]
+#[ignore = "tier: full"]
 fn a_laggard_that_missed_a_compaction_is_compared_all_the_same() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -133,6 +136,7 @@ fn a_laggard_that_missed_a_compaction_is_compared_all_the_same() {
 
 /// Rows: E12, E15.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_hangs_is_left_as_it_was_found_until_the_approval_and_vetoes_nothing() {
     let etcd = Layout::of(5).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -160,6 +164,7 @@ fn a_member_that_hangs_is_left_as_it_was_found_until_the_approval_and_vetoes_not
 /// Its threads wait in the kernel, and its ports answer what needs no disk.
 /// Rows: E3, E12, E15.
 #[test]
+#[ignore = "tier: all"]
 fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
     let test = "survivors::a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question";
     Hosts::with(1, test, |_| {
@@ -204,6 +209,7 @@ fn pending(pid: u32) -> u64 {
 /// It was taken out while quorate was away, which knows it as a voter still.
 /// Rows: E11, E12.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_was_removed_is_passed_over_and_vetoes_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -238,6 +244,7 @@ fn a_member_that_was_removed_is_passed_over_and_vetoes_nothing() {
 
 /// Rows: E13.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_with_a_broken_database_is_passed_over_and_vetoes_nothing() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -266,6 +273,7 @@ fn a_member_with_a_broken_database_is_passed_over_and_vetoes_nothing() {
 /// stopped in its greeting, for ever for one that sends nothing.
 /// Rows: E3, E12.
 #[test]
+#[ignore = "tier: full"]
 fn a_survivor_that_waits_for_silent_clients_ends_all_the_same_and_is_not_killed() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -290,6 +298,7 @@ fn a_survivor_that_waits_for_silent_clients_ends_all_the_same_and_is_not_killed(
 /// A rebuild looks some thirty times.
 /// Rows: E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_silent_survivor_without_metrics_is_not_waited_for_at_each_look() {
     let etcd = Layout::of(3).start();
     let setup = crate::answers::without_metrics(crate::members::patient(&etcd));
@@ -307,6 +316,7 @@ fn a_silent_survivor_without_metrics_is_not_waited_for_at_each_look() {
 /// The best of five is chosen, and its data can be moved aside but not back.
 /// Rows: E1, E5, E25.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
     let etcd = Layout::of(5).start();
     let setup = crate::members::patient(&etcd).edit_rules("responses", crate::story::soon_again);
@@ -366,6 +376,7 @@ fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
 /// real one comes into sight while the question stands.
 /// Rows: E1, E5, E25.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).edit_rules("responses", crate::story::soon_again).start();

@@ -206,6 +206,7 @@ fn is_led_through_a_repair(test: &str, unit: Unit) {
 
 /// Rows: E5, E8.
 #[test]
+#[ignore = "tier: full"]
 fn debians_unit_is_led_through_a_repair_and_nothing_stays() {
     let test = "systemd::debians_unit_is_led_through_a_repair_and_nothing_stays";
     is_led_through_a_repair(test, Unit::Debian);
@@ -213,6 +214,7 @@ fn debians_unit_is_led_through_a_repair_and_nothing_stays() {
 
 /// Rows: E5, E8.
 #[test]
+#[ignore = "tier: full"]
 fn a_unit_in_etc_is_led_through_a_repair_and_nothing_stays() {
     let test = "systemd::a_unit_in_etc_is_led_through_a_repair_and_nothing_stays";
     is_led_through_a_repair(test, Unit::Tarball);
@@ -221,6 +223,7 @@ fn a_unit_in_etc_is_led_through_a_repair_and_nothing_stays() {
 /// systemd would end it and start it again for as long as there is no quorum.
 /// Rows: E2, E3.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_waits_for_its_quorum_runs_and_is_left_to_wait() {
     let test = "systemd::a_member_that_waits_for_its_quorum_runs_and_is_left_to_wait";
     Hosts::with(3, test, |hosts| {
@@ -256,6 +259,7 @@ fn a_member_that_waits_for_its_quorum_runs_and_is_left_to_wait() {
 /// systemd has no process of it any more then, and says that the stop went well.
 /// Rows: E3.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_does_not_end_is_left_running_and_told() {
     let test = "systemd::a_member_that_does_not_end_is_left_running_and_told";
     Hosts::with(1, test, |hosts| {
@@ -283,6 +287,7 @@ fn a_member_that_does_not_end_is_left_running_and_told() {
 
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it() {
     let test = "systemd::a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it";
     Hosts::with(1, test, |hosts| {
@@ -328,6 +333,7 @@ fn a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it() {
 /// Its next reload, by whoever, would keep the member down for good.
 /// Rows: E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_block_that_systemd_did_not_load_is_taken_back() {
     let test = "systemd::a_block_that_systemd_did_not_load_is_taken_back";
     Hosts::with(1, test, |hosts| {
@@ -356,6 +362,7 @@ fn a_block_that_systemd_did_not_load_is_taken_back() {
 /// As a repair that is taken back does it to one that ran, and one that goes on to one that is to join.
 /// Rows: E21, E26.
 #[test]
+#[ignore = "tier: full"]
 fn a_mask_that_a_person_had_put_is_theirs_again_after_a_repair() {
     let test = "systemd::a_mask_that_a_person_had_put_is_theirs_again_after_a_repair";
     Hosts::with(1, test, |hosts| {
@@ -401,6 +408,7 @@ fn a_mask_that_a_person_had_put_is_theirs_again_after_a_repair() {
 /// Like an API server on the same machine: nobody would start it again.
 /// Rows: E24.
 #[test]
+#[ignore = "tier: full"]
 fn what_requires_a_member_goes_on_while_that_is_stopped() {
     let test = "systemd::what_requires_a_member_goes_on_while_that_is_stopped";
     Hosts::with(1, test, |hosts| {
@@ -426,6 +434,7 @@ fn what_requires_a_member_goes_on_while_that_is_stopped() {
 /// A shell hands no arguments on.
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables() {
     let test = "systemd::a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables";
     Hosts::with(1, test, |hosts| {
@@ -471,6 +480,7 @@ fn a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables() {
 /// systemd itself starts it whenever somebody connects.
 /// Rows: E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_a_socket_starts_stays_down_while_it_is_fenced_and_has_it_back_then() {
     let test =
         "systemd::a_member_that_a_socket_starts_stays_down_while_it_is_fenced_and_has_it_back_then";

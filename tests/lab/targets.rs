@@ -153,6 +153,7 @@ fn inventory(etcd: &Etcd) -> Cluster {
 
 /// Rows: E2. Over mutual TLS: the peer port offers HTTP/2 there and serves only gRPC on it.
 #[test]
+#[ignore = "tier: full"]
 fn a_silent_survivor_is_read_by_a_copy_and_its_peer_port_still_speaks() {
     let bench = Bench::of(Layout::of(3).with_tls());
     let written = bench.etcd.put_many("m2", "k", 40);
@@ -180,6 +181,7 @@ fn a_silent_survivor_is_read_by_a_copy_and_its_peer_port_still_speaks() {
 /// Rows: E22, E23. The process is gone, and so is what its files' times could tell: what a member
 /// acknowledged stands in its log.
 #[test]
+#[ignore = "tier: full"]
 fn a_start_that_served_is_not_disproved_by_its_end_and_one_that_never_was_is() {
     let bench = Bench::of(Layout::of(3));
     bench.etcd.put_many("m1", "k", 10);
@@ -210,6 +212,7 @@ fn a_start_that_served_is_not_disproved_by_its_end_and_one_that_never_was_is() {
 
 /// Rows: E13, E14.
 #[test]
+#[ignore = "tier: full"]
 fn a_copy_of_corrupt_data_says_what_etcd_says_and_the_tools_tell_their_versions() {
     let bench = Bench::of(Layout::of(3));
     bench.etcd.put_many("m1", "k", 20);
@@ -230,6 +233,7 @@ fn a_copy_of_corrupt_data_says_what_etcd_says_and_the_tools_tell_their_versions(
 
 /// Rows: E13. The lower one is compared as it is, the higher one by its snapshot.
 #[test]
+#[ignore = "tier: full"]
 fn two_histories_are_refused_and_one_history_is_not() {
     let bench = Bench::of(Layout::of(3));
     bench.etcd.put_many("m1", "k", 20);
@@ -258,6 +262,7 @@ fn two_histories_are_refused_and_one_history_is_not() {
 
 /// Rows: E4, E5. The old pair comes back at the same addresses and forms its old cluster.
 #[test]
+#[ignore = "tier: full"]
 fn changes_of_membership_go_to_the_cluster_that_the_run_built() {
     let bench = Bench::of(Layout::of(3));
     bench.etcd.put_many("m1", "k", 10);
@@ -291,6 +296,7 @@ fn changes_of_membership_go_to_the_cluster_that_the_run_built() {
 /// Rows: A20, A21, A24, A25. What took effect already is no failure, and changes nothing again; a
 /// member that never started has no name and goes by its id.
 #[test]
+#[ignore = "tier: full"]
 fn a_change_of_membership_is_made_once_however_often_it_is_asked_for() {
     let bench = Bench::of(Layout::of(3));
     bench.etcd.put_many("m1", "k", 10);
@@ -338,6 +344,7 @@ fn a_change_of_membership_is_made_once_however_often_it_is_asked_for() {
 /// It may be sent a whole snapshot at any moment, and that and a defragmentation at once damage its data.
 /// Rows: E13, E14.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_lags_is_not_defragmented_until_it_has_caught_up() {
     let test = "targets::a_member_that_lags_is_not_defragmented_until_it_has_caught_up";
     Hosts::with(3, test, |hosts| {

@@ -75,6 +75,7 @@ fn members_that_were_killed_are_started_again_at_once_and_nothing_is_rebuilt() {
 /// Two of three live, so the quorum is not lost; and none of them will ever lead without the third.
 /// Rows: E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_ended_is_started_beside_one_that_hangs() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -95,6 +96,7 @@ fn a_member_that_ended_is_started_beside_one_that_hangs() {
 /// once they run: nobody waits for more, and all of it is one attempt, which succeeds.
 /// Rows: E20.
 #[test]
+#[ignore = "tier: all"]
 fn too_few_to_be_a_quorum_are_started_and_not_waited_for() {
     let etcd = Layout::of(5).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -129,6 +131,7 @@ fn too_few_to_be_a_quorum_are_started_and_not_waited_for() {
 /// what was written since it ended.
 /// Rows: E8, E5.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_are_told_to_go_on_alone_are_not_started_and_the_flag_is_named() {
     const FLAG: &str = "--force-new-cluster";
     // where there is no data yet it does nothing
@@ -160,6 +163,7 @@ fn members_that_are_told_to_go_on_alone_are_not_started_and_the_flag_is_named() 
 /// answered by a rebuild.
 /// Rows: E5, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_word_on_members_that_came_back_does_not_outlive_their_return() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -193,6 +197,7 @@ fn a_word_on_members_that_came_back_does_not_outlive_their_return() {
 /// Somebody took the wrong machines for burnt down, and notices. They are started, and nothing is rebuilt.
 /// Rows: E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_word_that_is_taken_back_gives_nothing_up() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -221,6 +226,7 @@ fn a_word_that_is_taken_back_gives_nothing_up() {
 /// `m3` went long before the others wrote on. Whoever gives it up reads how far its own data goes.
 /// Rows: E1, E25.
 #[test]
+#[ignore = "tier: full"]
 fn who_gives_data_up_reads_which_revision_it_holds() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).start();
@@ -244,6 +250,7 @@ fn who_gives_data_up_reads_which_revision_it_holds() {
 /// Somebody who may only read gives an order all the same: who, and why, is in the log.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn who_only_observes_is_told_what_would_be_done() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -277,6 +284,7 @@ fn who_only_observes_is_told_what_would_be_done() {
 /// The playbook has no question of its own. A no leaves all as it is, and the question comes again.
 /// Rows: B18, E25.
 #[test]
+#[ignore = "tier: full"]
 fn a_question_comes_before_the_first_change_and_again_after_a_no() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 20);
@@ -311,6 +319,7 @@ fn a_question_comes_before_the_first_change_and_again_after_a_no() {
 /// 40 writes are gone, and the cluster names no budget: the run saves and chooses, and then a person is asked.
 /// Rows: B15, E1, E2.
 #[test]
+#[ignore = "tier: full"]
 fn auto_asks_where_more_is_lost_than_it_may_decide() {
     let etcd = Layout::of(3).start();
     let setup = Setup::of(&etcd, CLUSTER).set("/clusters/0/mode", json!("auto"));

@@ -52,6 +52,7 @@ fn allow(pods: &Pods, verbs: &[&str]) {
 /// For some looks the API server tells neither whether the lost pods run nor whether their volumes are gone.
 /// Rows: E18, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_set_is_rebuilt_although_the_looks_at_its_fence_miss_a_pod() {
     let test = "unheard::a_set_is_rebuilt_although_the_looks_at_its_fence_miss_a_pod";
     Hosts::with(1, test, |hosts| {
@@ -101,6 +102,7 @@ fn id(run: &Value) -> &str {
 /// Its host answers, a link to itself fails every look at its disk, and then it lets nobody in.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild() {
     let test = "unheard::a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild";
     Hosts::with(3, test, |hosts| {
@@ -126,6 +128,7 @@ fn a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild() {
 /// Its start fails, and leaves a folder where its block would be written. By its own settings it is a cluster alone.
 /// Rows: E6, E7, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_joiner_that_cannot_be_masked_begins_no_cluster_after_the_run_is_given_up() {
     let test =
         "unheard::a_joiner_that_cannot_be_masked_begins_no_cluster_after_the_run_is_given_up";
@@ -162,6 +165,7 @@ fn a_joiner_that_cannot_be_masked_begins_no_cluster_after_the_run_is_given_up() 
 /// Their hosts show that the data is gone, and could not keep them from starting.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_person_is_asked_and_warned_where_systemd_does_not_answer() {
     let test = "unheard::a_person_is_asked_and_warned_where_systemd_does_not_answer";
     Hosts::with(3, test, |hosts| {
@@ -179,6 +183,7 @@ fn a_person_is_asked_and_warned_where_systemd_does_not_answer() {
 
 /// Rows: E19, E25.
 #[test]
+#[ignore = "tier: all"]
 fn a_rebuild_asks_nobody_while_a_voter_stays_unheard() {
     Hosts::with(3, "unheard::a_rebuild_asks_nobody_while_a_voter_stays_unheard", |hosts| {
         let machines = Machines::boot_all(hosts);

@@ -22,6 +22,7 @@ fn seen_over_ssh(machines: &Machines<'_>, unit: Unit) -> (Etcd, Quorate) {
 /// People restore into new directories, one host after the other: the old data stays as it was.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn nobody_is_started_while_a_unit_names_another_data_directory() {
     let test = "unstartable::nobody_is_started_while_a_unit_names_another_data_directory";
     Hosts::with(3, test, |hosts| {
@@ -42,6 +43,7 @@ fn nobody_is_started_while_a_unit_names_another_data_directory() {
 /// The only one with data has settings that etcd does not take.
 /// Rows: E2, E6.
 #[test]
+#[ignore = "tier: full"]
 fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
     let test = "unstartable::no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start";
     Hosts::with(3, test, |hosts| {
@@ -72,6 +74,7 @@ fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
 /// Its database is damaged, and systemd starts it again and again.
 /// Rows: E2, E6.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_keeps_crashing_vetoes_no_rebuild() {
     Hosts::with(3, "unstartable::a_member_that_keeps_crashing_vetoes_no_rebuild", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -93,6 +96,7 @@ fn a_member_that_keeps_crashing_vetoes_no_rebuild() {
 /// People move the data of the majority to new disks.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn data_that_was_moved_with_its_unit_is_not_rebuilt_over() {
     Hosts::with(3, "unstartable::data_that_was_moved_with_its_unit_is_not_rebuilt_over", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -113,6 +117,7 @@ fn data_that_was_moved_with_its_unit_is_not_rebuilt_over() {
 /// Parked, the run would keep every other repair away.
 /// Rows: E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_restart_whose_member_does_not_come_up_ends() {
     Hosts::with(3, "unstartable::a_restart_whose_member_does_not_come_up_ends", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -133,6 +138,7 @@ fn a_restart_whose_member_does_not_come_up_ends() {
 /// People move the logs of the majority to faster disks, and have not told anybody yet.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 5);
@@ -155,6 +161,7 @@ fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
 /// The logs lie on disks of their own, and people move the rest.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
     let etcd = Layout::of(3).start();
     let log = |name: &str| etcd.member(name).data.with_file_name("log");
@@ -181,6 +188,7 @@ fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
 /// Its data directory is the root of a volume, its unit names a discovery, and at first it is masked while it runs.
 /// Rows: E2, E6, E15.
 #[test]
+#[ignore = "tier: all"]
 fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end() {
     let test = "unstartable::a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end";
     Hosts::with(3, test, |hosts| {
@@ -224,6 +232,7 @@ fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebu
 /// People have moved the data of the majority to volumes that are not mounted yet.
 /// Rows: E7, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
     let etcd = Layout::of(3).start();
     let quorate = automatic(&etcd).start();
@@ -242,6 +251,7 @@ fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
 /// Its unit was given a configuration file, with which etcd would not hear that it is to join.
 /// Rows: E7.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_could_not_be_told_to_join_is_not_removed() {
     Hosts::with(
         3,

@@ -47,6 +47,7 @@ fn assert_repaired(etcd: &Etcd, quorate: &Quorate, revision: i64) {
 /// Nobody can log in without a quorum, so the survivor is read with the token that it gave before.
 /// Rows: E16.
 #[test]
+#[ignore = "tier: ci, versions"]
 fn a_cluster_behind_passwords_is_rebuilt_with_its_users() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -62,6 +63,7 @@ fn a_cluster_behind_passwords_is_rebuilt_with_its_users() {
 /// From 3.6 on a member tells its revision only to a user, and a learner logs nobody in.
 /// Rows: E14, E16.
 #[test]
+#[ignore = "tier: all, versions"]
 fn a_member_joins_behind_passwords_although_nobody_has_a_metrics_url() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -78,6 +80,7 @@ fn a_member_joins_behind_passwords_although_nobody_has_a_metrics_url() {
 /// The token that is held ends with the restart of a rebuild, which is past its point of no return.
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn doctor_tries_the_password_also_while_a_token_is_good() {
     let etcd = Layout::of(1).start();
     let revision = etcd.put_many("m1", "k", 1);
@@ -93,6 +96,7 @@ fn doctor_tries_the_password_also_while_a_token_is_good() {
 /// Nothing that serves is stopped unasked. After a no a person restarts it, and its copy takes the password.
 /// Rows: E2, E16.
 #[test]
+#[ignore = "tier: all"]
 fn a_survivor_that_lets_nobody_in_is_read_by_copy_once_it_was_restarted() {
     let (etcd, quorate) = locked_out(automatic);
     let before = etcd.pid("m1");
@@ -115,6 +119,7 @@ fn a_survivor_that_lets_nobody_in_is_read_by_copy_once_it_was_restarted() {
 /// The first yes is to a short stop, the second to the survivor and to what is lost.
 /// Rows: E2, E16, E25.
 #[test]
+#[ignore = "tier: full, versions"]
 fn a_survivor_that_lets_nobody_in_is_read_by_copy_after_a_yes_and_then_the_run_asks_again() {
     let proposing = |etcd: &Etcd| Setup::of(etcd, CLUSTER);
     let (etcd, quorate) = locked_out(proposing);
@@ -159,6 +164,7 @@ fn locked_out(setup: impl Fn(&Etcd) -> Setup) -> (Etcd, Quorate) {
 /// The survivor was restarted and is silent. Nobody has a password, and a copy is asked over a socket.
 /// Rows: E2, E16.
 #[test]
+#[ignore = "tier: all"]
 fn a_silent_survivor_whose_users_are_known_by_certificate_is_read_by_copy() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -180,6 +186,7 @@ fn a_silent_survivor_whose_users_are_known_by_certificate_is_read_by_copy() {
 /// Members go on telling how they are, and let nobody without a user prove it: that is ours to mend.
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_that_begins_to_ask_for_users_is_told_with_what_to_mend() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put("m1", "k", "v").unwrap();
@@ -199,6 +206,7 @@ fn a_cluster_that_begins_to_ask_for_users_is_told_with_what_to_mend() {
 
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_whose_users_are_known_by_certificate_is_rebuilt_with_them() {
     let etcd = Layout::of(3).with_tls().start();
     let revision = etcd.put_many("m1", "k", 100);
@@ -210,6 +218,7 @@ fn a_cluster_whose_users_are_known_by_certificate_is_rebuilt_with_them() {
 /// They end however often they are used, also in the middle of a step.
 /// Rows: E16.
 #[test]
+#[ignore = "tier: full"]
 fn a_cluster_whose_tokens_last_for_seconds_is_rebuilt() {
     let key = tempfile::NamedTempFile::new().unwrap();
     fs::write(&key, "a key of the members").unwrap();
@@ -232,6 +241,7 @@ fn a_cluster_whose_tokens_last_for_seconds_is_rebuilt() {
 
 /// Rows: E2, E16.
 #[test]
+#[ignore = "tier: full, versions"]
 fn a_copy_that_refuses_the_password_is_not_called_broken() {
     let file = std::cell::OnceCell::new();
     let (_etcd, quorate) = locked_out(|etcd| {

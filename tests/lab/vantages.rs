@@ -35,6 +35,7 @@ fn elsewhere(etcd: &Etcd) -> Setup {
 /// process nor data of theirs. They hang for a while, and are back.
 /// Rows: E7, E9.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -74,6 +75,7 @@ fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
 /// majority: nothing was fenced there, so nothing is rebuilt.
 /// Rows: E5, E9.
 #[test]
+#[ignore = "tier: full"]
 fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -108,6 +110,7 @@ fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
 /// show that they run.
 /// Rows: E2, E9.
 #[test]
+#[ignore = "tier: full"]
 fn members_whose_processes_are_out_of_sight_are_not_taken_for_gone() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -137,6 +140,7 @@ fn members_whose_processes_are_out_of_sight_are_not_taken_for_gone() {
 /// host is known to show it, so its word is enough.
 /// Rows: E2, E5.
 #[test]
+#[ignore = "tier: full"]
 fn a_peer_port_that_is_open_for_a_dead_member_does_not_undo_its_fence() {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 50);
@@ -181,6 +185,7 @@ pub(crate) fn without_volumes(etcd: &Etcd) -> (Quorate, [Volume; 2]) {
 /// all of it is there.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn a_volume_that_is_not_mounted_is_not_taken_for_lost_data() {
     let test = "vantages::a_volume_that_is_not_mounted_is_not_taken_for_lost_data";
     Hosts::with(1, test, |_| {
@@ -207,6 +212,7 @@ fn a_volume_that_is_not_mounted_is_not_taken_for_lost_data() {
 /// third one is lost: the rebooted one has not lost its data for that.
 /// Rows: E7, E10.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_only_rebooted_is_not_taken_for_one_without_its_data() {
     let test = "vantages::a_member_that_only_rebooted_is_not_taken_for_one_without_its_data";
     Hosts::with(1, test, |_| {
@@ -240,6 +246,7 @@ fn a_member_that_only_rebooted_is_not_taken_for_one_without_its_data() {
 /// back two voters that forgot the newest writes, and the third one never had them.
 /// Rows: E7, E19.
 #[test]
+#[ignore = "tier: full"]
 fn nobody_is_started_on_older_data_that_lies_below_a_missing_volume() {
     let test = "vantages::nobody_is_started_on_older_data_that_lies_below_a_missing_volume";
     Hosts::with(1, test, |_| {
@@ -273,6 +280,7 @@ fn nobody_is_started_on_older_data_that_lies_below_a_missing_volume() {
 
 /// Rows: E8, E16.
 #[test]
+#[ignore = "tier: full"]
 fn what_will_bite_later_is_told_while_the_cluster_works() {
     let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
     let etcd = Layout::of(1).with_tls_until(today.saturating_add(Span::new().days(7))).start();
@@ -300,6 +308,7 @@ fn what_will_bite_later_is_told_while_the_cluster_works() {
 /// An earlier repair by hand left it where no argument shows it.
 /// Rows: E8.
 #[test]
+#[ignore = "tier: full"]
 fn the_flag_that_makes_a_cluster_of_its_own_is_found_in_environment_and_file() {
     let etcd = Layout::of(1).start();
     let quorate = automatic(&etcd).start();

@@ -1,8 +1,6 @@
 //! Random hours of a cluster's life: members come and go, alerts fire and resolve, quorate is
 //! killed, people answer. Whatever happens, the invariants hold.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use super::bed::{Bed, QUORUM, Setup, said, three};
 use crate::{
     domain::{base::id::RunId, incident::ledger::Ledger, inventory::Mode},
@@ -150,7 +148,7 @@ async fn no_life_of_a_cluster_breaks_an_invariant() {
         let mode = if seed % 2 == 0 { Mode::Auto } else { Mode::Propose };
         live(seed, mode, 100).await;
     }
-    let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let fresh = crate::test_seed::seed();
     println!("fresh seed: {fresh}");
     live(fresh, Mode::Auto, 100).await;
 }

@@ -9,7 +9,6 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
-    time::{SystemTime, UNIX_EPOCH},
 };
 
 use super::{Fault, Report, Sabotage, Script, live, shrink};
@@ -45,10 +44,9 @@ fn lived(script: &Script, rules: &Arc<Rules>, sabotage: Sabotage) -> Result<Repo
     })
 }
 
-/// Seeds that are always lived, and as many as are new each time.
+/// Fixed seeds, followed by seeds derived from that of the test run.
 fn seeds(fixed: u64, fresh: u64) -> Vec<u64> {
-    let nanos = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();
-    let first = 1_000_000 + u64::from(nanos);
+    let first = 1_000_000 + crate::test_seed::seed();
     println!("seeds 1 to {fixed}, and {fresh} from {first} on");
     (1..=fixed).chain(first..first + fresh).collect()
 }
@@ -120,6 +118,15 @@ fn nothing_that_happens_breaks_a_law() {
     assert!(report.hours >= 5_000, "{report:#?}");
     let never: Vec<_> = Fault::ALL.iter().filter(|one| !report.faults.contains_key(one)).collect();
     assert!(never.is_empty(), "never struck: {never:?}");
+}
+
+/// A sample of the two simulations above that is short enough for CI.
+#[test]
+#[ignore = "tier: ci"]
+fn short_simulation_keeps_invariants() {
+    let scripts = |seed| [Script::losses(seed, 2), Script::wild(seed, 2, 12)];
+    let report = all(&seeds(2, 1).into_iter().flat_map(scripts).collect::<Vec<_>>());
+    assert!(report.rebuilt > 0 && report.kills > 0, "{report:#?}");
 }
 
 /// Two dozen clusters under one quorate lose their majority within the same hour, and each kill and each

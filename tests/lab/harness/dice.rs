@@ -1,6 +1,6 @@
 //! Numbers that look random and come again with the same seed.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A small generator.
 #[derive(Debug)]
@@ -13,10 +13,9 @@ impl Dice {
         Self(seed)
     }
 
-    /// A seed that nobody chose.
+    /// The seed of this test run.
     pub(crate) fn fresh() -> u64 {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        u64::from(now.subsec_nanos()) ^ now.as_secs()
+        crate::test_seed::seed()
     }
 
     /// Below `n`.

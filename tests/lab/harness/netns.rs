@@ -39,7 +39,7 @@ impl Hosts {
         let inner = Command::new("unshare")
             .args(["--mount", "nsenter", &format!("--net=/run/netns/{}", hosts.control())])
             .arg(env::current_exe().unwrap())
-            .args(["--exact", test, "--nocapture"])
+            .args(["--exact", test, "--nocapture", "--include-ignored"])
             .env(INSIDE, &hosts.id)
             .stderr(if env::args().any(|arg| arg == "--nocapture") {
                 Stdio::inherit()

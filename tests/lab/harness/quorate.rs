@@ -173,6 +173,13 @@ impl Setup {
         })
     }
 
+    /// Removes the `rules` key and folder, so that the built-in rules apply.
+    pub(crate) fn without_rule_files(mut self) -> Self {
+        self.config.as_object_mut().unwrap().remove("rules");
+        fs::remove_dir_all(self.dir.join("rules")).unwrap();
+        self
+    }
+
     /// Takes back what was changed in one file of the rules.
     pub(crate) fn shipped(self, file: &str) -> Self {
         fs::copy(repository("rules").join(file), self.dir.join("rules").join(file)).unwrap();
@@ -202,7 +209,9 @@ impl Setup {
     pub(crate) fn write(self) -> Quorate {
         let file = self.dir.join("quorate.yaml");
         fs::write(&file, serde_yaml::to_string(&self.config).unwrap()).unwrap();
-        let argv = [PROGRAM, "serve", "--config", file.to_str().unwrap()];
+        // `tests/run install` tests an installed server.
+        let server = std::env::var("QUORATE_LAB_SERVER").unwrap_or_else(|_| PROGRAM.to_owned());
+        let argv = [server.as_str(), "serve", "--config", file.to_str().unwrap()];
         let argv = argv.iter().map(ToString::to_string).collect();
         let daemon = Daemon::new(argv, self.dir.path(), &self.dir.join("log"));
         let told = self.config["clusters"][0]["name"].as_str().map(str::to_owned);

@@ -70,6 +70,7 @@ fn assert_votes(bed: &Bed<'_>, id: &str) {
 
 /// Rows: A4, A14, A21, E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn neither_a_join_nor_its_revert_takes_out_what_people_have_joined_meanwhile() {
     let test = "joins::overtaken::neither_a_join_nor_its_revert_takes_out_what_people_have_joined_meanwhile";
     Bed::with(Unit::Debian, test, |bed| {
@@ -103,6 +104,7 @@ fn neither_a_join_nor_its_revert_takes_out_what_people_have_joined_meanwhile() {
 
 /// Rows: A4, E21, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_join_does_not_stop_the_member_that_people_have_added_since_its_question() {
     let test = "joins::overtaken::a_join_does_not_stop_the_member_that_people_have_added_since_its_question";
     Bed::with(Unit::Debian, test, |bed| {
@@ -116,6 +118,7 @@ fn a_join_does_not_stop_the_member_that_people_have_added_since_its_question() {
 
 /// Rows: A1, A8, A14, A15.
 #[test]
+#[ignore = "tier: all"]
 fn a_worker_joins_or_is_taken_back_and_etcd_is_not_touched() {
     let test = "joins::overtaken::a_worker_joins_or_is_taken_back_and_etcd_is_not_touched";
     Bed::with(Unit::Debian, test, |bed| {
@@ -147,6 +150,7 @@ fn a_worker_joins_or_is_taken_back_and_etcd_is_not_touched() {
 /// Its kubelet is started before its member is added, and is the voter's by the time that the run is taken back.
 /// Rows: A14, A21, E22.
 #[test]
+#[ignore = "tier: all"]
 fn a_join_that_is_taken_back_leaves_the_kubelet_of_a_static_pod_that_people_have_joined() {
     let test = "joins::overtaken::a_join_that_is_taken_back_leaves_the_kubelet_of_a_static_pod_that_people_have_joined";
     Bed::with(Unit::Kubeadm, test, |bed| {

@@ -14,6 +14,7 @@ use crate::{
 /// The survivor is the last ordinal, and its pod is deleted while the learner before it is not ready.
 /// Rows: B22, E18.
 #[test]
+#[ignore = "tier: all"]
 fn a_learner_makes_way_for_the_pod_of_its_source_in_an_ordered_set() {
     let test =
         "stateful_sets::templates::a_learner_makes_way_for_the_pod_of_its_source_in_an_ordered_set";
@@ -58,6 +59,7 @@ fn roll_out(pods: &Pods, edit: impl Fn(&str) -> String) {
 /// With `existing` alone the empty pods would have elected the survivor, and nobody would have counted the loss.
 /// Rows: B22, E19.
 #[test]
+#[ignore = "tier: all"]
 fn a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild() {
     let test = "stateful_sets::templates::a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild";
     Hosts::with(1, test, |hosts| {

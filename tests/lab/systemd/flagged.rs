@@ -8,6 +8,7 @@ use crate::harness::{Hosts, Machines, Unit};
 /// Somebody prepares a recovery by hand, and has not even had systemd read it.
 /// Rows: E8, E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_unit_that_was_given_the_flag_is_told_and_not_started() {
     let test = "systemd::flagged::a_unit_that_was_given_the_flag_is_told_and_not_started";
     Hosts::with(1, test, |hosts| {
@@ -38,6 +39,7 @@ fn a_unit_that_was_given_the_flag_is_told_and_not_started() {
 /// Somebody restores into a new directory, and has the unit use it.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_unit_that_was_given_another_data_directory_is_told_and_not_started() {
     let test =
         "systemd::flagged::a_unit_that_was_given_another_data_directory_is_told_and_not_started";

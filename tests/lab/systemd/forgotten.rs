@@ -8,6 +8,7 @@ use crate::harness::{Hosts, Machines, Unit};
 /// Whoever began it lost its store, and no person wants the member off.
 /// Rows: E21, E22.
 #[test]
+#[ignore = "tier: full"]
 fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest() {
     let test = "systemd::forgotten::what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest";
     Hosts::with(1, test, |hosts| {
@@ -36,6 +37,7 @@ fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest
 /// Else it would end with whatever reload comes next.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_block_stays_where_its_end_cannot_be_loaded() {
     Hosts::with(1, "systemd::forgotten::a_block_stays_where_its_end_cannot_be_loaded", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -54,6 +56,7 @@ fn a_block_stays_where_its_end_cannot_be_loaded() {
 /// systemd refuses one while it executes itself anew, as in an upgrade.
 /// Rows: E21.
 #[test]
+#[ignore = "tier: full"]
 fn a_reload_that_is_refused_once_fails_no_step() {
     Hosts::with(1, "systemd::forgotten::a_reload_that_is_refused_once_fails_no_step", |hosts| {
         let machines = Machines::boot_all(hosts);

@@ -4,6 +4,7 @@ use super::{ArgsBy, Bench, Hosts, Machines, Unit, Value};
 
 /// Its start waits for another unit, and is refused only then.
 #[test]
+#[ignore = "tier: full"]
 fn a_start_that_the_block_will_refuse_fails_no_move_of_data() {
     Hosts::with(
         1,

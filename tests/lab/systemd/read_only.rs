@@ -4,6 +4,7 @@ use super::{Bench, Hosts, Machines, Unit, Value};
 
 /// Rows: E15.
 #[test]
+#[ignore = "tier: full"]
 fn it_has_no_room_and_fails_no_cleaning() {
     Hosts::with(1, "systemd::read_only::it_has_no_room_and_fails_no_cleaning", |hosts| {
         let machines = Machines::boot_all(hosts);

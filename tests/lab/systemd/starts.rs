@@ -11,6 +11,7 @@ use crate::harness::{GENEROUS, Hosts, Machines, Unit, eventually, wait_for};
 /// Whoever asks after a start that was cut off must not hear that there was none.
 /// Rows: E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_start_that_systemd_is_still_at_is_not_denied() {
     let test = "systemd::starts::a_start_that_systemd_is_still_at_is_not_denied";
     Hosts::with(1, test, |hosts| {
@@ -38,6 +39,7 @@ fn a_start_that_systemd_is_still_at_is_not_denied() {
 /// Whenever somebody looks, there is a process.
 /// Rows: E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_keeps_ending_is_not_found_started() {
     Hosts::with(1, "systemd::starts::a_member_that_keeps_ending_is_not_found_started", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -65,6 +67,7 @@ fn a_member_that_keeps_ending_is_not_found_started() {
 
 /// Rows: E22.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_stays_at_the_second_try_is_started() {
     Hosts::with(1, "systemd::starts::a_member_that_stays_at_the_second_try_is_started", |hosts| {
         let machines = Machines::boot_all(hosts);
@@ -79,6 +82,7 @@ fn a_member_that_stays_at_the_second_try_is_started() {
 /// So it goes with every survivor that was restarted without a quorum.
 /// Rows: E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_systemd_ends_for_being_late_is_not_crashing() {
     let test = "systemd::starts::a_member_that_systemd_ends_for_being_late_is_not_crashing";
     Hosts::with(1, test, |hosts| {
@@ -100,6 +104,7 @@ fn a_member_that_systemd_ends_for_being_late_is_not_crashing() {
 
 /// Rows: E2.
 #[test]
+#[ignore = "tier: full"]
 fn a_member_that_comes_up_during_a_look_is_not_crashing() {
     let test = "systemd::starts::a_member_that_comes_up_during_a_look_is_not_crashing";
     Hosts::with(1, test, |hosts| {

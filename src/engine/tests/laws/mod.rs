@@ -11,13 +11,7 @@ mod failures;
 mod kills;
 mod several;
 
-use std::{
-    collections::BTreeMap,
-    env,
-    hash::{BuildHasher as _, RandomState},
-    ops::RangeInclusive,
-    time::Duration,
-};
+use std::{collections::BTreeMap, env, ops::RangeInclusive, time::Duration};
 
 use self::cases::{CALLED, CASES, Case};
 use super::{
@@ -74,11 +68,11 @@ const POLL: Duration = Duration::from_secs(1);
 /// that what is tried in turns is.
 const TRIED: usize = 3;
 
-/// The instants at which lives are hurt, from one that is another each time; a law that breaks names its own.
+/// The instants at which lives are hurt, from one that the seed selects; a law that breaks names its own.
 /// `tests/run all` tries each.
 fn instants(all: RangeInclusive<usize>) -> impl Iterator<Item = usize> {
     let is_each = env::var_os("QUORATE_TEST_ALL").is_some();
-    let drawn = usize::try_from(RandomState::new().hash_one(0) % TRIED as u64).unwrap_or(0);
+    let drawn = usize::try_from(crate::test_seed::seed() % TRIED as u64).unwrap_or(0);
     let (first, step) = if is_each { (0, 1) } else { (drawn, TRIED) };
     all.skip(first).step_by(step)
 }

@@ -1,11 +1,7 @@
 //! Values agree with the `cel` crate's: random well-typed expressions over readings of which some
 //! are absent have the same value in both, or none in both.
 
-use std::{
-    cell::Cell,
-    collections::BTreeMap,
-    hash::{BuildHasher, Hasher, RandomState},
-};
+use std::{cell::Cell, collections::BTreeMap};
 
 use proptest::{
     prelude::*,
@@ -20,9 +16,9 @@ use crate::domain::rules::expr::{EvalError, Expr, Schema, Type, Value};
 const LARGE_STACK: usize = 256 << 20;
 const FIXED_SEED: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The seed of every run, and one more that nobody has tried yet. A failure names its seed.
+/// A fixed seed and the seed of this test run. A failure names its seed.
 pub(super) fn seeds() -> [u64; 2] {
-    let fresh = RandomState::new().build_hasher().finish() | 1;
+    let fresh = crate::test_seed::seed() | 1;
     println!("fresh seed {fresh}");
     [FIXED_SEED, fresh]
 }

@@ -1,0 +1,142 @@
+# shellcheck shell=bash
+# One function for each stage of tests/run, which sources this file.
+# shellcheck disable=SC2154 # tests/run sets $tier, $tiers and $scratch
+
+# Lab tests mostly wait for etcd and quorate, so several share a core.
+lab_threads=$((3 * $(nproc)))
+
+stage_fmt() { cargo fmt --all -- --check; }
+
+stage_scripts() {
+    local file shell=() python=() status=0
+    while IFS= read -r file; do
+        case "$file $(head -n 1 "$file" | tr -d '\0')" in
+            *.sh\ * | *' #!/'*sh) shell+=("$file") ;;
+            *.py\ * | *' #!/'*python*) python+=("$file") ;;
+        esac
+    done < <(find .ci benches dashboards deploy docs rules src tests -type f \
+        \( -perm -u+x -o -name '*.sh' -o -name '*.py' \) | grep -vxFf tests/support/unlinted-scripts)
+    shellcheck --external-sources "${shell[@]}" || status=1
+    for file in "${python[@]}"; do
+        "$GRAFANA_PYTHON" -m ruff check --no-cache --quiet "$file" || status=1
+        [[ "$file" == tests/* ]] || "$GRAFANA_PYTHON" -m mypy --strict --cache-dir "$scratch/mypy" "$file" || status=1
+    done
+    return "$status"
+}
+
+stage_deny() {
+    "$CARGO_DENY" --locked check bans licenses sources || return 1
+    # A second TLS provider makes the first connection panic, so check every platform and dependency kind.
+    if cargo tree --locked --edges all --target all --invert aws-lc-rs 2>/dev/null; then
+        fail "aws-lc-rs is in the dependency tree, but ring must be the only TLS provider"
+        return 1
+    fi
+}
+
+stage_clippy() { cargo clippy --locked --lib --bins --benches --test '*' -- -D warnings; }
+
+# Lints the crate as it is released, without the features that tests enable, and builds its API docs.
+stage_doc() { cargo clippy --locked -- -D warnings && RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps; }
+
+stage_unit() {
+    local programs program status=0
+    programs=$(test_programs --tests) || return 1
+    mapfile -t programs <<<"$programs"
+    for program in "${programs[@]}"; do
+        run_tagged "$program" $((2 * $(nproc))) "${tiers[@]}" || status=1
+    done
+    [ "${tiers[0]}" != default ] || bounded cargo test --locked --doc || status=1
+    return "$status"
+}
+
+# The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
+stage_laws() {
+    bounded cargo test --locked --lib -- --include-ignored engine::tests::laws:: engine::tests::outcomes:: sim::lives::
+}
+
+install_lab() {
+    [ "$(id -u)" = 0 ] || { fail "these tests create network namespaces; run them as root" && return 1; }
+    deploy/lib/install.sh --hosts && deploy/lib/install.sh --control-plane && load_env
+}
+
+# run_lab TAG…
+run_lab() {
+    local program
+    program=$(test_programs --test lab) && run_tagged "$program" "$lab_threads" "$@"
+}
+
+stage_lab() {
+    local status=0
+    [ "$tier" = default ] || install_lab || return 1
+    # Build k3s first: during the tests it would starve them of CPU.
+    [ "$tier" != all ] || tests/versions/k3s >/dev/null || return 1
+    mkdir -p "$scratch/rows"
+    QUORATE_LAB_TABLE=$scratch/rows run_lab "${tiers[@]}" || status=1
+    # Each test reports its failure scenario, quorate's decision and the data lost.
+    cat "$scratch/rows"/*
+    return "$status"
+}
+
+stage_alerts() {
+    local routed
+    "$PROMTOOL" check rules rules/alerts/*.yaml && "$PROMTOOL" test rules rules/alerts/tests/*.yaml || return 1
+    "$PROMTOOL" check config --syntax-only deploy/examples/prometheus.yml || return 1
+    amtool check-config deploy/examples/alertmanager.yml || return 1
+    for routed in etcdInsufficientMembers:quorate,oncall KubeNodeNotReady:quorate,oncall NoLeader:quorate,oncall \
+        QuorateHeartbeat:quorate QuorateNotice:oncall; do
+        amtool config routes test --config.file deploy/examples/alertmanager.yml \
+            --verify.receivers="${routed#*:}" "alertname=${routed%:*}" || return 1
+    done
+}
+
+# Prints the path of the program that the tests use. A plain `cargo build` would recompile it with other features.
+tested_program() {
+    cargo build --locked --quiet --test demo || return 1
+    say "$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/debug/quorate"
+}
+
+stage_rules() {
+    local program folders=(rules/responses rules/playbooks rules/scenarios)
+    program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}"
+}
+
+stage_docs() {
+    local program
+    program=$(tested_program) && docs/generate --check --program "$program"
+}
+
+# The demo runs the dashboards' queries against a Prometheus that has seen a repair.
+stage_dashboards() { dashboards/make --check && "$GRAFANA_PYTHON" dashboards/schema dashboards/*.json; }
+
+stage_demo() { bounded deploy/demo/run --ci; }
+
+# Runs the default lab tests and those tagged `versions` on the other minor versions of etcd.
+stage_versions() {
+    local module built status=0
+    install_lab || return 1
+    for module in tests/versions/etcd-*; do
+        built=$(tests/versions/build "${module##*-}") || { status=1 && continue; }
+        "$built/etcd" --version
+        ETCD="$built/etcd" ETCDCTL="$built/etcdctl" ETCDUTL="$built/etcdutl" run_lab default versions || status=1
+    done
+    return "$status"
+}
+
+# Runs the lab tests tagged `kubernetes` on the newest Kubernetes.
+stage_kubernetes() {
+    local built
+    install_lab && built=$(tests/versions/kubernetes) || return 1
+    "$built/kube-apiserver" --version
+    KUBERNETES=$built run_lab kubernetes
+}
+
+stage_image() { deploy/lib/install.sh --image && bounded tests/image; }
+
+# Installs from the working tree and from the last commit. Each program must repair etcd without rule files.
+stage_install() {
+    local source
+    for source in "--path=." "--git=file://$PWD"; do
+        cargo install --locked "$source" --force --root "$scratch/installed" --target-dir target || return 1
+        QUORATE_LAB_SERVER=$scratch/installed/bin/quorate bounded cargo test --locked --test lab builtin:: || return 1
+    done
+}
