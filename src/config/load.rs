@@ -22,7 +22,7 @@ use crate::domain::{
         response::Role,
         yaml::{
             Node,
-            read::{Bounds, Fields, Sink, count, duration, list, text, word},
+            read::{Bounds, Fields, Sink, count, duration, list, suggest, text, word},
         },
     },
 };
@@ -187,9 +187,9 @@ fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mu
     match node.as_str() {
         Some(builtin::KEYWORD) => (config.rules, config.builtin_rules) = (Vec::new(), true),
         Some(other) => {
-            let message = format!("expected `builtin` or a list of paths, found {other:?}");
-            let help = "write `rules: builtin`, or `rules: [rules/responses, rules/playbooks]`";
-            sink.add_help(&codes::WRONG_TYPE, &node.span, message, help);
+            let message =
+                format!("{other:?} is neither `builtin` nor a list of paths, such as `[{other}]`");
+            sink.push(&codes::NOT_A_WORD, &node.span, message, suggest(other, &[builtin::KEYWORD]));
         }
         None => {
             if let Some(items) = list(node, sink) {
