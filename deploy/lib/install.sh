@@ -312,7 +312,7 @@ if [ "${1-}" = --control-plane ]; then
     exit
 fi
 lock lock
-check_rust
+[ -n "${QUORATE_PROGRAM-}" ] || check_rust
 system_packages
 find_etcd
 find_alertmanagers

@@ -176,6 +176,7 @@ fn read_rules(text: &str, callees: &Callees) -> Vec<Diagnostic> {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn a_key_that_rules_lose_is_missed_at_its_place_or_not_at_all() {
     let folders = ["rules/responses", "rules/playbooks"].map(repository);
     let (files, _) = config::rules_files(&folders);

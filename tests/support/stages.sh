@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # One function for each stage of tests/run, which sources this file.
-# shellcheck disable=SC2154 # tests/run sets $tier, $tiers and $scratch
+# shellcheck disable=SC2154 # tests/run sets the lower-case variables
 
 # Lab tests mostly wait for etcd and quorate, so several share a core.
 lab_threads=$((3 * $(nproc)))
@@ -45,13 +45,14 @@ stage_unit() {
     for program in "${programs[@]}"; do
         run_tagged "$program" $((2 * $(nproc))) "${tiers[@]}" || status=1
     done
-    [ "${tiers[0]}" != default ] || bounded cargo test --locked --doc || status=1
+    [ "${tiers[0]}" != default ] || bounded cargo test --locked "${build_flags[@]}" --doc || status=1
     return "$status"
 }
 
 # The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
 stage_laws() {
-    bounded cargo test --locked --lib -- --include-ignored engine::tests::laws:: engine::tests::outcomes:: sim::lives::
+    bounded cargo test --locked "${optimise[@]}" --lib -- --include-ignored \
+        engine::tests::laws:: engine::tests::outcomes:: sim::lives::
 }
 
 install_lab() {
@@ -91,7 +92,7 @@ stage_alerts() {
 
 # Prints the path of the program that the tests use. A plain `cargo build` would recompile it with other features.
 tested_program() {
-    cargo build --locked --quiet --test demo || return 1
+    cargo build --locked "${build_flags[@]}" --quiet --test demo || return 1
     say "$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/debug/quorate"
 }
 
@@ -108,7 +109,10 @@ stage_docs() {
 # The demo runs the dashboards' queries against a Prometheus that has seen a repair.
 stage_dashboards() { dashboards/make --check && "$GRAFANA_PYTHON" dashboards/schema dashboards/*.json; }
 
-stage_demo() { bounded deploy/demo/run --ci; }
+stage_demo() {
+    local program
+    program=$(tested_program) && QUORATE_PROGRAM=$program bounded deploy/demo/run --ci
+}
 
 # Runs the default lab tests and those tagged `versions` on the other minor versions of etcd.
 stage_versions() {

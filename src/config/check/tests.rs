@@ -118,7 +118,7 @@ fn a_configuration_opens_with_the_rules_beside_it() {
     assert_eq!(ids, ["Q404"], "one mistake is one problem");
 
     let plain = open(None, folder.path(), &catalogue()).valid.unwrap();
-    assert!(plain.0.rules.is_empty() && plain.1.responses.is_empty());
+    assert!(plain.0.rules.is_empty() && plain.1.responses.keys().eq(rules.responses.keys()));
 }
 
 #[test]
@@ -133,6 +133,7 @@ fn a_store_behind_a_link_into_the_patient_is_found() {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn broken_texts_give_diagnostics_and_never_a_panic() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
     let (mut files, _) =

@@ -228,6 +228,7 @@ fn worked() -> Duration {
 
 /// A tenth of a millisecond each in a release build; the bound is for one that is not optimised.
 #[test]
+#[ignore = "tier: full"]
 fn ten_thousand_clusters_load_and_are_checked_in_time_that_grows_with_their_number() {
     let files: Vec<(String, String)> = (0..10_000)
         .map(|n| (format!("clusters.d/{n:05}.yaml"), entry(&format!("c{n}"), 2379)))
@@ -241,7 +242,8 @@ fn ten_thousand_clusters_load_and_are_checked_in_time_that_grows_with_their_numb
     let opened = open(Some(&file), inventory.path(), &catalogue());
     assert_eq!(opened.valid.unwrap().0.clusters.len(), 10_000);
     let checked = check_paths(&[inventory.path().into()], Path::new("."), &catalogue());
-    assert_eq!((checked.files.len(), checked.found.len()), (10_001, 0));
+    let builtin = crate::config::builtin::rule_files().len();
+    assert_eq!((checked.files.len(), checked.found.len()), (10_001 + builtin, 0));
     let took = worked().saturating_sub(began);
     assert!(took < Duration::from_mins(3), "{took:?}");
 }

@@ -124,6 +124,7 @@ async fn a_call_that_breaks_off_or_hangs_before_the_point_of_no_return_is_taken_
 /// What hung is tried again as the step says; what broke off is left to a person, who lets it go on.
 /// Rows: E9, E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_call_that_panics_or_hangs_after_the_point_of_no_return_ends_in_a_whole_cluster() {
     for action in ["etcd.member_promote", "etcd.compare"] {
         for wrong in &BREAKS {

@@ -105,6 +105,7 @@ async fn what_a_host_was_doing_when_it_went_away_is_asked_once_it_is_back() {
 /// It joined, and is gone again before anybody could see that all is well.
 /// Rows: A2, E24.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn the_time_of_what_waits_for_a_member_stands_still_while_its_host_is_away() {
     let late = Wrong::Late(Duration::from_secs(20));
     let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
@@ -171,6 +172,7 @@ async fn a_learner_whose_machine_burns_as_it_is_promoted_counts_as_a_voter() {
 /// The other voter lists it so.
 /// Rows: E19, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn nothing_waits_to_learn_whether_one_votes_whose_promotion_was_never_answered() {
     let lost = Wrong::Hangs(Moment::After);
     let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", lost));

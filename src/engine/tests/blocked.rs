@@ -120,6 +120,7 @@ async fn lost_after(done: &str, next: &str) -> Bed {
 
 /// Rows: A5, E6, E21.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_join_keeps_no_voter_down_that_ends_meanwhile() {
     for (done, next) in [
         ("mounted", "add"),

@@ -136,6 +136,7 @@ const TABLE: &[Situation] = &[
 
 /// Rows: C9, E9, E24.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn each_situation_leads_to_its_own_first_step() {
     let mut table = Vec::new();
     for situation in TABLE {

@@ -47,6 +47,7 @@ fn incident_is(incident: &crate::domain::incident::Incident, response: &str) -> 
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_runaway_node_label_keeps_no_quorum_incident_from_opening_and_is_counted() {
     let bed = Bed::start(three(), Mode::Propose, 0).await;
     bed.pass(30).await;

@@ -182,6 +182,7 @@ async fn a_learner_that_ended_is_not_waited_for() {
 
 /// Rows: E9, E10.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_member_that_came_back_while_the_disk_hung_is_not_restarted() {
     comes_back_beside(State::Stopped).await;
     comes_back_beside(State::Up).await;

@@ -113,6 +113,7 @@ async fn health_only_persists_when_state_changes() {
 
 /// Rows: B(g), C(a), C(m).
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn backoff_and_the_limit_of_attempts_outlive_a_restart() {
     let mut bed = seen(target().fail_from("host.run", 1, ErrorKind::Tool)).await;
     lost(&bed).await;

@@ -74,6 +74,7 @@ async fn resumed(bed: Bed) -> (Bed, Run) {
 
 /// Rows: E22, E23. The new cluster took a write; then the host went down, and quorate with it.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
     let bed = cut_off_after(commits_until_the_start().await, false).await;
     assert!(bed.target.write(7), "the restored member serves");
@@ -94,6 +95,7 @@ async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
 /// The host came up again, quorate a few seconds before its member.
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_start_that_is_seen_a_moment_later_is_in_doubt_no_more() {
     let bed = cut_off_after(commits_until_the_start().await, false).await;
     bed.target.set("m1", State::Stopped);
@@ -107,6 +109,7 @@ async fn a_start_that_is_seen_a_moment_later_is_in_doubt_no_more() {
 
 /// Rows: E22, E23. The restored directory is what it was: nobody can have been answered from it.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_start_that_never_took_effect_is_taken_back() {
     let bed = cut_off_after(commits_until_the_start().await, true).await;
     let (bed, run) = resumed(bed).await;

@@ -26,6 +26,7 @@ const STEPS: &str = r#"
 "#;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_run_succeeds_whatever_becomes_of_its_notes_and_silences() {
     let wrongs = [
         (Ask::Before, Wrong::Fails(ErrorKind::Unavailable)),

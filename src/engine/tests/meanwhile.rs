@@ -66,6 +66,7 @@ async fn a_drain_makes_way_for_the_api_servers() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn neither_a_question_about_a_node_nor_a_drain_keeps_a_member_of_etcd_waiting() {
     for is_approved in [false, true] {
         let bed = if is_approved { draining().await } else { asking(target()).await };
@@ -275,6 +276,7 @@ async fn a_machine_that_answers_is_not_off_whatever_was_said() {
 
 /// More are away than hosts are asked in one look.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn the_host_of_a_run_is_asked_before_those_of_a_crowd() {
     for is_off in [false, true] {
         let (target, crowd) = (target(), (10..30).map(|n| format!("n{n}")));

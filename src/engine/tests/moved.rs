@@ -69,6 +69,7 @@ async fn assert_moved(bed: &Bed, name: &str) {
 /// Whoever reads why nothing is done reads whom to speak of, and how.
 /// Rows: A21, E6, E11, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_member_whose_entry_names_another_machine_joins_there_once_the_old_one_is_given_up() {
     for name in ["m3", "m4"] {
         let bed = dead(three(), Setup::new(Mode::Auto)).await;

@@ -59,6 +59,7 @@ async fn a_no_is_taken_back_held_off_and_counted_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_question_nobody_answers_expires_after_fifteen_minutes() {
     let (bed, _) = asked(three()).await;
     let bed = bed.crash().await;
@@ -163,6 +164,7 @@ async fn a_pause_turns_a_rebuild_back_before_its_next_action() {
 
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_parked_run_waits_for_a_person_who_resumes_or_abandons_it() {
     for resumes in [true, false] {
         let bed = Bed::start(three().fail("etcd.compare", 1, ErrorKind::Tool), Mode::Auto, 9).await;
@@ -205,6 +207,7 @@ async fn a_member_that_could_not_rejoin_rejoins_from_the_start_when_resumed() {
 
 /// Rows: E6.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_join_that_fails_again_and_again_is_tried_anew_each_time() {
     let target = three().fail_from("etcd.member_promote", 1, ErrorKind::Tool);
     let bed = Bed::start(target, Mode::Auto, 9).await;

@@ -112,6 +112,7 @@ async fn second_acts(permits: usize, later: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn other_limits_are_in_force_from_the_reload_on() {
     assert!(!second_acts(1, 1).await, "one permit is one too few");
     assert!(second_acts(1, 2).await, "one more was given");

@@ -110,6 +110,7 @@ const ARGS_IN_FORCE: &str = r#"
 
 /// Rows: A6, E8, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_kill_around_a_failing_finalizer_never_ends_a_run_well() {
     let target = || three().fail("host.service.reset_args", 1, ErrorKind::Tool);
     for n in 1.. {
@@ -208,6 +209,7 @@ fn residue(bed: &Bed) -> usize {
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_changes_nothing_about_the_end_of_what_works_on_several_members_at_once() {
     for effects_too in [false, true] {
         for n in (1..).step_by(if effects_too { 3 } else { 1 }) {
@@ -225,6 +227,7 @@ async fn a_kill_changes_nothing_about_the_end_of_what_works_on_several_members_a
 
 /// Rows: A1, A6, B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_member_that_fails_among_several_takes_all_of_them_back() {
     for call in [1, 3, 6] {
         let failing = || three().fail("host.service.set_args", call, ErrorKind::Tool);
@@ -307,6 +310,7 @@ async fn a_step_that_failed_keeps_its_reason_on_the_way_back() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_start_without_a_snapshot_keeps_in_brief_what_is_long_over() {
     let bed = Bed::seen(three(), Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;

@@ -56,6 +56,7 @@ async fn killed_everywhere(steps: &str) -> usize {
 
 /// Rows: A5, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_script_that_was_cut_off_is_done_again_on_a_person_s_word_only() {
     assert_eq!(killed_everywhere(STEP).await, 1);
     assert_eq!(killed_everywhere(FINALIZER).await, 1);
@@ -63,6 +64,7 @@ async fn a_script_that_was_cut_off_is_done_again_on_a_person_s_word_only() {
 
 /// Rows: A5, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn one_that_changes_nothing_asks_nobody() {
     let harmless = STEP.replace("changes: service", "changes: nothing");
     assert_eq!(killed_everywhere(&harmless).await, 0);
@@ -71,6 +73,7 @@ async fn one_that_changes_nothing_asks_nobody() {
 /// Wherever an ordered stop comes, nothing of it is in doubt: what had not begun is begun after the start.
 /// Rows: A5, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn one_that_a_stop_kept_from_beginning_asks_nobody() {
     for n in 1.. {
         let bed = Bed::with(three(), small(FINALIZER)).await;

@@ -74,6 +74,7 @@ async fn until_in_brief(bed: &Bed) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_snapshot_and_its_tail_come_to_what_all_records_come_to() {
     let bed = repaired().await;
     bed.lose_majority().await;
@@ -189,6 +190,7 @@ async fn a_snapshot_that_cannot_be_read_is_made_anew_from_the_entries() {
 
 /// Rows: B14. What a snapshot holds is dropped in its time like anything else.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn what_a_snapshot_holds_is_dropped_when_its_time_is_over() {
     let bed = soon_forgotten().await.crash().await;
     until_in_brief(&bed).await;
@@ -210,6 +212,7 @@ async fn told(bed: &Bed) -> usize {
 
 /// Rows: B14. Killed between two drops, or with a disk that was full at the first.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn what_could_not_be_dropped_is_dropped_later() {
     let bed = soon_forgotten().await;
     let begins = journal(&bed).await.into_iter().filter(|entry| entry.kind == "run_started");

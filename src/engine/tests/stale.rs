@@ -90,6 +90,7 @@ async fn assert_harmless(whole: Bed, before: Batch, entries: &[Entry]) {
 /// At `single` a leader of three is not taken for the member that was restored.
 /// Rows: B(f).
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_repair_that_is_taken_up_from_an_old_journal_leaves_healthy_voters_alone() {
     let of_a_rebuild = [
         "still_lost",
@@ -130,6 +131,7 @@ async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_stop_that_was_begun_is_not_done_again_to_a_member_that_people_have_brought_back() {
     for (gone, steps) in [
         (&["m2", "m3"][..], &["fence[m2].fence_stop", "hold", "stop", "swap_out"][..]),
@@ -304,6 +306,7 @@ async fn a_restart_that_leaves_its_stop_out_says_so_and_waits_for_nothing() {
 
 /// `store backup` parks what is at work, and tells who finds the cluster whole to abandon it.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
     for step in
         ["fence[m2].fence_data", "restore", "swap_in", "single", "rejoin[m2].join.start_learner"]
@@ -416,6 +419,7 @@ async fn a_member_that_lags_is_started_beside_one_that_has_everything_while_the_
 /// The disk hangs at one commit after the other, until the first member's data is out.
 /// Rows: E7, E9.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
 async fn a_majority_that_came_back_while_the_disk_hung_is_not_stopped() {
     for commits in 1.. {
         let bed = Bed::seen(three(), Setup::new(Mode::Propose)).await;

@@ -178,6 +178,7 @@ async fn a_step_that_waits_for_its_turn_is_not_in_doubt_after_a_stop() {
 /// Wherever a stop comes, also while the disk takes what was just decided.
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn an_ordered_stop_leaves_nothing_in_doubt() {
     for n in (1..).step_by(3) {
         let bed = Bed::start(three(), Mode::Auto, 1000).await;

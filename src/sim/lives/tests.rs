@@ -100,6 +100,7 @@ fn all(scripts: &[Script]) -> Report {
 /// Of a hundred majorities that are gone for good at least 95 are built anew, whatever happens to
 /// quorate meanwhile. Rows: A1, E1.
 #[test]
+#[ignore = "tier: full"]
 fn majorities_that_are_gone_are_recovered() {
     let scripts: Vec<Script> =
         seeds(50, 5).into_iter().map(|seed| Script::losses(seed, 2)).collect();
@@ -111,6 +112,7 @@ fn majorities_that_are_gone_are_recovered() {
 /// Whatever happens, in whatever order, no law is broken, and in the end everything is at rest. An hour
 /// counts only where a fault struck its cluster in it, and each kind of fault must have struck.
 #[test]
+#[ignore = "tier: full"]
 fn nothing_that_happens_breaks_a_law() {
     let mut scripts = kept(&regressions());
     scripts.extend(seeds(110, 4).into_iter().map(|seed| Script::wild(seed, 2, 24)));
@@ -132,6 +134,7 @@ fn short_simulation_keeps_invariants() {
 /// Two dozen clusters under one quorate lose their majority within the same hour, and each kill and each
 /// suspended machine is one for all: every one is built anew as if it were alone. Rows: A1, E1.
 #[test]
+#[ignore = "tier: full"]
 fn two_dozen_clusters_that_are_lost_together_are_recovered() {
     let scripts: Vec<Script> =
         seeds(2, 1).into_iter().map(|seed| Script::losses(seed, 24)).collect();
@@ -143,6 +146,7 @@ fn two_dozen_clusters_that_are_lost_together_are_recovered() {
 
 /// An engine that does this is no engine: each is caught by one of the first lives.
 #[test]
+#[ignore = "tier: full"]
 fn what_is_planted_is_found() {
     let rules = shipped();
     let planted = [
@@ -174,6 +178,7 @@ fn a_script_that_fails_is_made_smaller() {
 }
 
 #[test]
+#[ignore = "tier: full"]
 fn a_script_that_was_kept_fails_until_its_fault_is_mended() {
     let (rules, folder) = (shipped(), tempfile::tempdir().unwrap());
     keep(&Script::losses(1, 1), &rules, Sabotage::NeverActs, folder.path());

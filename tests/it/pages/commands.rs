@@ -122,9 +122,9 @@ async fn every_command_of_a_block_runs_here_or_in_the_test_that_is_named() {
 async fn every_command_in_a_sentence_has_verbs_and_options_that_the_program_knows() {
     let (span, mut all) = (Regex::new(r"`(quorate\s+[a-z-][^`]*)`").unwrap(), BTreeSet::new());
     for page in pages_below(&repository("")) {
-        all.extend(
-            span.captures_iter(&read(&page).1).map(|found| found[1].replace("SHELL", "bash")),
-        );
+        all.extend(span.captures_iter(&read(&page).1).map(|found| {
+            found[1].replace("SHELL", "bash").replace(" URL", " https://example.net")
+        }));
     }
     let mut faults = Vec::new();
     for command in &all {

@@ -66,6 +66,7 @@ async fn all_fail(case: Case, calls: &[(String, u32)]) -> (usize, usize) {
 
 /// Rows: A1, A2, A3, A6, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_is_taken_back_or_parks_with_a_way_until_end() {
     let (undone, parked) = all_fail(CASES[0], &calls(CASES[0]).await).await;
     assert!(undone > 30 && parked > 20, "{undone} were undone, {parked} parked");
@@ -73,6 +74,7 @@ async fn a_failure_at_any_call_is_taken_back_or_parks_with_a_way_until_end() {
 
 /// Rows: A1, A2, A3, A6, E2.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_reads_a_silent_survivor_is_taken_back() {
     let mut calls = calls(CASES[1]).await;
     calls.retain(|(action, nth)| TO_READ.contains(&action.as_str()) && *nth == 1);
@@ -84,6 +86,7 @@ async fn a_failure_at_any_call_that_reads_a_silent_survivor_is_taken_back() {
 /// A member that does not start is passed over; where none does, nothing was changed.
 /// Rows: A1, A2.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_starts_members_leaves_a_majority_or_what_was_there() {
     let (undone, parked) = all_fail(CASES[3], &calls(CASES[3]).await).await;
     assert!(undone > 0 && parked == 0, "{undone} were undone, {parked} parked");
@@ -91,6 +94,7 @@ async fn a_failure_at_any_call_that_starts_members_leaves_a_majority_or_what_was
 
 /// Rows: A1, A2, A4, A5, A6, E6, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_replaces_a_member_leaves_a_whole_cluster_or_what_was_there() {
     let (undone, parked) = all_fail(CASES[4], &calls(CASES[4]).await).await;
     assert!(undone > 0 && parked > 0, "{undone} were undone, {parked} parked");
@@ -98,6 +102,7 @@ async fn a_failure_at_any_call_that_replaces_a_member_leaves_a_whole_cluster_or_
 
 /// Rows: A1, A2, A4, A5, A13, E6.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_brings_a_member_back_leaves_a_whole_cluster_or_what_was_there()
 {
     let (undone, _) = all_fail(CASES[5], &calls(CASES[5]).await).await;
@@ -106,6 +111,7 @@ async fn a_failure_at_any_call_that_brings_a_member_back_leaves_a_whole_cluster_
 
 /// Rows: A1, A2, A4, A5, A6, E6, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_moves_a_member_leaves_a_whole_cluster_or_what_was_there() {
     let (undone, parked) = all_fail(CASES[11], &calls(CASES[11]).await).await;
     assert!(undone > 0 && parked > 0, "{undone} were undone, {parked} parked");
@@ -113,6 +119,7 @@ async fn a_failure_at_any_call_that_moves_a_member_leaves_a_whole_cluster_or_wha
 
 /// Rows: A1, A2, A5.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_restarts_a_member_leaves_it_running_or_as_it_was() {
     let (undone, parked) = all_fail(CASES[7], &calls(CASES[7]).await).await;
     assert!(undone > 3, "{undone} were undone, {parked} parked");
@@ -120,6 +127,7 @@ async fn a_failure_at_any_call_that_restarts_a_member_leaves_it_running_or_as_it
 
 /// Rows: A1, A2, E15.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_that_makes_room_leaves_a_whole_cluster() {
     let (undone, parked) = all_fail(CASES[8], &calls(CASES[8]).await).await;
     assert!(undone > 8 && parked == 0, "{undone} were undone, {parked} parked");
@@ -127,6 +135,7 @@ async fn a_failure_at_any_call_that_makes_room_leaves_a_whole_cluster() {
 
 /// Rows: A1, A2, E8, E23, E24.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_failure_at_any_call_of_the_other_playbooks_ends_well_and_leaves_nothing_behind() {
     for case in [CASES[6], CASES[9], CASES[10]].iter().chain(&CASES[12..]) {
         let calls = calls(*case).await;

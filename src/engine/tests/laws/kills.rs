@@ -71,84 +71,98 @@ async fn any_kill(case: Case, last: Last) {
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_about_the_end() {
     any_kill(CASES[0], Last::Both).await;
 }
 
 /// Rows: B12, E2, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_silent() {
     any_kill(CASES[1], Last::InTurns).await;
 }
 
 /// Rows: B12, E22, E25.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_person_is_asked() {
     any_kill(CASES[2], Last::InTurns).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_members_are_started_again() {
     any_kill(CASES[3], Last::Both).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_member_is_replaced() {
     any_kill(CASES[4], Last::Both).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_member_is_moved() {
     any_kill(CASES[11], Last::InTurns).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_member_is_brought_back() {
     any_kill(CASES[5], Last::Both).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_member_is_restarted() {
     any_kill(CASES[7], Last::Both).await;
 }
 
 /// Rows: B12, E15, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_room_is_made() {
     any_kill(CASES[8], Last::InTurns).await;
 }
 
 /// Rows: B12, E8, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_told_that_it_is_alone() {
     any_kill(CASES[9], Last::InTurns).await;
 }
 
 /// Rows: A6, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_host_joins() {
     any_kill(CASES[22], Last::InTurns).await;
 }
 
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_a_backup_is_restored() {
     any_kill(CASES[23], Last::InTurns).await;
 }
 
 /// Rows: B12, E18, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_where_members_are_pods() {
     any_kill(CASES[24], Last::InTurns).await;
 }
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_record_changes_nothing_about_the_brief_playbooks() {
     for case in BRIEF {
         any_kill(case, Last::Both).await;
@@ -159,6 +173,7 @@ async fn a_kill_after_any_record_changes_nothing_about_the_brief_playbooks() {
 /// resumed. The rebuild has laws of its own for these, below.
 /// Rows: A6, B12, E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_any_failure_of_any_playbook_ends_well() {
     let mut lives = 0;
     for case in &CASES[3..] {
@@ -188,6 +203,7 @@ async fn a_kill_after_any_failure_of_any_playbook_ends_well() {
 
 /// Rows: B12, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn kills_without_end_change_nothing_about_the_end() {
     for case in CASES {
         let (_, expected) = undisturbed(case).await;
@@ -240,6 +256,7 @@ const TAKEN_BACK: [(Case, &str); 4] = [
 
 /// Rows: A6, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_between_any_two_records_of_an_undo_changes_nothing_about_the_end() {
     for (case, action) in TAKEN_BACK {
         let world = || three().fail_from(action, 1, ErrorKind::Tool);
@@ -253,6 +270,7 @@ const UNDO_FAILS: [&str; 2] = ["host.service.unmask", "host.service.start"];
 
 /// Rows: A5, A6, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_around_an_undo_that_fails_never_calls_it_done() {
     for entry in UNDO_FAILS {
         let world = || {
@@ -278,6 +296,7 @@ const FINALIZERS: [(Case, Option<Nth>, Nth); 5] = [
 
 /// Rows: A6, E8, E22.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_around_a_finalizer_that_fails_leaves_nothing_behind() {
     for (case, step, (entry, nth)) in FINALIZERS {
         let world = || {
@@ -295,6 +314,7 @@ const PARKED: [Nth; 3] =
 
 /// Rows: B12, E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_around_parking_and_resuming_changes_nothing_about_the_end() {
     for (action, nth) in PARKED {
         let world = || three().fail_from(action, nth, ErrorKind::Tool);
@@ -305,6 +325,7 @@ async fn a_kill_around_parking_and_resuming_changes_nothing_about_the_end() {
 /// The first question after the kill is answered by nobody: it is asked again.
 /// Rows: E22, E23.
 #[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
 async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
     let fails = Wrong::Fails(ErrorKind::Unavailable);
     let unknown =
