@@ -49,7 +49,7 @@ pub(super) fn apply_default(config: &mut Config, folder: &Path) {
     config.builtin_rules = !has_folder && !predates_builtin_rules(&config.store);
 }
 
-fn predates_builtin_rules(store: &Path) -> bool {
+pub(super) fn predates_builtin_rules(store: &Path) -> bool {
     store::embedded_exists(store) && !store.join(STORE_MARKER).exists()
 }
 

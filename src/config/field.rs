@@ -45,12 +45,15 @@ impl Folder<'_> {
     }
 }
 
-/// Without `.` and `..`, so that paths can be compared; links are not followed.
+/// Resolves `.` and `..` without following links, so that paths can be compared. A leading `..` stays.
 pub(super) fn plain(path: &Path) -> PathBuf {
     let mut plain = PathBuf::new();
     for part in path.components() {
         match part {
             Component::CurDir => {}
+            Component::ParentDir if plain.is_relative() && plain.file_name().is_none() => {
+                plain.push(part)
+            }
             Component::ParentDir => {
                 plain.pop();
             }

@@ -124,6 +124,7 @@ fn read<'t>(
         config.store = path;
     }
     config.store = plain(&config.store);
+    keep_misplaced_store(root, config, sink);
     if let Some(node) = fields.get("retention")
         && let Some(mut inner) = Fields::of(node, sink)
     {
@@ -181,6 +182,23 @@ fn read<'t>(
         alone: true,
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
+}
+
+/// Earlier versions dropped a leading `..` from the store's path. A store that they created there stays in use,
+/// because an empty one would forget runs, losses and pauses.
+fn keep_misplaced_store(root: &Node, config: &mut Config, sink: &mut Sink<'_>) {
+    let actual: std::path::PathBuf = config.store.iter().skip_while(|part| *part == "..").collect();
+    if actual == config.store || !builtin::predates_builtin_rules(&actual) {
+        return;
+    }
+    let (used, meant) = (actual.display(), config.store.display());
+    sink.add_help(
+        &codes::MISPLACED_STORE,
+        &root.get("store").map_or(0..0, |node| node.span.clone()),
+        format!("using the store that an earlier version created in ./{used} instead of {meant}"),
+        "set `store.embedded.path` to the absolute path of the store that you want",
+    );
+    config.store = actual;
 }
 
 fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sink<'_>) {

@@ -7,6 +7,7 @@ mod auth;
 mod builtin;
 mod child;
 mod cli;
+mod config_files;
 mod crowd;
 mod deletions;
 mod deploy;

@@ -110,6 +110,7 @@ codes! {
     BACKUPS_WITH_DATA "Q423" Warning "Backups are kept in a member's data directory, and lost with it.";
     TWICE "Q424" Warning "Two clusters have the same member or `match`, or two members of one machine the same commands.";
     NO_RESPONSES "Q425" Warning "Clusters are configured but no response is loaded, so no alert leads to a repair.";
+    MISPLACED_STORE "Q426" Warning "An earlier version ignored the leading `..` of the store's path, and its store is still in use.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";
@@ -136,6 +137,7 @@ mod tests {
             include_str!("../../config/load/tests.rs"),
             include_str!("../../config/check/tests.rs"),
             include_str!("../../config/lints/tests.rs"),
+            include_str!("../../../tests/it/config_files.rs"),
         ];
         let shown = |id: &str| cases.iter().any(|text| text.contains(&format!("\"{id}\"")));
         let missing: Vec<&str> = ALL.iter().map(|code| code.id).filter(|id| !shown(id)).collect();
