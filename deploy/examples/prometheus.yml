@@ -1,5 +1,6 @@
 # The parts of Prometheus' configuration that quorate needs: its alert rules, who gets the alerts, and two jobs. The label
 # `cluster` says which entry of quorate's `clusters` an alert is about.
+global: {evaluation_interval: 15s}
 rule_files: [/usr/share/quorate/alerts/*.yaml]
 alerting:
   alertmanagers:

@@ -24,6 +24,9 @@ use crate::{
 /// Between two questions of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
 
+const NO_INCIDENT: &str = "\nQuorum is lost, but no alert has opened an incident, so no repair will start.\n\
+    Run `quorate alerts` to see which alerts have arrived.\n";
+
 /// Does one verb.
 pub(super) fn ask(verb: &Verb, server: &Server, out: &mut Out) -> Result<(), Failed> {
     let asker = Asker::new(&Context::of(server)?)?;
@@ -166,7 +169,10 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         match first.and_then(|one| one["id"].as_str()) {
             Some(first) => first.clone_into(&mut id),
             None => {
-                return print(cluster, shown, out, |view| story::cluster::text(&view)).map(drop);
+                let is_unattended = cluster["verdict"] == "lost" && cluster["run"].is_null();
+                let advice = if is_unattended { NO_INCIDENT } else { "" };
+                return print(cluster, shown, out, |view| story::cluster::text(&view) + advice)
+                    .map(drop);
             }
         }
     }

@@ -33,9 +33,8 @@ pub(super) fn export(dir: &Path, runbook_url: Option<&str>, out: &mut Out) -> Re
         dir.display(),
         missing.len()
     ));
-    out.line(
-        "To use them, list the responses and playbooks folders under `rules` in quorate.yaml.",
-    );
+    out.line("A folder named `rules` beside quorate.yaml is loaded unless that file sets `rules`.");
+    out.line("To use another folder, list its `responses` and `playbooks` folders under `rules`.");
     Ok(())
 }
 

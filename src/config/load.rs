@@ -220,7 +220,11 @@ fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mu
 fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {
     let path = folder.path(node, sink)?;
     if !path.exists() {
-        let help = "a path that is not absolute begins at the folder of this file";
+        let help = if node.as_str() == Some(builtin::KEYWORD) {
+            "write `rules: builtin` without brackets; to add your own files, start from `quorate rules export DIR`"
+        } else {
+            "a path that is not absolute begins at the folder of this file"
+        };
         sink.add_help(
             &codes::FILE_MISSING,
             &node.span,

@@ -2,7 +2,7 @@
 
 use crate::{
     harness::{Layout, Setup},
-    story::{CLUSTER, alert, assert_rebuilt, await_run, await_seen, cli},
+    story::{CLUSTER, alert, assert_rebuilt, await_run, await_seen, await_verdict, cli},
 };
 
 #[test]
@@ -13,6 +13,8 @@ fn rebuilds_without_rule_files() {
     await_seen(&quorate, revision);
     etcd.destroy("m2");
     etcd.destroy("m3");
+    await_verdict(&quorate, "lost");
+    assert!(cli(&quorate, &["why", CLUSTER]).contains("no alert has opened an incident"));
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "both disks failed"]);

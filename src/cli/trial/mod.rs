@@ -36,7 +36,7 @@ fn read(paths: &[PathBuf]) -> Result<Checked, Failed> {
     let paths = if paths.is_empty() { &usual } else { paths };
     if let Some(path) = paths.iter().find(|path| !path.exists()) {
         return Err(Failed::Usage(format!(
-            "{} is not there; name files or folders",
+            "{} is not there; name files or folders, or create them with `quorate rules export DIR`",
             path.display()
         )));
     }
