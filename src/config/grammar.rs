@@ -23,7 +23,7 @@ pub fn grammar() -> Grammar {
     let runs = key("concurrent", Form::count(load::RUNS), "Steps that act at once, of all clusters; half of them for backups and the like.");
     let tokens = need("tokens", Form::list(Form::Keys(token())), "One for each person or program.");
     let root = vec![
-        key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),
+        key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),
         key("tls", Form::Keys(tls()), "TLS of the listener; its files are read again when they change."),
         key("rules", Form::Either(vec![Form::words(&[builtin::KEYWORD]), Form::list(PATH)]), "Files and folders of responses and playbooks, `builtin`, or `[]` for none. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
         key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),

@@ -86,6 +86,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
     let mut inventory = Inventory::default();
     match &root {
         Some(root) => inventory = read(root, (&Folder(folder), names), &mut config, &mut sink),
+        None if sink.errors() > 0 => {} // a syntax error, already reported
         // half of a write looks like that: taken for all defaults, it would drop tokens and clusters
         None => sink.add(
             &codes::WRONG_TYPE,
@@ -237,10 +238,21 @@ fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::p
 
 fn listen(node: &Node, sink: &mut Sink<'_>) -> Option<SocketAddr> {
     let got = text(node, sink)?;
-    let address = got.parse::<SocketAddr>().ok();
+    let address = match got.rsplit_once(':') {
+        Some(("", port)) => format!("0.0.0.0:{port}").parse().ok(),
+        Some((host, port)) if host.eq_ignore_ascii_case("localhost") => {
+            format!("127.0.0.1:{port}").parse().ok()
+        }
+        _ => got.parse::<SocketAddr>().ok(),
+    };
     if address.is_none() {
         let message = format!("{got:?} is not an address to listen on");
-        sink.add_help(&codes::BAD_URL, &node.span, message, "write ip:port, as 127.0.0.1:9912");
+        sink.add_help(
+            &codes::BAD_URL,
+            &node.span,
+            message,
+            "write ip:port, as 127.0.0.1:9912, or localhost:9912, or :9912 for all IPv4 addresses",
+        );
     }
     address
 }

@@ -30,3 +30,17 @@ async fn store_misplaced_by_an_earlier_version_is_found() {
     open_embedded(&inner.join("state"), "0.1.0").unwrap().close().await.unwrap();
     assert_eq!(codes(&inner, text), ["Q426"]);
 }
+
+#[test]
+fn listen_shorthands_keep_authentication_rules() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), "listen: localhost:9912"), [""; 0]);
+    assert_eq!(codes(dir.path(), "listen: ':9912'"), ["Q405", "Q410"]);
+    assert_eq!(codes(dir.path(), "listen: ':http'"), ["Q403"]);
+}
+
+#[test]
+fn syntax_error_is_reported_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), "listen: 127.0.0.1:9912\nclusters:\n\t- name: prod\n"), ["Q001"]);
+}
