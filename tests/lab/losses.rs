@@ -253,3 +253,19 @@ fn leader_of(etcd: &Etcd, members: &[&str]) -> String {
         members.iter().find(leads).map(|name| (*name).to_owned())
     })
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn unwritten_cluster_reports_no_certain_loss() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, 1);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "both disks failed"]);
+    await_run(&quorate, &["succeeded"]);
+    let loss = quorate.get("losses").json()["items"][0].clone();
+    assert!(loss["lower"] == 0 && loss["from"].is_string(), "{loss:#}");
+}

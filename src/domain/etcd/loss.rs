@@ -125,6 +125,8 @@ pub struct Writes {
 impl Loss {
     /// The loss expected of a survivor in the row's epoch.
     pub fn expected(row: &Observed, writes: Writes, kept: &Kept) -> Self {
+        // A store that was never written to serves revision 1, but its snapshot reports 0.
+        let kept = &Kept { revision: kept.revision.max(1), read: kept.read.clone() };
         let told = row.learners.values().copied().chain(writes.prometheus);
         let highest = told.fold(row.highest, i64::max);
         let held = row.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
