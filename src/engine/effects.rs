@@ -3,6 +3,7 @@
 
 pub(super) mod calls;
 mod nodes;
+mod silences;
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -358,7 +359,11 @@ impl Performer {
         let cluster = name.clone();
         let work = async move {
             match target.alerts().await {
-                Some(Ok(alerts)) => intake.reconcile(cluster, asked, alerts),
+                Some(Ok(mut alerts)) => {
+                    silences::keep_silenced(&cluster, target.as_ref(), intake.table(), &mut alerts)
+                        .await;
+                    intake.reconcile(cluster, asked, alerts);
+                }
                 Some(Err(error)) => {
                     tracing::warn!(cluster = %cluster, error = %error, "alertmanager was not reconciled");
                 }

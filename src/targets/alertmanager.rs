@@ -1,15 +1,15 @@
 //! What an Alertmanager has now: which alerts fire, which are suppressed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use serde::Deserialize;
 
 use super::{
     AlertState,
-    http::{Client, get_api},
+    http::{self, Trust, get_api},
 };
 use crate::domain::{
-    alert::labels::Labels,
+    alert::labels::{Labels, Matchers},
     base::time::Time,
     inventory::Endpoint,
     rules::action::{ErrorKind, Failure},
@@ -47,16 +47,72 @@ impl Status {
 
 /// `GET /api/v2/alerts`: all that it has not let go, silenced and inhibited ones too.
 pub(crate) async fn alerts(
-    client: &Client,
     endpoint: &Endpoint,
+    timeout: Duration,
 ) -> Result<Vec<AlertState>, Failure> {
-    let what = format!("asking the Alertmanager {}", super::http::authority(&endpoint.url));
-    let body = get_api(client, endpoint, "/api/v2/alerts", &[])
-        .await
-        .map_err(|silence| silence.failure(&what))?;
-    read(&body).map_err(|error| {
+    get(endpoint, "/api/v2/alerts", timeout, read).await
+}
+
+/// `GET /api/v2/silences`: the matchers of each silence that is active now.
+pub(crate) async fn active_silences(
+    endpoint: &Endpoint,
+    timeout: Duration,
+) -> Result<Vec<Matchers>, Failure> {
+    get(endpoint, "/api/v2/silences", timeout, read_silences).await
+}
+
+async fn get<T>(
+    endpoint: &Endpoint,
+    path: &str,
+    timeout: Duration,
+    parse: fn(&[u8]) -> Result<T, serde_json::Error>,
+) -> Result<T, Failure> {
+    let what = format!("asking the Alertmanager {}", http::authority(&endpoint.url));
+    let client = http::client(Trust::of([&endpoint.url]), timeout).await;
+    let client = client.map_err(|error| error.failure(&what))?;
+    let body = get_api(&client, endpoint, path, &[]).await.map_err(|error| error.failure(&what))?;
+    parse(&body).map_err(|error| {
         Failure::new(ErrorKind::Other, format!("{what}: its answer cannot be read: {error}"))
     })
+}
+
+#[derive(Deserialize)]
+struct Silence {
+    matchers: Vec<SilenceMatcher>,
+    status: Status,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SilenceMatcher {
+    name: String,
+    value: String,
+    is_regex: bool,
+    is_equal: Option<bool>,
+}
+
+impl SilenceMatcher {
+    fn text(&self) -> String {
+        let operator = match (self.is_equal.unwrap_or(true), self.is_regex) {
+            (true, false) => "=",
+            (true, true) => "=~",
+            (false, false) => "!=",
+            (false, true) => "!~",
+        };
+        let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"");
+        format!(r#""{}"{operator}"{}""#, escape(&self.name), escape(&self.value))
+    }
+}
+
+fn read_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
+    let silences: Vec<Silence> = serde_json::from_slice(body)?;
+    let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
+    let matchers = |silence: &Silence| {
+        // A pattern that does not compile here is dropped, so the silence covers more alerts, never fewer.
+        let texts = silence.matchers.iter().map(SilenceMatcher::text);
+        parse(&texts.filter(|text| parse(text).is_some()).collect::<Vec<_>>().join(","))
+    };
+    Ok(silences.iter().filter(|one| one.status.state == "active").filter_map(matchers).collect())
 }
 
 fn read(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
@@ -84,6 +140,17 @@ mod tests {
         assert_eq!(alerts[0].labels.get("cluster"), "c1");
         assert_eq!(alerts[0].starts_at, "2026-11-21T03:33:52.240Z".parse().unwrap());
         assert_eq!((alerts[0].silenced, alerts[1].silenced), (false, true));
+    }
+
+    #[test]
+    fn active_silences_match_like_alertmanager() {
+        let body = br#"[{"status":{"state":"expired"},"matchers":[]}, {"status":{"state":"active"},"matchers":[
+            {"name":"a","value":"x\"\\n","isRegex":false},
+            {"name":"b","value":"m\\d","isRegex":true,"isEqual":false},
+            {"name":"c","value":"(","isRegex":true}]}]"#;
+        let [silence]: [Matchers; 1] = read_silences(body).unwrap().try_into().unwrap();
+        let covers = |a, b| silence.matches(&Labels::new([("a", a), ("b", b)]));
+        assert!(covers("x\"\\n", "m12") && !covers("x\"\\n", "m1") && !covers("x", "m12"));
     }
 
     /// Rows: C4.

@@ -23,6 +23,7 @@ use super::{
     prometheus,
 };
 use crate::domain::{
+    alert::labels::Matchers,
     api_server::evidence::Evidence as Servers,
     base::{
         id::{HostName, MemberName, RunId},
@@ -251,13 +252,14 @@ impl Target for HostsTarget {
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         Box::pin(async move {
             let endpoint = self.cluster.alertmanager.as_ref()?;
-            let trust = http::Trust::of([&endpoint.url]);
-            let client = http::client(trust, self.cluster.probe_timeout).await;
-            let client = client.map_err(|silence| silence.failure("asking the Alertmanager"));
-            Some(match client {
-                Ok(client) => alertmanager::alerts(&client, endpoint).await,
-                Err(failure) => Err(failure),
-            })
+            Some(alertmanager::alerts(endpoint, self.cluster.probe_timeout).await)
+        })
+    }
+
+    fn active_silences(&self) -> BoxFuture<'_, Result<Vec<Matchers>, Failure>> {
+        Box::pin(async move {
+            let Some(endpoint) = &self.cluster.alertmanager else { return Ok(Vec::new()) };
+            alertmanager::active_silences(endpoint, self.cluster.probe_timeout).await
         })
     }
 }

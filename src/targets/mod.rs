@@ -49,6 +49,7 @@ use futures::future::BoxFuture;
 
 pub use crate::domain::etcd::versions::{Tool, Toolset, Toolsets};
 use crate::domain::{
+    alert::labels::Matchers,
     api_server::evidence::Evidence as Servers,
     base::{
         id::{HostName, MemberName, RunId},
@@ -192,6 +193,11 @@ pub trait Target: Send + Sync + Debug {
 
     /// What fires and what is suppressed (`GET /api/v2/alerts`); `None` where there is no Alertmanager.
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>>;
+
+    /// The matchers of each active silence in the cluster's Alertmanager.
+    fn active_silences(&self) -> BoxFuture<'_, Result<Vec<Matchers>, Failure>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
 }
 
 /// One alert as its Alertmanager has it now.

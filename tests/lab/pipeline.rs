@@ -13,8 +13,8 @@ use crate::{
         Webhook, eventually, http, store,
     },
     story::{
-        CLUSTER, assert_rebuilt, attempts, automatic, await_run, await_seen, cluster, incidents,
-        reason, runs,
+        CLUSTER, assert_rebuilt, attempts, automatic, await_run, await_seen, cli, cluster,
+        incidents, reason, runs,
     },
 };
 
@@ -290,4 +290,44 @@ fn an_unchanged_repeat_writes_nothing_and_changes_nothing() {
     assert_eq!(before, store::rows(&data));
     assert_eq!(incident, incidents(&quorate, "etcd-quorum-lost"));
     assert_eq!(before.alerts.len(), 2);
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn silence_holds_across_alertmanager_restart() {
+    let etcd = Layout::of(3).start();
+    let setup = automatic(&etcd);
+    let mut alertmanager = Alertmanager::posting_to(&setup.webhook()).start();
+    let mut quorate = setup.alertmanager(&alertmanager).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    cli(&quorate, &["pause", CLUSTER, "--reason", "until the silence is known"]);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    alertmanager.fire(&json!({"alertname": INSUFFICIENT, "cluster": CLUSTER}));
+    eventually(GENEROUS, "an incident is open", || reason(&quorate) == "paused");
+    let silence = alertmanager.silence(&[("cluster", CLUSTER)]);
+    // quorate polls Alertmanager at startup, so a restart saves waiting for the next poll.
+    let mut poll_until_silenced = |name: &str| {
+        quorate.kill9();
+        quorate.start();
+        eventually(GENEROUS, name, || {
+            listed(&quorate)
+                .iter()
+                .any(|one| one["labels"]["alertname"] == name && one["silenced"] == true)
+        });
+    };
+    poll_until_silenced(INSUFFICIENT);
+    alertmanager.stop();
+    alertmanager.start_again();
+    alertmanager.fire(&json!({"alertname": "AfterRestart", "cluster": CLUSTER}));
+    poll_until_silenced("AfterRestart");
+    cli(&quorate, &["unpause", CLUSTER, "--reason", "the silence takes over"]);
+    eventually(GENEROUS, "the silence holds the repair back", || {
+        assert!(runs(&quorate).is_empty(), "a repair started under a silence");
+        reason(&quorate) == "silenced"
+    });
+    alertmanager.unsilence(&silence);
+    quorate.kill9();
+    quorate.start();
+    eventually(GENEROUS, "a run begins", || !runs(&quorate).is_empty());
 }

@@ -398,11 +398,8 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
 
 async fn alerted(cluster: &Cluster) -> Option<Finding> {
     let api = cluster.alertmanager.as_ref()?;
-    let asked = async {
-        let client = http::client(Trust::of([&api.url]), cluster.probe_timeout).await;
-        let client = client.map_err(|silence| silence.detail)?;
-        alertmanager::alerts(&client, api).await.map_err(|failure| failure.message)
-    };
-    let found = asked.await.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
+    let found =
+        alertmanager::alerts(api, cluster.probe_timeout).await.map_err(|failure| failure.message);
+    let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
     Some(Finding::new(Capability::Alertmanager, &api.url, found))
 }

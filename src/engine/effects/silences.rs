@@ -1,0 +1,42 @@
+//! Keeps silences in force across an Alertmanager restart.
+//!
+//! A restarted Alertmanager keeps its silences but lists no alerts until Prometheus resends them. If a silenced
+//! alert counted as resolved in that gap, nothing would hold back the repair of its open incident.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    domain::{alert::labels::fingerprint, base::id::ClusterName},
+    engine::alerts::table::{AlertTable, Belongs, Filter},
+    targets::{AlertState, Target},
+};
+
+/// Adds to `listed` each silenced alert that it lacks, unless no active silence covers that alert any more.
+pub(super) async fn keep_silenced(
+    cluster: &ClusterName,
+    target: &dyn Target,
+    table: &AlertTable,
+    listed: &mut Vec<AlertState>,
+) {
+    let owner = Some(Belongs::To(cluster.clone()));
+    let filter = Filter { owner, firing: Some(true), silenced: true, prints: None };
+    let mut missing = table.page(None, usize::MAX, &filter).await.alerts;
+    let present: BTreeSet<u64> = listed.iter().map(|alert| fingerprint(&alert.labels)).collect();
+    missing.retain(|alert| !present.contains(&alert.fingerprint()));
+    if missing.is_empty() {
+        return;
+    }
+    match target.active_silences().await {
+        Ok(silences) => {
+            missing.retain(|alert| silences.iter().any(|silence| silence.matches(&alert.labels)))
+        }
+        Err(error) => {
+            tracing::warn!(%cluster, %error, "cannot read /api/v2/silences, so silenced alerts stay silenced")
+        }
+    }
+    listed.extend(missing.iter().map(|alert| AlertState {
+        labels: alert.labels.clone(),
+        starts_at: alert.starts_at,
+        silenced: true,
+    }));
+}
