@@ -265,7 +265,7 @@ impl NewEntry {
 
     /// What nobody has shown to be a record: for tests of what must be refused, and for long
     /// histories that are copied.
-    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
     pub fn unchecked(kind: &'static str, ver: u16, at: Time, body: &str) -> Self {
         Self { kind, ver, at, body: body.into() }
     }

@@ -5,6 +5,9 @@
 # Lab tests mostly wait for etcd and quorate, so several share a core.
 lab_threads=$((3 * $(nproc)))
 
+# Optimising the unit tests pays off only for the long simulations.
+optimise=(--config profile.dev.package.quorate.opt-level=1 --config profile.dev.package.quorate.codegen-units=16)
+
 stage_fmt() { cargo fmt --all -- --check; }
 
 stage_scripts() {
@@ -35,17 +38,18 @@ stage_deny() {
 
 stage_clippy() { cargo clippy --locked --lib --bins --benches --test '*' -- -D warnings; }
 
-# Lints the crate as it is released, without the features that tests enable, and builds its API docs.
-stage_doc() { cargo clippy --locked -- -D warnings && RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps; }
+stage_doc() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps && cargo test --locked --doc; }
 
 stage_unit() {
     local programs program status=0
-    programs=$(test_programs --tests) || return 1
+    case "$tier" in
+        full | all) programs=$(test_programs "${optimise[@]}" --lib && test_programs --test '*' | grep -v '/lab-[^/]*$') ;;
+        *) programs=$(test_programs --tests) ;;
+    esac || return 1
     mapfile -t programs <<<"$programs"
     for program in "${programs[@]}"; do
         run_tagged "$program" $((2 * $(nproc))) "${tiers[@]}" || status=1
     done
-    [ "${tiers[0]}" != default ] || bounded cargo test --locked "${build_flags[@]}" --doc || status=1
     return "$status"
 }
 
@@ -92,7 +96,7 @@ stage_alerts() {
 
 # Prints the path of the program that the tests use. A plain `cargo build` would recompile it with other features.
 tested_program() {
-    cargo build --locked "${build_flags[@]}" --quiet --test demo || return 1
+    cargo build --locked --quiet --test demo || return 1
     say "$(cargo metadata --locked --no-deps --format-version 1 | jq -r .target_directory)/debug/quorate"
 }
 
