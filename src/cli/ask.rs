@@ -166,15 +166,13 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         let unsettled = [("cluster", id.as_str()), ("state", "possible"), ("limit", "1")];
         let losses = asker.get(&["losses"], &unsettled)?;
         let first = first.or(losses["items"].get(0)).or_else(|| all().next());
-        match first.and_then(|one| one["id"].as_str()) {
-            Some(first) => first.clone_into(&mut id),
-            None => {
-                let is_unattended = cluster["verdict"] == "lost" && cluster["run"].is_null();
-                let advice = if is_unattended { NO_INCIDENT } else { "" };
-                return print(cluster, shown, out, |view| story::cluster::text(&view) + advice)
-                    .map(drop);
-            }
-        }
+        let Some(first) = first.and_then(|one| one["id"].as_str()) else {
+            let is_unattended = cluster["verdict"] == "lost" && cluster["run"].is_null();
+            let advice = if is_unattended { NO_INCIDENT } else { "" };
+            return print(cluster, shown, out, |view| story::cluster::text(&view) + advice)
+                .map(drop);
+        };
+        first.clone_into(&mut id);
     }
     print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| story::why::text(&view))
         .map(drop)

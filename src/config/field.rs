@@ -52,7 +52,7 @@ pub(super) fn plain(path: &Path) -> PathBuf {
         match part {
             Component::CurDir => {}
             Component::ParentDir if plain.is_relative() && plain.file_name().is_none() => {
-                plain.push(part)
+                plain.push(part);
             }
             Component::ParentDir => {
                 plain.pop();

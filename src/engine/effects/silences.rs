@@ -28,10 +28,10 @@ pub(super) async fn keep_silenced(
     }
     match target.active_silences().await {
         Ok(silences) => {
-            missing.retain(|alert| silences.iter().any(|silence| silence.matches(&alert.labels)))
+            missing.retain(|alert| silences.iter().any(|silence| silence.matches(&alert.labels)));
         }
         Err(error) => {
-            tracing::warn!(%cluster, %error, "cannot read /api/v2/silences, so silenced alerts stay silenced")
+            tracing::warn!(%cluster, %error, "cannot read /api/v2/silences, so silenced alerts stay silenced");
         }
     }
     listed.extend(missing.iter().map(|alert| AlertState {
