@@ -2,12 +2,6 @@
 # One function for each stage of tests/run, which sources this file.
 # shellcheck disable=SC2154 # tests/run sets the lower-case variables
 
-# Lab tests mostly wait for etcd and quorate, so several share a core.
-lab_threads=$((3 * $(nproc)))
-
-# Optimising the unit tests pays off only for the long simulations.
-optimise=(--config profile.dev.package.quorate.opt-level=1 --config profile.dev.package.quorate.codegen-units=16)
-
 stage_fmt() { cargo fmt --all -- --check; }
 
 stage_scripts() {
@@ -42,10 +36,7 @@ stage_doc() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps && cargo test
 
 stage_unit() {
     local programs program status=0
-    case "$tier" in
-        full | all) programs=$(test_programs "${optimise[@]}" --lib && test_programs --test '*' | grep -v '/lab-[^/]*$') ;;
-        *) programs=$(test_programs --tests) ;;
-    esac || return 1
+    programs=$(test_programs --tests) || return 1
     mapfile -t programs <<<"$programs"
     for program in "${programs[@]}"; do
         run_tagged "$program" $((2 * $(nproc))) "${tiers[@]}" || status=1
@@ -55,7 +46,7 @@ stage_unit() {
 
 # The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
 stage_laws() {
-    bounded cargo test --locked "${optimise[@]}" --lib -- --include-ignored \
+    bounded cargo test --locked --profile full --lib -- --include-ignored \
         engine::tests::laws:: engine::tests::outcomes:: sim::lives::
 }
 
