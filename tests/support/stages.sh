@@ -135,6 +135,8 @@ stage_image() { deploy/lib/install.sh --image && bounded tests/image; }
 stage_install() {
     local source
     for source in "--path=." "--git=file://$PWD"; do
+        # Otherwise cargo reuses the program that it built from the other source.
+        cargo clean --locked --release --package quorate || return 1
         cargo install --locked "$source" --force --root "$scratch/installed" --target-dir target || return 1
         QUORATE_LAB_SERVER=$scratch/installed/bin/quorate bounded cargo test --locked --test lab builtin:: || return 1
     done
