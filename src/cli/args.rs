@@ -111,7 +111,7 @@ pub(crate) enum Verb {
     },
     /// Show what a playbook would do to a cluster now. Changes nothing.
     Plan(Plan),
-    /// Have a playbook run, under the guards that bind a response too. Where data may be lost the run asks.
+    /// Run a playbook manually. Safety checks still apply, and possible data loss needs approval.
     Run(Run),
     /// Try now what a repair would need, and tell what to do about each thing that is not well. Exits 1 if
     /// any is not.
@@ -121,14 +121,14 @@ pub(crate) enum Verb {
         #[command(flatten)]
         shown: Shown,
     },
-    /// Say yes to what a run asks.
+    /// Approve a run that is waiting for approval.
     Approve(Approve),
-    /// Say no to what a run asks: what was done is taken back.
+    /// Deny an approval request and roll the run back.
     Deny(OfRun),
-    /// Let a parked run go on.
+    /// Resume a parked run.
     Resume(OfRun),
-    /// Give a parked run up: before its point of no return what it did is taken back, after it only
-    /// its finalizers run.
+    /// Abandon a parked run. Before the point of no return it is rolled back; after that, only its
+    /// finalizers run.
     Abandon(OfRun),
     /// Acknowledge a possible data loss.
     Ack {
@@ -137,7 +137,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         because: Because,
     },
-    /// Give your word that a member will not come back. It counts as evidence.
+    /// Attest that a member is permanently lost.
     Attest(Attest),
     /// Do nothing to a cluster for now.
     Pause(Pause),
@@ -465,15 +465,15 @@ pub(crate) struct Attest {
     /// Another machine has replaced its own, which is off for good: what that one shows is believed.
     #[arg(long, requires = "gone")]
     pub(crate) new_machine: bool,
-    /// Take your word back.
+    /// Revoke the attestation.
     #[arg(long, conflicts_with_all = ["gone", "since"])]
     pub(crate) revoke: bool,
     #[command(flatten)]
     pub(crate) because: Because,
-    /// How long your word counts.
+    /// How long the attestation is valid.
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
     pub(crate) lasts: String,
-    /// When it last took part in writes, as 2026-11-21T03:33:52Z: what may be lost is told from there.
+    /// When the member last took part in writes, such as 2026-11-21T03:33:52Z. Used to estimate data loss.
     #[arg(long, value_name = "TIME")]
     pub(crate) since: Option<String>,
 }

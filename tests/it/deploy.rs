@@ -20,8 +20,7 @@ fn the_operators_alerts_are_the_shipped_ones() {
     };
     let folder = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("rules/alerts")).unwrap();
     let names = folder.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    let names: BTreeSet<_> =
-        names.filter(|name| !["tests", "README.md"].contains(&name.as_str())).collect();
+    let names: BTreeSet<_> = names.filter(|name| name != "tests").collect();
     let shipped = names.iter().flat_map(|name| groups(&format!("rules/alerts/{name}")));
     let made = groups("deploy/kubernetes/alerts.yaml");
     assert!(made == shipped.collect::<Vec<_>>(), "run deploy/kubernetes/alerts");

@@ -40,7 +40,7 @@ pub(super) fn whole(view: &RunView, ask: &AskView, page: &mut Page) {
 pub(super) fn short(view: &RunView, ask: &AskView, page: &mut Page) {
     let (playbook, cluster, until) = (&view.playbook, &view.cluster, at(ask.until));
     page.head(&format!(
-        "{playbook} on {cluster} asks: may it go on? Without an answer it is taken back at {until}"
+        "Approval needed: {playbook} on {cluster}. Without approval, the run is rolled back at {until}"
     ));
     page.maybe("asks as", ask.why.as_ref());
     if let Some(gist) = &ask.gist {

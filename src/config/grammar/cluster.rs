@@ -133,12 +133,12 @@ fn etcd() -> Vec<Key> {
         need("password_file", FILE, "Holds the password."),
     ];
     let tools = vec![
-        key("etcdutl", HOST_PATH, "Restores snapshots. Without it `/usr/bin/etcdutl`; in a stateful set `/usr/local/bin/etcdutl`."),
-        key("etcd", HOST_PATH, "Runs copies of the data. Without it `/usr/bin/etcd`; in a stateful set `/usr/local/bin/etcd`."),
+        key("etcdutl", HOST_PATH, "Restores snapshots. Defaults to `/usr/bin/etcdutl`, or `/usr/local/bin/etcdutl` in a StatefulSet."),
+        key("etcd", HOST_PATH, "The etcd binary used to read copies of member data. Defaults to `/usr/bin/etcd`, or `/usr/local/bin/etcd` in a StatefulSet."),
     ];
     let usual = Backups::at("");
     let backups = vec![
-        key("dir", HOST_PATH, "Their folder. Without it `/var/backups/etcd`; in a stateful set `.quorate/copies` in `data_dir`."),
+        key("dir", HOST_PATH, "The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under `data_dir` in a StatefulSet."),
         key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free space that a repair needs there, in sizes of the data.").or(format!("{}x", usual.min_free_factor)),
         key("keep", Form::count(etcd::KEEP), "How many backups of a member stay, and of how many repairs the old data.").or(usual.keep),
         key("max_age", Form::Duration(etcd::AGE), "A backup that is older goes, unless it is the newest."),
@@ -163,11 +163,11 @@ fn etcd() -> Vec<Key> {
 #[rustfmt::skip]
 fn member() -> Vec<Key> {
     vec![
-        need("name", NAME, "As etcd's `--name`; in a stateful set, that of its pod."),
+        need("name", NAME, "The value of etcd's `--name`. In a StatefulSet, the pod name."),
         need("client", ADDRESS, "Where clients reach it."),
         need("peer", ADDRESS, "Where the others reach it; it is found by this in etcd's list."),
         key("metrics", ADDRESS, "Its listener for metrics, where it has one."),
-        key("host", NAME, "One of the cluster's `hosts`. Required, save in a stateful set."),
+        key("host", NAME, "One of the cluster's `hosts`. Required except in a StatefulSet."),
         key("data_dir", HOST_PATH, "In the place of `etcd.data_dir`; one of the two is required."),
         key("wal_dir", HOST_PATH, "In the place of `etcd.wal_dir`."),
         key("service", Form::Part("service"), "In the place of `etcd.service`; one of the two is required."),
@@ -195,7 +195,7 @@ fn service() -> Vec<Key> {
         one_of("systemd", UNIT, "A unit, as `etcd.service` or `etcd@${member}.service`."),
         one_of("command", Form::Keys(commands), "Your own commands: each the absolute path of a program and its words, which may hold `${member}`. No shell reads them."),
         one_of("static_pod", HOST_PATH, "A static pod, by its manifest."),
-        one_of("statefulset", Form::Keys(set), "A pod of a stateful set."),
+        one_of("statefulset", Form::Keys(set), "The member runs as a pod of a StatefulSet."),
     ]
 }
 
