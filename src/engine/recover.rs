@@ -25,6 +25,7 @@ use crate::{
         etcd::evidence::Observed,
         incident::owners::Owners,
         inventory::Cluster,
+        journal::schema1,
         rules::action::Call,
     },
     store::{Fence, QUEUED_MAX, Store, StoreError, StreamHead, StreamName},
@@ -145,7 +146,8 @@ pub(super) async fn everything(
 async fn observed(store: &Arc<dyn Store>) -> Result<BTreeMap<ClusterName, Observed>, StartError> {
     let mut observed = BTreeMap::new();
     for row in store.observed().await? {
-        match serde_json::from_str(&row.body) {
+        let current = serde_json::from_str(&row.body);
+        match current.or_else(|error| schema1::observed(&row.body).ok_or(error)) {
             Ok(seen) => drop(observed.insert(row.cluster, seen)),
             Err(error) => tracing::warn!(cluster = %row.cluster, error = %error,
                 "what was observed cannot be read; the cluster counts as forming until it is seen healthy"),

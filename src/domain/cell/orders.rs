@@ -75,7 +75,9 @@ impl Draft {
             Order::Resume(run, said) => {
                 let (parked, entry) = (self.parked(run)?, self.cell.inventory());
                 let has_moved = !self.cell.setup.is_retired && !parked.plan.fits(entry);
-                let places = has_moved.then(|| parked.plan.places_in(entry));
+                // Recording its places also marks a legacy run as checked by an operator.
+                let adopts = parked.plan.is_legacy && parked.past_return.is_some();
+                let places = (has_moved || adopts).then(|| parked.plan.places_in(entry));
                 let retry = resume::retry(parked);
                 let event =
                     RunEvent::RunResumed { by: said.by, reason: said.reason, retry, places };

@@ -68,6 +68,11 @@ pub enum Upper {
     },
     /// It is not known.
     Unknown(Unbound),
+    /// An estimate from the measured write rate. Only records of store schema 1 have one.
+    Estimated {
+        /// The estimate, if there was one.
+        most: Option<u64>,
+    },
 }
 
 /// Why nothing bounds a loss.
@@ -201,6 +206,7 @@ impl Upper {
     pub fn most(&self) -> Option<u64> {
         match self {
             Self::Read { most, .. } | Self::Capped { most, .. } => Some(*most),
+            Self::Estimated { most } => *most,
             Self::Unknown(_) => None,
         }
     }

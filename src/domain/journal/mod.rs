@@ -6,4 +6,5 @@ pub mod health;
 pub mod kept;
 pub mod record;
 pub mod routine;
+pub(crate) mod schema1;
 pub mod snapshot;

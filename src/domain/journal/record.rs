@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{health::HealthChanged, kept::KeptChanged};
+use super::{health::HealthChanged, kept::KeptChanged, schema1};
 use crate::domain::{
     base::{
         id::{EtcdId, LossId, MemberName, RunId},
@@ -256,12 +256,23 @@ impl Record {
         body.expect("our own records hold only text keys")
     }
 
-    /// Reads a record back.
+    /// Decodes a record of this or any earlier release.
     pub fn decode(kind: &str, ver: u16, body: &str) -> Result<Self, DecodeError> {
-        if ver != VERSION || !kinds().any(|known| known == kind) {
+        if !(1..=VERSION).contains(&ver) || !kinds().any(|known| known == kind) {
             return Err(DecodeError::Unknown { kind: kind.into(), ver });
         }
-        let read = match kind {
+        let read = Self::parse(kind, body)
+            .or_else(|error| Self::parse(kind, &schema1::record(kind, body).ok_or(error)?));
+        let read = read.map_err(|source| DecodeError::Body { kind: kind.into(), ver, source })?;
+        match read.kind() {
+            same if same == kind => Ok(read),
+            body => Err(DecodeError::OtherKind { kind: kind.into(), body }),
+        }
+    }
+
+    /// Parses a body in the current format.
+    fn parse(kind: &str, body: &str) -> serde_json::Result<Self> {
+        match kind {
             "attempt_ended" => serde_json::from_str(body).map(Self::AttemptEnded),
             "loss_recorded" => serde_json::from_str(body).map(Self::LossRecorded),
             "loss_acknowledged" => serde_json::from_str(body).map(Self::LossAcknowledged),
@@ -277,11 +288,6 @@ impl Record {
                 serde_json::from_str(body).map(Self::Incident)
             }
             _ => serde_json::from_str(body).map(Self::Run),
-        };
-        let read = read.map_err(|source| DecodeError::Body { kind: kind.into(), ver, source })?;
-        match read.kind() {
-            same if same == kind => Ok(read),
-            body => Err(DecodeError::OtherKind { kind: kind.into(), body }),
         }
     }
 }

@@ -28,8 +28,8 @@ use crate::domain::{
     run::{state::Run, summary::Summary},
 };
 
-/// The version that is written. Any other is not read.
-pub const SNAPSHOT: u16 = 1;
+/// The version that is written. Version 2 adds estimated loss bounds to version 1, which is still read.
+pub const SNAPSHOT: u16 = 2;
 
 /// What stands for the records of a stream before a position.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -131,10 +131,10 @@ impl Snapshot {
             ver: u16,
         }
         match serde_json::from_slice(bytes) {
-            Ok(Self { ver, .. }) if ver != SNAPSHOT => Err(SnapshotError::Version(ver)),
+            Ok(Self { ver, .. }) if ver > SNAPSHOT => Err(SnapshotError::Version(ver)),
             Ok(snapshot) => Ok(snapshot),
             Err(error) => match serde_json::from_slice::<Head>(bytes) {
-                Ok(Head { ver }) if ver != SNAPSHOT => Err(SnapshotError::Version(ver)),
+                Ok(Head { ver }) if ver > SNAPSHOT => Err(SnapshotError::Version(ver)),
                 _ => Err(SnapshotError::Body(error)),
             },
         }

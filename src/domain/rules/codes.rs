@@ -46,6 +46,7 @@ codes! {
     UNKNOWN_KIND "Q109" Error "A document of an unknown kind or version.";
     BAD_MATCHER "Q110" Error "An alert matcher that cannot be read.";
     BAD_EXPRESSION "Q111" Error "An expression or template that cannot be read or does not fit its types.";
+    DEPRECATED "Q112" Warning "A form from an earlier version that still works. The message names its replacement.";
     // One playbook.
     DUPLICATE_STEP "Q201" Error "A step name is used twice.";
     ONE_ACTION "Q202" Error "A step needs exactly one action or control key.";
@@ -73,6 +74,7 @@ codes! {
     NOT_THE_INVERSE "Q224" Warning "The undo of a step that takes a member down does not bring that member back.";
     NEVER_ARMED "Q225" Warning "`undo` or `finally` beside a step that changes nothing.";
     REMOVES_UNGUARDED "Q226" Warning "A member is removed without a condition by a playbook that says it destroys nothing.";
+    WEAK_FENCE_GUARD "Q227" Warning "A member is fenced before the approval only because it does not answer quorate.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";

@@ -24,7 +24,10 @@ use crate::domain::{
 
 /// Folds one record in, or refuses it and changes nothing.
 pub fn apply(run: &mut Run, event: &RunEvent, at: Time) -> Result<(), Illegal> {
-    legal::check(run, event)?;
+    // Schema 1 counted attempts and ordered steps differently, so today's rules would reject its history.
+    if !run.plan.is_legacy {
+        legal::check(run, event)?;
+    }
     run.at = at;
     run.version += 1;
     run.fold(event, at);
@@ -233,8 +236,12 @@ impl Run {
 
     /// A parked run goes on, with its whole time limit again.
     fn go_on(&mut self, retry: &[Path], places: Option<&String>, at: Time) {
+        // Schema 1 did not record which steps a resume retries.
+        let derived = (self.plan.is_legacy && retry.is_empty()).then(|| resume::retry(self));
+        let retry = derived.as_deref().unwrap_or(retry);
         if places.is_some() {
-            Arc::make_mut(&mut self.plan).places = places.cloned();
+            let plan = Arc::make_mut(&mut self.plan);
+            (plan.places, plan.is_legacy) = (places.cloned(), false);
         }
         self.parked = None;
         self.unverified = None;

@@ -91,6 +91,10 @@ pub struct Plan {
     /// Must come true after the last step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<Expr>,
+    /// Whether the run began under store schema 1 and no operator has resumed it past its point of no return since.
+    /// Such a run is never continued automatically.
+    #[serde(default, skip_serializing)]
+    pub is_legacy: bool,
 }
 
 impl Plan {
@@ -118,6 +122,7 @@ impl Plan {
             ordered: None,
             steps: playbook.steps.clone(),
             verify: playbook.verify.clone(),
+            is_legacy: false,
         };
         plan.params = plan.accept(&playbook.name, &playbook.params, given)?;
         plan.destroyed = playbook.destroyed(&plan.params);

@@ -17,6 +17,7 @@ mod entry;
 pub mod foresight;
 mod gist;
 mod incidental;
+mod legacy;
 pub mod listing;
 mod loss;
 mod missed;
@@ -115,6 +116,9 @@ impl Draft {
             );
             let armed = parking::armed(run);
             self.record(run.id, RunEvent::RunParked { why, armed });
+            return true;
+        }
+        if self.halt_legacy_run(run) {
             return true;
         }
         if let Some(why) = self.cell.makes_way(run, self.now) {

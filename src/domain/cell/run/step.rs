@@ -205,6 +205,9 @@ impl Draft {
             // the disk and its turn may take long: what was looked at must not grow old meanwhile
             begin_by = self.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX));
         }
+        if let Err(moved) = self.check_legacy_guard(run, at, action, call) {
+            return moved;
+        }
         let stale_at = match self.stale_at(run, at, action) {
             Ok(by) => by,
             Err(moved) => return moved,

@@ -39,6 +39,9 @@ impl Loss {
 
     /// The time whose writes may be missing.
     pub fn time_in_words(&self) -> String {
+        if matches!(self.upper, Upper::Estimated { .. }) {
+            return "the time of those writes was not recorded".into();
+        }
         let (from, until) = (self.window.from, self.window.until);
         match (from, until) {
             (Some(from), Some(until)) => format!(
@@ -124,6 +127,10 @@ impl Loss {
                  revisions per second"
             ),
             Upper::Unknown(why) => format!("at most: not known, as {}", why.in_words()),
+            Upper::Estimated { most: None } => "at most: not recorded".into(),
+            Upper::Estimated { most: Some(most) } => {
+                format!("at most {most}: an earlier version estimated this from the write rate")
+            }
         }
     }
 

@@ -5,13 +5,17 @@ use super::*;
 
 const SAMPLE: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v1.json");
 
+const SAMPLE_V2: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v2.json");
+
 #[test]
 fn a_snapshot_reads_back_and_is_written_as_it_was() {
-    let snapshot = Snapshot::decode(SAMPLE.trim_end().as_bytes()).unwrap();
-    assert!(!snapshot.incidents.is_empty() && !snapshot.runs.is_empty());
-    assert!(!snapshot.ledgers.is_empty() && !snapshot.losses.is_empty());
-    let written = String::from_utf8(snapshot.encode().unwrap()).unwrap();
-    assert_eq!(written, SAMPLE.trim_end());
+    for sample in [SAMPLE, SAMPLE_V2] {
+        let snapshot = Snapshot::decode(sample.trim_end().as_bytes()).unwrap();
+        assert!(!snapshot.incidents.is_empty() && !snapshot.runs.is_empty());
+        assert!(!snapshot.ledgers.is_empty() && !snapshot.losses.is_empty());
+        let written = String::from_utf8(snapshot.encode().unwrap()).unwrap();
+        assert_eq!(written, sample.trim_end());
+    }
 }
 
 #[test]
@@ -20,9 +24,9 @@ fn what_is_no_snapshot_or_of_another_version_is_refused() {
         let refused = Snapshot::decode(text.as_bytes());
         assert!(matches!(refused, Err(SnapshotError::Body(_))), "{text:?}");
     }
-    let later = SAMPLE.replacen("\"ver\":1", "\"ver\":2", 1);
-    for text in [later.as_str(), r#"{"ver":2,"all":"else"}"#] {
+    let later = SAMPLE.replacen("\"ver\":1", "\"ver\":3", 1);
+    for text in [later.as_str(), r#"{"ver":3,"all":"else"}"#] {
         let refused = Snapshot::decode(text.as_bytes());
-        assert!(matches!(refused, Err(SnapshotError::Version(2))), "{text:?}");
+        assert!(matches!(refused, Err(SnapshotError::Version(3))), "{text:?}");
     }
 }

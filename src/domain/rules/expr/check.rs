@@ -244,6 +244,7 @@ impl Checker<'_> {
         }
         if let NodeKind::Literal(Value::Str(text)) = &node.kind
             && !words.contains(&&**text)
+            && !(words.contains(&"attested") && super::types::RETIRED_PERMANENCE.contains(&&**text))
         {
             let help = suggestion(text, words.iter().copied());
             let message = format!("{text:?} is never a value here");

@@ -5,6 +5,9 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+/// Values of `permanence` that older rules compare with. They still compile, and never match.
+pub(crate) const RETIRED_PERMANENCE: &[&str] = &["host_off", "fenced"];
+
 /// The type of an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {

@@ -15,7 +15,7 @@ use crate::domain::{
         action::Catalogue,
         codes,
         document::Head,
-        expr::{Expr, Schema, Type},
+        expr::{Expr, Schema, Type, types::RETIRED_PERMANENCE},
         vocabulary,
         yaml::{
             Kind, Node, ScalarValue,
@@ -36,6 +36,7 @@ use call::Callees;
 use laws::Laws;
 pub(in crate::domain) use params::literal;
 use scope::Scope;
+pub(in crate::domain) use steps::FenceGuard;
 
 /// Limits of one try, of a whole run, and of a wait: a run that takes a day is no repair.
 const SPAN: Bounds<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
@@ -146,7 +147,16 @@ fn compiled(
         }
         Kind::Scalar(..) | Kind::Seq(_) | Kind::Map(_) => text(node, sink)?,
     };
-    compile(source).map_err(|problems| sink.expression(node, problems)).ok()
+    let compiled = compile(source).map_err(|problems| sink.expression(node, problems)).ok()?;
+    let is_quoted = |word: &&&str| source.split(['"', '\'']).any(|part| part == **word);
+    if source.contains("permanence")
+        && let Some(word) = RETIRED_PERMANENCE.iter().find(is_quoted)
+    {
+        let message = format!("`permanence` is never {word:?}");
+        let help = format!("compare it with one of {}", vocabulary::PERMANENCE.join(", "));
+        sink.add_help(&codes::DEPRECATED, &node.span, message, help);
+    }
+    Some(compiled)
 }
 
 /// Reads steps; knows the catalogue, what may be called, and what was seen so far.

@@ -84,9 +84,10 @@ fn read(
     places: &mut Places,
 ) -> Option<Response> {
     let mut fields = Fields::of(head.spec, sink)?;
-    let words = About::ALL.map(About::label);
-    let about = fields.need("about", sink).and_then(|node| word(node, &words, sink));
-    let about = about.and_then(About::parse);
+    let about = match fields.get("about") {
+        Some(node) => word(node, &About::ALL.map(About::label), sink).and_then(About::parse),
+        None => Some(infer_about(head, sink)),
+    };
     // the default names no node
     let labels = if about == Some(About::Node) {
         fields.need("subject", sink)
@@ -138,6 +139,22 @@ fn read(
         text: document.to_owned(),
         digest: digest(document),
     })
+}
+
+/// Infers a missing `about` from what `confirm` reads, and warns.
+fn infer_about(head: &Head<'_>, sink: &mut Sink<'_>) -> About {
+    let confirm = head.spec.get("confirm").and_then(Node::as_str).unwrap_or_default();
+    let about = if confirm.contains("nodes[subject.") {
+        About::Node
+    } else if confirm.contains("api.") && !confirm.contains("etcd.") {
+        About::Api
+    } else {
+        About::Etcd
+    };
+    let message = format!("`about` is missing; assuming `{}`", about.label());
+    let help = format!("add `about: {}` to the spec", about.label());
+    sink.add_help(&codes::DEPRECATED, &head.name_span, message, help);
+    about
 }
 
 fn subject(node: &Node, about: Option<About>, sink: &mut Sink<'_>) -> Option<Vec<String>> {

@@ -237,17 +237,29 @@ impl Parser<'_, '_> {
             let help = format!("add {inverse}, for the same `member`");
             self.sink.add_help(&codes::NOT_THE_INVERSE, &undo.span, message, help);
         }
-        if let Some(member) = member.filter(|_| fences && !self.laws.approved)
-            && !guarded(beside.when, member)
-        {
-            let message =
-                format!("{} may take down a member that serves before the run asked", spec.name);
-            let variable = member.trim_start_matches("${").trim_end_matches('}');
-            let help = format!(
-                "put an `approve` step before it, or `when: 'etcd.members[{variable}].quiet'`"
-            );
-            self.sink.add_help(&codes::FENCE_BEFORE_APPROVE, &key.span, message, help);
+        if let Some(member) = member.filter(|_| fences && !self.laws.approved) {
+            self.check_fence_guard(key, member, beside.when);
         }
+    }
+
+    /// Checks the condition of a step that fences a member before any approval.
+    fn check_fence_guard(&mut self, key: &Key, member: &str, when: Option<&Node>) {
+        let variable = member.trim_start_matches("${").trim_end_matches('}');
+        let help =
+            format!("put an `approve` step before it, or `when: 'etcd.members[{variable}].quiet'`");
+        let (code, message) =
+            match FenceGuard::of(when.and_then(Node::as_str).unwrap_or_default(), member) {
+                FenceGuard::Quiet => return,
+                FenceGuard::NotServing => (
+                    &codes::WEAK_FENCE_GUARD,
+                    "is refused at run time if the member may still serve other clients",
+                ),
+                FenceGuard::Missing => (
+                    &codes::FENCE_BEFORE_APPROVE,
+                    "may take down a member that serves before the run asked",
+                ),
+            };
+        self.sink.add_help(code, &key.span, format!("{} {message}", key.name), help);
     }
 
     /// The guards of data go by what a playbook says that it destroys.
@@ -412,15 +424,30 @@ fn transpose<T>(read: Option<Option<T>>) -> Option<Option<T>> {
     }
 }
 
-/// Whether the step is skipped for a member that is not proven to serve nobody: the guard is one of conditions that must
-/// all hold.
-fn guarded(when: Option<&Node>, member: &str) -> bool {
-    let Some(condition) = when.and_then(Node::as_str) else { return false };
-    let Some(variable) = member.strip_prefix("${").and_then(|rest| rest.strip_suffix('}')) else {
-        return false;
-    };
-    let guard = format!("etcd.members[{}].quiet", variable.trim());
-    requires(condition, &guard)
+/// What a step's `when` requires of the member that the step fences.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::domain) enum FenceGuard {
+    /// The member is proven to serve no client.
+    Quiet,
+    /// The member does not answer quorate. It may still answer others.
+    NotServing,
+    /// Neither.
+    Missing,
+}
+
+impl FenceGuard {
+    /// Classifies a condition. `member` is the step's argument as written, such as `${m}`.
+    pub(in crate::domain) fn of(condition: &str, member: &str) -> Self {
+        let variable = member.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+        let Some(variable) = variable.map(str::trim) else { return Self::Missing };
+        if requires(condition, &format!("etcd.members[{variable}].quiet")) {
+            Self::Quiet
+        } else if requires(condition, &format!("!etcd.members[{variable}].serving")) {
+            Self::NotServing
+        } else {
+            Self::Missing
+        }
+    }
 }
 
 /// Whether one of these entries may call the action for this member, as it is written.

@@ -20,7 +20,7 @@ pub fn grammar() -> Grammar {
     let label = Form::Text("a label's name", Some("^[a-zA-Z_][a-zA-Z0-9_]*$"));
     let signal = Form::Either(vec![Form::MATCHERS, Form::list(Form::MATCHERS)]);
     let spec = vec![
-        need("about", Form::words(&About::ALL.map(About::label)), "Whose verdict says whether the subject is well, what cancels a run, and which guards apply."),
+        key("about", Form::words(&About::ALL.map(About::label)), "Whose verdict says whether the subject is well, what cancels a run, and which guards apply."),
         key("subject", Form::some(label), "Labels whose values tell incidents apart. `cluster`, the entry of the inventory, is always among them; about a node it is required, with the label that holds its name.").or(["cluster"]),
         need("signals", Form::named(Names::Snake, signal), "The alerts that it listens to, under names of your choice; of a list any may match. Patterns are anchored, and a missing label is empty."),
         need("when", Form::Condition, "Opens the incident. It sees what the alerts say, and no reading of the cluster."),

@@ -1,0 +1,112 @@
+//! Decodes what commit 35097a75 stored (store schema 1).
+//!
+//! Its records are also numbered version 1, so they are recognised by the fields that they lack. They are converted
+//! each time they are read and never rewritten, so an interrupted upgrade leaves nothing half migrated.
+
+mod actions;
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Map, Value as Json, json};
+
+use crate::domain::{
+    base::time::{Time, format_duration, parse_duration},
+    etcd::{
+        evidence::Observed,
+        loss::{Kept, Loss, Upper},
+    },
+    rules::{
+        codes, document,
+        playbook::{model::Playbook, parse},
+        yaml::{documents, read::Sink},
+    },
+};
+
+/// Schema 1 noted when a read ended, not when it began. No read took longer than this.
+const READ_DURATION_MAX: Duration = Duration::from_secs(10);
+
+/// Converts the body of a schema 1 record to the current format. Returns `None` if it is not one.
+pub(super) fn record(kind: &str, body: &str) -> Option<String> {
+    let mut fields: Map<String, Json> = serde_json::from_str(body).ok()?;
+    match kind {
+        "run_started" => upgrade_plan(fields.get_mut("plan")?.as_object_mut()?)?,
+        "approval_asked" => {
+            let ask = fields.get_mut("ask")?.as_object_mut()?;
+            let loss = loss(ask.get("loss_lower")?, ask.get("loss_upper")?, 0)?;
+            add(ask, "loss", loss)?;
+            add(ask, "show", json!(["evidence", "loss", "commands"]))?;
+        }
+        "loss_recorded" => {
+            let seen = fields.get("last_seen_revision")?.as_i64();
+            let seen = seen.or(fields.get("retained_revision")?.as_i64())?;
+            let loss = loss(fields.get("lower")?, fields.get("upper")?, seen)?;
+            add(&mut fields, "loss", loss)?;
+            add(&mut fields, "excluded", json!({}))?;
+        }
+        "undo_started" | "finalizer_started" => add(&mut fields, "attempt", json!(1))?,
+        "undo_failed" | "finalizer_failed" => add(&mut fields, "last", json!(true))?,
+        "step_disproved" => add(&mut fields, "finding", json!("the step had no effect"))?,
+        "run_resumed" => add(&mut fields, "retry", json!([]))?,
+        _ => return None,
+    }
+    Some(Json::Object(fields).to_string())
+}
+
+/// Converts a cluster's schema 1 observation. Without it, a cluster that has lost quorum could not be repaired.
+pub(crate) fn observed(body: &str) -> Option<Observed> {
+    #[derive(Deserialize)]
+    struct Reads {
+        at: Time,
+        recent: Vec<(Time, i64)>,
+    }
+    let Reads { at, recent } = serde_json::from_str(body).ok()?;
+    let mut fields: Map<String, Json> = serde_json::from_str(body).ok()?;
+    let voters = fields.get_mut("voters")?.as_object_mut()?;
+    add(voters, "began", json!(at.before(READ_DURATION_MAX)))?;
+    let revisions = recent.iter().map(|(_, revision)| *revision);
+    let highest = revisions.fold(voters.get("revision")?.as_i64()?, i64::max);
+    let reads = recent.iter().map(|(at, revision)| json!([at.before(READ_DURATION_MAX), revision]));
+    add(&mut fields, "reads", reads.collect())?;
+    add(&mut fields, "highest", json!(highest))?;
+    add(&mut fields, "busiest", json!({"evenly": 0, "at_once": 0}))?;
+    serde_json::from_value(Json::Object(fields)).ok()
+}
+
+/// Adds a field. A body that already has it is not from schema 1.
+fn add(fields: &mut Map<String, Json>, name: &str, value: Json) -> Option<()> {
+    fields.insert(name.to_owned(), value).is_none().then_some(())
+}
+
+fn loss(lower: &Json, upper: &Json, last_seen: i64) -> Option<Json> {
+    let upper = Upper::Estimated { most: upper.as_u64() };
+    let unknown = Loss::untold(&Kept::default());
+    Some(json!(Loss { lower: lower.as_u64()?, upper, last_seen, ..unknown }))
+}
+
+/// Schema 1 stored only the playbook's text. Today's plans also hold its compiled steps.
+fn upgrade_plan(plan: &mut Map<String, Json>) -> Option<()> {
+    let playbook = compile(plan.get("text")?.as_str()?)?;
+    add(plan, "destroys", json!(playbook.destroys))?;
+    add(plan, "timeout", json!(format_duration(playbook.timeout)))?;
+    add(plan, "is_legacy", json!(true))?;
+    add(plan, "steps", json!(playbook.steps))?;
+    add(plan, "verify", json!(playbook.verify))?;
+    for value in plan.get_mut("params")?.as_object_mut()?.values_mut() {
+        if let Some(text) = value.get("duration").and_then(Json::as_str) {
+            *value = json!({"duration": u64::try_from(parse_duration(text).ok()?.as_millis()).ok()?});
+        }
+    }
+    Some(())
+}
+
+/// Compiles a stored playbook. Safety rules added since it ran do not make its history unreadable.
+fn compile(text: &str) -> Option<Playbook> {
+    let mut sink = Sink::new("plan", text);
+    let (documents, _) = documents(text);
+    let head = document::head(&documents.first()?.root, &mut sink)?;
+    let callees = parse::call::Callees::default();
+    let playbook = parse::playbook(&head, text, &actions::catalogue(), &callees, &mut sink)?;
+    let drops_step = |id| [codes::BAD_EXPRESSION.id, codes::BAD_ARGUMENT.id].contains(&id);
+    (!sink.finish().iter().any(|found| drops_step(found.id))).then_some(playbook)
+}
