@@ -101,6 +101,7 @@
 pub mod agent;
 pub mod app;
 pub mod cli;
+mod compat;
 pub mod config;
 pub mod domain;
 pub mod engine;

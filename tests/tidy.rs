@@ -47,8 +47,8 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// Tests that ask what people are shown of what they did: a folder, and what it may use besides.
 const SHOWN: &[(&str, &str)] = &[("engine/tests", "http")];
 
-/// The roots of the library and the program, which are in no layer.
-const ROOTS: &[&str] = &["lib", "main", "main_agent"];
+/// The roots of the library and the program, and the former public paths. They are in no layer.
+const ROOTS: &[&str] = &["lib", "compat", "main", "main_agent"];
 
 /// What no Rust file may hold, and what to do instead.
 const BANNED: &[(&str, &str)] = &[

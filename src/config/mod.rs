@@ -11,6 +11,8 @@ use std::{
     time::Duration,
 };
 
+#[doc(hidden)]
+pub use crate::compat::config::*;
 use crate::{
     domain::{inventory::Cluster, rules::response::Role},
     http::tls,

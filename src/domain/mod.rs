@@ -34,3 +34,6 @@ pub mod maintenance;
 pub mod node;
 pub mod rules;
 pub mod run;
+
+#[doc(hidden)]
+pub use crate::compat::domain::*;

@@ -41,6 +41,8 @@ mod tickets;
 
 use std::{sync::Arc, time::Duration};
 
+#[doc(hidden)]
+pub use crate::compat::engine::*;
 pub use self::{
     event::Reload,
     handle::Handle,

@@ -11,6 +11,8 @@ use axum::{
     http::{HeaderMap, header, request::Parts},
 };
 
+#[doc(hidden)]
+pub use crate::compat::http::auth::*;
 use super::{error::Refusal, local::LocalToken, secret::Secret};
 use crate::domain::rules::response::Role;
 

@@ -31,6 +31,8 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::targets::*;
 pub use self::{
     effect::Deadline,
     host::{

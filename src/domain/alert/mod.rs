@@ -18,6 +18,8 @@ mod row;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use crate::compat::domain::alert::*;
 pub use self::{
     alerts::{Alerts, Fold},
     delivery::Delivery,

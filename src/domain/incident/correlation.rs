@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+#[doc(hidden)]
+pub use crate::compat::domain::incident::correlation::*;
 use super::{
     bounds::{SUBJECTS_MAX, is_bounded},
     ledger::Subject,

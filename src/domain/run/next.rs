@@ -6,6 +6,8 @@
 
 use std::collections::BTreeSet;
 
+#[doc(hidden)]
+pub use crate::compat::domain::run::next::*;
 pub use super::todo::{At, Parking, Todo};
 use super::{
     event::{EntryKey, List, Outcome},

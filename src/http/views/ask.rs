@@ -32,6 +32,12 @@ pub struct AskView {
     pub show: Vec<Show>,
     /// What is lost by a yes, as far as it is known; `None` where it is not shown.
     pub loss: Option<LossBounds>,
+    /// Same as `loss.lower`, or 0.
+    #[serde(default)]
+    pub loss_lower: u64,
+    /// Same as `loss.upper`.
+    #[serde(default)]
+    pub loss_upper: Option<u64>,
     /// Why it may be more than that sounds.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
@@ -64,6 +70,8 @@ impl AskView {
             survivor: ask.survivor.clone(),
             show: ask.show.clone(),
             loss: ask.loss.as_ref().map(LossBounds::from),
+            loss_lower: ask.loss.as_ref().map_or(0, |loss| loss.lower),
+            loss_upper: ask.loss.as_ref().and_then(|loss| loss.upper.most()),
             caveats: ask.loss.iter().flat_map(Loss::caveats).collect(),
             evidence: ask.evidence.clone(),
             gist: ask.gist.clone(),

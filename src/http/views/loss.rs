@@ -9,7 +9,7 @@ use crate::domain::{
         id::{ClusterName, LossId, MemberName, RunId},
         time::Time,
     },
-    etcd::loss::{Loss, LossRecord, LossState},
+    etcd::loss::{Loss, LossRecord, LossState, Upper},
 };
 
 /// What may have been lost.
@@ -71,6 +71,12 @@ pub struct LossBounds {
     pub text: String,
     /// What each bound rests on, a line each.
     pub rests_on: Vec<String>,
+    /// Same as `from`.
+    #[serde(default)]
+    pub last_seen_at: Option<Time>,
+    /// The write rate that `upper` assumes, or 0 if it does not depend on one.
+    #[serde(default)]
+    pub write_rate_per_s: u64,
 }
 
 impl From<&Loss> for LossBounds {
@@ -83,6 +89,8 @@ impl From<&Loss> for LossBounds {
             until: loss.window.until,
             text: loss.in_words(),
             rests_on: loss.rests_on(),
+            last_seen_at: loss.window.from,
+            write_rate_per_s: if let Upper::Capped { per_s, .. } = loss.upper { per_s } else { 0 },
         }
     }
 }

@@ -22,6 +22,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::compat::http::views::*;
 pub use self::{
     ask::AskView,
     cluster::{Attested, ClusterView, Finding, LastSeen, MemberView, PauseView, ReadingView},
