@@ -28,7 +28,7 @@ use crate::{
     },
     targets::{
         Limits, progress,
-        questions::answer,
+        questions::{answer, supported},
         remote::{
             addresses, boot_id,
             briefing::Known,
@@ -72,6 +72,8 @@ fn hello() -> Hello {
         boot: boot_id(),
         addresses: addresses(),
         now: Time(0).after(now),
+        protocol: frame::PROTOCOL,
+        features: supported(),
     }
 }
 

@@ -78,6 +78,11 @@ fn programs(call: &Call) -> Vec<PathBuf> {
     action(call).map(|action| action.programs(call)).unwrap_or_default()
 }
 
+/// The agent features that it uses.
+fn features(call: &Call) -> Vec<String> {
+    action(call).map(|action| remote::features::of_call(action.spec(), call)).unwrap_or_default()
+}
+
 /// What stands there before the call.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Before(Call, Vec<Given>);
@@ -96,6 +101,10 @@ impl Question for Before {
 
     fn programs(&self) -> Vec<PathBuf> {
         programs(&self.0)
+    }
+
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
     }
 
     async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Stored, Failure> {
@@ -136,6 +145,10 @@ impl Question for Act {
         programs(&self.0)
     }
 
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
+    }
+
     fn settings(&self) -> Vec<String> {
         action(&self.0).map(|action| action.settings(&self.0)).unwrap_or_default()
     }
@@ -166,6 +179,10 @@ impl Question for Probe {
 
     fn programs(&self) -> Vec<PathBuf> {
         programs(&self.0)
+    }
+
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
     }
 
     async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Probed, Failure> {

@@ -20,7 +20,7 @@ use super::{
         statefulset::{self, patience, status::Status},
     },
     notice::{Notice, Recovery},
-    prometheus,
+    prometheus, questions,
 };
 use crate::domain::{
     alert::labels::Matchers,
@@ -29,7 +29,7 @@ use crate::domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    etcd::{capability::Finding, evidence::Evidence},
+    etcd::{capability::{Capability, Finding}, evidence::Evidence},
     host::evidence::Hosts,
     inventory::Cluster,
     journal::kept::Aside,
@@ -96,6 +96,18 @@ impl HostsTarget {
             self.tokens.forget(&on.member()?.client); // it was started anew
         }
         Ok(done)
+    }
+}
+
+/// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
+async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
+    for finding in findings.iter_mut().filter(|one| one.ok && one.what == Capability::Host) {
+        let host = HostName::from(finding.of.as_str());
+        if remote::elsewhere(cluster, &host).is_some()
+            && let Err(failure) = remote::require_features(cluster, &host, questions::supported()).await
+        {
+            (finding.ok, finding.text) = (false, failure.message);
+        }
     }
 }
 
@@ -241,6 +253,9 @@ impl Target for HostsTarget {
             let of_etcd = Box::pin(etcd::examine::examine(&self.cluster, &certificates, &at_rest));
             let (mut all, api) = join(of_etcd, Box::pin(kubernetes::examine(&self.cluster))).await;
             all.extend(api);
+            if self.cluster.hosting.is_none() {
+                report_outdated_agents(&self.cluster, &mut all).await;
+            }
             if self.cluster.hosting.is_some() {
                 all.extend(Box::pin(statefulset::fit::examine(&self.cluster)).await);
             }

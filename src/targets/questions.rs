@@ -1,12 +1,13 @@
 //! The closed list of what an agent answers: whatever asks a host something is in it.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use serde_json::Value as Json;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     carry::{Act, Before, Probe},
+    catalogue::{catalogue, registry},
     effect::{self, Deadline},
     etcd::{
         actions::HashSnapshot, around::LookAround, backups::NewestBackup, built::ReadBuilt,
@@ -16,13 +17,50 @@ use super::{
         clean::Clean,
         node::look::LookAtHost,
         questions::{IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
-        remote::{Limits, Question, briefing::Known, frame::Ask},
+        remote::{Limits, Question, briefing::Known, features, frame::Ask},
     },
 };
 use crate::domain::{
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},
 };
+
+/// Calls a macro with every request type.
+macro_rules! with_requests {
+    ($then:ident) => {
+        $then!(
+            ReadData,
+            ReadRevisions,
+            ReadProcess,
+            LookCloser,
+            LookAround,
+            IsMasked,
+            LookAtHost,
+            ReadFree,
+            AboutClaim,
+            ReadBuilt,
+            ReadTools,
+            HashSnapshot,
+            NewestBackup,
+            Examine,
+            Clean,
+            Before,
+            Act,
+            Probe
+        )
+    };
+}
+
+/// The features that this program advertises as an agent.
+pub(crate) fn supported() -> BTreeSet<String> {
+    macro_rules! names {
+        ($($request:ty),+) => { [$(<$request>::NAME.to_owned()),+] };
+    }
+    let catalogue = catalogue();
+    let is_on_host = |name: &str| registry().get(name).is_some_and(|action| action.is_on_host());
+    let actions = catalogue.values().filter(|spec| is_on_host(spec.name));
+    actions.flat_map(features::of_action).chain(with_requests!(names)).collect()
+}
 
 /// Answers a question on the host that it is about. What acts has ended with all that it started when the
 /// answer comes, also when it is cancelled.
@@ -43,26 +81,7 @@ pub async fn answer(
             }
         };
     }
-    answer!(
-        ReadData,
-        ReadRevisions,
-        ReadProcess,
-        LookCloser,
-        LookAround,
-        IsMasked,
-        LookAtHost,
-        ReadFree,
-        AboutClaim,
-        ReadBuilt,
-        ReadTools,
-        HashSnapshot,
-        NewestBackup,
-        Examine,
-        Clean,
-        Before,
-        Act,
-        Probe
-    )
+    with_requests!(answer)
 }
 
 async fn reply<Q: Question>(
@@ -107,4 +126,16 @@ fn within<Q: Question>(
         question.settings().iter().try_for_each(|name| limits.setting(name))?;
     }
     Ok(limits.narrowed(cluster))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_keeps_the_features_of_version_0_1_0() {
+        let (old, now) = (features::baseline(), supported());
+        assert!(old.contains("etcd.restore:by=force"), "{now:?}");
+        assert_eq!(old.difference(&now).collect::<Vec<_>>(), [] as [&String; 0]);
+    }
 }

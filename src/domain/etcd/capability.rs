@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Capability {
-    /// Its hosts can be reached, and quorate there is of the same version.
+    /// Its hosts can be reached, and their agents support what this server may request.
     Host,
     /// The hosts' clocks go as ours.
     Clock,

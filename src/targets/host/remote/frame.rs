@@ -3,7 +3,7 @@
 //! A login shell may print something before the agent does. So the agent's first words are [`MAGIC`], and
 //! what comes before them is skipped.
 
-use std::{io, time::Duration};
+use std::{collections::BTreeSet, io, time::Duration};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value as Json;
@@ -12,7 +12,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use super::briefing::Briefing;
 use crate::domain::{base::time::Time, rules::action::Failure};
 
-/// How the agent begins. The number is that of this protocol: it changes with any of these messages.
+/// The version of these messages and of the briefing. Server and agent must agree on it.
+pub(crate) const PROTOCOL: u32 = 2;
+/// How the agent begins. It never changes, so that a server can report any agent's version.
 pub const MAGIC: &[u8] = b"\nquorate agent 2\n";
 /// How much may come before it.
 const BEFORE_MAX: usize = 64 * 1024;
@@ -78,11 +80,22 @@ pub struct Hello {
     pub machine: String,
     /// Another one after each boot.
     pub boot: String,
-    /// Under which it may be reached. An agent of another version may not say, and is to be told by its version.
+    /// The host's IP addresses.
     #[serde(default)]
     pub addresses: Vec<std::net::IpAddr>,
     /// The host's clock.
     pub now: Time,
+    /// Its protocol version.
+    #[serde(default = "first_protocol")]
+    pub protocol: u32,
+    /// The requests, actions and arguments that it supports.
+    #[serde(default = "super::features::baseline")]
+    pub features: BTreeSet<String>,
+}
+
+/// The protocol of version 0.1.0, whose agent does not state one.
+fn first_protocol() -> u32 {
+    2
 }
 
 /// Writes one message.

@@ -120,6 +120,8 @@ impl Link {
         let with = serde_json::to_value(question).map_err(garbled).map_err(Unanswered::Unasked)?;
         let open = timeout(limit, self.open()).await;
         let open = open.unwrap_or_else(|_| Err(late(limit))).map_err(Unanswered::Unasked)?;
+        let features = question.features().into_iter().chain([Q::NAME.to_owned()]);
+        open.require(features).map_err(Unanswered::Unasked)?;
         match open.ask::<Q>(cluster, with, limit).await {
             Heard::Answer(Ok(answer)) => {
                 serde_json::from_value(answer).map_err(garbled).map_err(Unanswered::Failed)
@@ -251,13 +253,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_of_another_version_is_asked_nothing_and_told_with_what_to_do() {
-        let hello =
-            r#"{"Hello":{"version":"0.0.1","machine":"","boot":"","now":"2026-01-01T00:00:00Z"}}"#;
-        let magic = String::from_utf8_lossy(MAGIC);
-        let script = format!(r"printf 'welcome{magic}\0\0\0\{:o}{hello}'; exec cat", hello.len());
-        let unanswered = asked(&script, Duration::from_secs(10)).await;
-        let Unanswered::Unasked(failure) = unanswered else { panic!("{unanswered:?}") };
-        assert!(failure.message.contains("install the same on both"), "{failure}");
+    async fn agent_is_sent_only_requests_that_it_supports() {
+        for (advertised, refusal) in [
+            (r#","protocol":3"#, Some("uses protocol 3")),
+            (r#","features":["data"]"#, Some("does not support `free`")),
+            (r#","features":["free"]"#, None),
+            ("", None),
+        ] {
+            let hello = format!(
+                r#"{{"Hello":{{"version":"0.1.0","machine":"","boot":"","now":"2026-01-01T00:00:00Z"{advertised}}}}}"#
+            );
+            let magic = String::from_utf8_lossy(MAGIC);
+            // This agent exits at the first byte that it is sent.
+            let length = hello.len();
+            let script = format!(r"printf '{magic}\0\0\0\{length:o}{hello}'; head -c 1 >/dev/null");
+            match (asked(&script, Duration::from_secs(10)).await, refusal) {
+                (Unanswered::Unasked(failure), Some(text)) => {
+                    assert!(failure.message.contains(text), "{failure}");
+                }
+                (Unanswered::Lost(..), None) => {}
+                (other, _) => panic!("{advertised}: {other:?}"),
+            }
+        }
     }
 }

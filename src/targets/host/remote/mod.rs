@@ -6,6 +6,7 @@
 
 mod addresses;
 pub mod briefing;
+pub(crate) mod features;
 pub mod frame;
 mod limits;
 mod link;
@@ -55,6 +56,11 @@ pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync + 'static 
 
     /// The settings of etcd that it gives a member.
     fn settings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The [`features`] that an agent needs for it, besides its name.
+    fn features(&self) -> Vec<String> {
         Vec::new()
     }
 
@@ -110,6 +116,16 @@ pub(crate) async fn would_connect(cluster: &Cluster, host: &HostName) -> Result<
     let Some(way) = elsewhere(cluster, host) else { return Ok(()) };
     // a login may take long, and an examination has a limit of its own
     link::to(way).would_open(cluster.probe_timeout * 2 + Duration::from_secs(20)).await
+}
+
+/// Fails if the agent of a host lacks one of these features.
+pub(crate) async fn require_features(
+    cluster: &Cluster,
+    host: &HostName,
+    features: impl IntoIterator<Item = String>,
+) -> Result<(), Failure> {
+    let Some(way) = elsewhere(cluster, host) else { return Ok(()) };
+    link::to(way).open().await?.require(features)
 }
 
 /// A machine that runs.

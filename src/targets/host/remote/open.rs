@@ -1,7 +1,7 @@
 //! A connection to an agent, for as long as it lasts.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     process::Stdio,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -21,7 +21,7 @@ use tokio::{
 use super::{
     Machine, Question,
     briefing::Briefing,
-    frame::{self, Ask, BEAT, Hello, Reply, SILENCE, Told},
+    frame::{self, Ask, BEAT, Hello, PROTOCOL, Reply, SILENCE, Told},
     refusal,
 };
 use crate::{
@@ -65,6 +65,8 @@ pub(super) struct Open {
     pub(super) machine: Option<Machine>,
     /// When it did so first.
     pub(super) since: Instant,
+    version: String,
+    features: BTreeSet<String>,
     to: mpsc::UnboundedSender<Told>,
     /// Who waits, by question; `None` once no answer can come any more.
     waiting: Mutex<Option<BTreeMap<u64, Waiting>>>,
@@ -117,6 +119,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Open {
     fn waiting(&self) -> MutexGuard<'_, Option<BTreeMap<u64, Waiting>>> {
         lock(&self.waiting)
+    }
+
+    /// Fails if the agent lacks one of these features.
+    pub(super) fn require(&self, features: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+        let mut features = features.into_iter();
+        let Some(missing) = features.find(|one| !self.features.contains(one)) else { return Ok(()) };
+        let message = format!(
+            "its agent, version {}, does not support `{missing}`. Upgrade quorate on that host to {}",
+            self.version,
+            env!("CARGO_PKG_VERSION")
+        );
+        Err(Failure::new(ErrorKind::Tool, message).before_any_change())
     }
 
     pub(super) fn is_alive(&self) -> bool {
@@ -256,7 +270,7 @@ pub(super) async fn greet(command: &[String]) -> Result<Greeted, Failure> {
         let complaints = complaints.ok().and_then(Result::ok).unwrap_or_default();
         return Err(refusal::of(program, code, &String::from_utf8_lossy(&complaints)));
     };
-    must_be_ours(&hello)?;
+    check_protocol(&hello)?;
     Ok(Greeted { child, to, from, hello })
 }
 
@@ -269,6 +283,8 @@ pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
     let open = Arc::new(Open {
         machine: Machine::of(&hello.machine, &hello.boot),
         since: Instant::now(),
+        version: hello.version,
+        features: hello.features,
         to: tell,
         waiting: Mutex::new(Some(BTreeMap::new())),
         next: AtomicU64::new(0),
@@ -308,15 +324,16 @@ async fn greeted(from: &mut BufReader<ChildStdout>) -> Option<Hello> {
     }
 }
 
-fn must_be_ours(hello: &Hello) -> Result<(), Failure> {
-    let ours = env!("CARGO_PKG_VERSION");
-    if hello.version == ours {
+fn check_protocol(hello: &Hello) -> Result<(), Failure> {
+    if hello.protocol == PROTOCOL {
         return Ok(());
     }
     let message = format!(
-        "quorate there is version {:?}, and {ours} runs here: install the same on both, and restart the service \
-         where it was upgraded while it ran",
-        hello.version
+        "its agent, version {}, uses protocol {}, but this server uses protocol {PROTOCOL}. Install quorate {} on \
+         that host",
+        hello.version,
+        hello.protocol,
+        env!("CARGO_PKG_VERSION")
     );
     Err(Failure::new(ErrorKind::Tool, message))
 }

@@ -1,0 +1,38 @@
+//! What an agent supports, so that a server never sends it a request that it would misread.
+//!
+//! A feature is the name of a request (`examine`), an action (`etcd.restore`), one of its arguments
+//! (`etcd.restore:by`) or a keyword value (`etcd.restore:by=force`). A change that an older agent would misread needs
+//! a new name. A change to the frames or to the briefing needs a new protocol version.
+
+use std::collections::BTreeSet;
+
+use crate::domain::rules::action::{ActionSpec, ArgType, Call};
+
+/// The features of version 0.1.0, whose agent does not advertise any.
+pub(crate) fn baseline() -> BTreeSet<String> {
+    include_str!("features-0.1.0.txt").split_whitespace().map(str::to_owned).collect()
+}
+
+/// All features of an action.
+pub(crate) fn of_action(spec: &ActionSpec) -> Vec<String> {
+    let mut features = vec![spec.name.to_owned()];
+    for arg in &spec.args {
+        features.push(format!("{}:{}", spec.name, arg.name));
+        if let ArgType::Word(words) = arg.ty {
+            features.extend(words.iter().map(|word| format!("{}:{}={word}", spec.name, arg.name)));
+        }
+    }
+    features
+}
+
+/// The features that one call of an action uses.
+pub(crate) fn of_call(spec: &ActionSpec, call: &Call) -> Vec<String> {
+    let mut features = vec![spec.name.to_owned()];
+    for arg in spec.args.iter().filter(|arg| call.args.contains_key(arg.name)) {
+        features.push(match (&arg.ty, call.text(arg.name)) {
+            (ArgType::Word(_), Some(word)) => format!("{}:{}={word}", spec.name, arg.name),
+            _ => format!("{}:{}", spec.name, arg.name),
+        });
+    }
+    features
+}
