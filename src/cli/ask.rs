@@ -160,7 +160,7 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         let open = all().filter(|one| one["outcome"].is_null());
         let first = open.min_by_key(|one| {
             let reason = one["decision"]["reason"].as_str().and_then(Reason::parse);
-            Reason::rank(reason, one["phase"] == "repairing")
+            (one["quorum_lost"] != true, Reason::rank(reason, one["phase"] == "repairing"))
         });
         // a loss that nobody has settled goes before a later incident that is over
         let unsettled = [("cluster", id.as_str()), ("state", "possible"), ("limit", "1")];

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::{Cell, Draft, quarantine::inhibited};
+use super::{Cell, Draft, preemption::touches_etcd, quarantine::inhibited};
 use crate::domain::{
     base::id::EtcdId,
     etcd::observation::Observation,
@@ -44,6 +44,9 @@ impl Cell {
         if self.may_end_unasked(run, look) && (may_turn_back(run) || self.only_joins(run, look)) {
             return None;
         }
+        if run.incident.is_some() && self.is_lesser(run) && !touches_etcd(run) {
+            return None;
+        }
         let (id, cluster) = (run.id, self.name());
         let given_up = if run.past_return.is_none() {
             "has what it did taken back"
@@ -58,19 +61,14 @@ impl Cell {
 
     /// Whether a run is ours to end, and of less weight than the repair of a quorum.
     fn may_end_unasked(&self, run: &Run, look: &Observation) -> bool {
-        let answers = run.incident.and_then(|id| self.state.incidents.get(&id));
-        let is_lesser = answers.is_some_and(|incident| {
-            let mut all = self.setup.rules.responses.values();
-            all.any(|other| other.inhibits.contains(&incident.subject.response))
-        });
-        is_lesser
-            && run.plan.destroys != Destroys::Data
+        run.incident.is_some()
+            && self.is_lesser(run)
             && !self.setup.is_retired
             && self.claimed_by_another(look).is_none()
     }
 
     /// Whether a run is at work on members that have no vote, and leaves nothing open of any other.
-    fn only_joins(&self, run: &Run, look: &Observation) -> bool {
+    pub(super) fn only_joins(&self, run: &Run, look: &Observation) -> bool {
         if self.aim_of(run).about.is_of_kubernetes()
             || run.unwind.as_ref().is_some_and(Unwind::is_given_up)
         {
@@ -158,6 +156,7 @@ impl Draft {
     /// paused the cluster, who may be at work on it.
     pub(super) fn end_if_blocking(&mut self) {
         self.end_if_nobody_is_needed();
+        self.abandon_preempted_run();
         let Some(look) = self.cell.sight.look.clone() else { return };
         if !look.judgement.lacks_quorum() {
             self.cell.sight.without_quorum = None;
@@ -170,7 +169,9 @@ impl Draft {
             return;
         };
         let answers = run.incident.and_then(|id| Some(&self.incident(id)?.subject.response));
-        if answers.is_none_or(|response| inhibited(&self.cell, response, self.now).is_none()) {
+        if answers.is_none_or(|response| inhibited(&self.cell, response, self.now).is_none())
+            && self.cell.preempts(run, self.now).is_none()
+        {
             return; // nobody wants to repair it yet
         }
         if self.now.since(since) < GONE_FOR || self.cell.is_left_to_people(self.now) {

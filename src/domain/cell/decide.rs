@@ -7,6 +7,7 @@ use super::{
     effect::Note,
     guards,
     precedence::{Precedence, goes_first},
+    preemption,
     variables::{response_bindings, signals},
 };
 use crate::domain::{
@@ -78,6 +79,13 @@ impl Draft {
         {
             decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
         }
+        if decision.action == Action::Run
+            && !self.cell.repairs_quorum(&response)
+            && let Some(repair) = self.cell.ready_quorum_repair(self.now)
+        {
+            let text = preemption::goes_first(repair);
+            decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
+        }
         let chosen = rung.filter(|_| decision.action == Action::Run);
         let planned = chosen.map(|(index, rung)| (index, self.plan(id, &response, &rung), rung));
         if let Some((_, Err(wrong), rung)) = &planned {
@@ -98,7 +106,20 @@ impl Draft {
         id: IncidentId,
         response: &Response,
     ) -> (Option<(usize, Rung)>, Decision) {
-        guards::decision_for(&self.cell, id, response, self.now)
+        let decided = guards::decision_for(&self.cell, id, response, self.now);
+        if decided.1.reason == Some(Reason::Conflict)
+            && self.cell.repairs_quorum(response)
+            && self.cell.state.open_run().is_some_and(|run| {
+                run.incident.is_some() && self.cell.is_lesser(run) && !preemption::touches_etcd(run)
+            })
+        {
+            // A lesser run must not hide that the quorum repair needs an operator.
+            let alone = guards::decision_beside(None, &self.cell, id, response, self.now);
+            if matches!(alone.1.action, Action::Ask | Action::Escalate) {
+                return alone;
+            }
+        }
+        decided
     }
 
     /// Whether an earlier rung did not apply for a time and does again, while the next one is held back by

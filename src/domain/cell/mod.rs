@@ -61,6 +61,7 @@ pub mod order;
 mod orders;
 mod others;
 mod precedence;
+mod preemption;
 pub mod preview;
 mod quarantine;
 mod reload;

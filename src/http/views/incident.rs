@@ -27,6 +27,9 @@ pub struct IncidentView {
     pub subject: BTreeMap<String, String>,
     /// `pending`, `confirmed`, `repairing`, `quarantine` or `closed`.
     pub phase: String,
+    /// Whether it is open for a quorum that is lost now. No incident is more urgent.
+    #[serde(default)]
+    pub quorum_lost: bool,
     /// How it ended.
     pub outcome: Option<String>,
     /// When it was opened.
@@ -119,6 +122,7 @@ impl IncidentView {
             response: incident.subject.response.clone(),
             subject: incident.subject.labels.iter().cloned().collect(),
             phase: incident.phase().into(),
+            quorum_lost: cell.is_quorum_outage(incident),
             outcome: incident.closed.map(|(outcome, _)| outcome.label().into()),
             opened_at: incident.opened_at,
             confirmed_at: incident.confirmed_at,

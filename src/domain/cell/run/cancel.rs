@@ -1,14 +1,17 @@
 //! What ends a run before its point of no return although none of its steps has failed.
 
-use super::{Draft, Moved};
+use std::time::Duration;
+
+use super::{Draft, Moved, UnderWay};
 use crate::domain::{
     api_server::verdict::Verdict,
     base::id::RunId,
     cell::{
         Cell,
-        effect::Place,
+        effect::{CallKey, Effect, Place},
         guards::pause_text,
         precedence::{Precedence, goes_first},
+        preemption::touches_etcd,
         quarantine::inhibited,
     },
     etcd::observation::Observation,
@@ -19,11 +22,15 @@ use crate::domain::{
         response::About,
     },
     run::{
-        event::Outcome,
+        event::{Outcome, RunEvent},
+        next,
         state::{Run, Stage, StepRun},
         todo::At,
     },
 };
+
+/// How long a quorum repair waits for the rollback of a run that does not touch etcd.
+const ROLLBACK_WAIT_MAX: Duration = Duration::from_secs(30);
 
 const GRAVER: &str = "a more urgent incident of this cluster goes first";
 
@@ -117,7 +124,10 @@ impl Draft {
             (true, true, _) => Some(GRAVER.to_owned()),
             (true, false, true) => Some(domain.came_back().to_owned()),
             _ if may_turn && self.is_upkeep_in_the_way(run) => Some(GRAVER.to_owned()),
-            _ if may_turn => self.why_kubernetes_run_ends(run).or_else(|| self.outage_waits(run)),
+            _ if may_turn => self
+                .why_kubernetes_run_ends(run)
+                .or_else(|| self.outage_waits(run))
+                .or_else(|| self.why_preempted(run)),
             _ => None,
         };
         let needless = &mut self.cell.sight.needless;
@@ -125,6 +135,33 @@ impl Draft {
         if let Some(why) = why.filter(|_| *needless >= 2) {
             self.cancel(id, &why);
         }
+    }
+
+    /// A join cannot roll back without a quorum, so `end_if_blocking` abandons it instead.
+    fn why_preempted(&self, run: &Run) -> Option<String> {
+        let is_join = self.cell.look().is_some_and(|look| self.cell.only_joins(run, look));
+        self.cell.preempts(run, self.now).filter(|_| !is_join)
+    }
+
+    /// Fails the next entry of a rollback that has kept a quorum repair waiting for too long.
+    pub(super) fn cut_rollback_short(&mut self, run: &Run) -> Moved {
+        if run.unwind.is_none() || touches_etcd(run) {
+            return false;
+        }
+        let Some(why) = self.cell.preempts(run, self.now) else { return false };
+        let since = *self.cell.driving.preempted_at.get_or_insert(self.now);
+        if !self.is_time(since.after(ROLLBACK_WAIT_MAX)) {
+            return false;
+        }
+        let todos = next::next(run, &self.cell.driving.checked);
+        let Some(entry) = todos.iter().find_map(|todo| todo.entry().cloned()) else { return false };
+        let place = Place::Entry(entry.clone());
+        if matches!(self.cell.driving.under_way.remove(&place), Some(UnderWay::Acting)) {
+            self.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+        }
+        let failure = Failure::new(ErrorKind::Timeout, format!("not finished: {why}"));
+        self.record(run.id, RunEvent::EntryFailed { entry, failure, last: true });
+        true
     }
 
     /// Whether the quorum is gone under a run that only tends the store, whoever began it: that brings none back.

@@ -43,6 +43,8 @@ pub struct Driving {
     pub(super) looking: Option<Time>,
     /// Nothing that was read before this time counts: an effect came since.
     pub(super) floor: Time,
+    /// Since when a quorum repair has waited for this run's rollback.
+    pub(super) preempted_at: Option<Time>,
 }
 
 impl Driving {

@@ -118,7 +118,7 @@ impl Draft {
             self.record(run.id, RunEvent::RunParked { why, armed });
             return true;
         }
-        if self.halt_legacy_run(run) {
+        if self.halt_legacy_run(run) || self.cut_rollback_short(run) {
             return true;
         }
         if let Some(why) = self.cell.makes_way(run, self.now) {
