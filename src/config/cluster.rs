@@ -3,23 +3,23 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use super::{
-    etcd,
-    field::{Folder, host_of, url},
+    endpoint, etcd,
+    field::host_of,
     hosts::{self, Ssh},
-    kubernetes, listener, maintenance, schedule, services,
+    kubernetes, maintenance, schedule, services,
     shared::Shared,
 };
 use crate::domain::{
     alert::labels::Matchers,
     base::id::{ClusterName, HostName},
-    inventory::{Cluster, Credentials, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
+    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
     rules::{
         codes,
         entry::{labels, loss_budget},
         response::parse::matchers,
         yaml::{
             Node,
-            read::{Fields, Names, Sink, head, text, word},
+            read::{Fields, Names, Sink, head, word},
         },
     },
 };
@@ -42,8 +42,8 @@ pub(super) fn read(
     let Systems { etcd, hosts, kubernetes, hosting, management } =
         systems(node, &mut fields, shared, sink);
     let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
-    let prometheus = fields.get("prometheus").and_then(|node| endpoint(node, shared.folder, sink));
-    let manager = fields.get("alertmanager").and_then(|node| endpoint(node, shared.folder, sink));
+    let prometheus = fields.get("prometheus").and_then(|node| endpoint::prometheus(node, shared, sink));
+    let manager = fields.get("alertmanager").and_then(|node| endpoint::alertmanager(node, shared, sink));
     let words = Mode::ALL.map(Mode::label);
     let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let budget_at = fields.get("loss_budget");
@@ -142,49 +142,9 @@ fn systems(
 /// Whether a target exists that does not run on the cluster's hosts.
 fn has_control_target(cluster: &Cluster) -> bool {
     let own = [&cluster.prometheus, &cluster.alertmanager];
-    let own = own.into_iter().flatten().map(|endpoint| &endpoint.url);
+    let own = own.into_iter().flatten().flat_map(Endpoint::urls);
     own.chain(&cluster.control_targets).any(|target| {
         let host = host_of(target);
         host.is_some() && !cluster.hosts.values().any(|own| own.address == host)
     })
-}
-
-fn endpoint(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Endpoint> {
-    let mut fields = Fields::of(node, sink)?;
-    let url = fields.need("url", sink).and_then(|node| url(node, false, sink));
-    let auth = fields.get("auth").and_then(|node| credentials(node, folder, sink));
-    let tenant_id = fields.get("tenant_id").and_then(|node| tenant(node, sink));
-    fields.finish(sink);
-    Some(Endpoint { url: url?, auth, tenant_id })
-}
-
-fn credentials(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Credentials> {
-    let (mut fields, errors) = (Fields::of(node, sink)?, sink.errors());
-    let ways = ["bearer_file", "basic"].map(|name| fields.get(name));
-    fields.finish(sink);
-    match ways {
-        [Some(file), None] => folder.file(file, sink).map(Credentials::Bearer),
-        [None, Some(node)] => {
-            listener::basic(node, folder, sink).map(|(user, file)| Credentials::Basic(user, file))
-        }
-        _ if sink.errors() > errors => None,
-        _ => {
-            let message = "exactly one of `bearer_file` and `basic` was expected here";
-            sink.add(&codes::MISSING_KEY, &head(sink.text(), &node.span), message);
-            None
-        }
-    }
-}
-
-/// As Cortex and Mimir take them.
-fn tenant(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
-    let got = text(node, sink)?;
-    let is_safe = |it: char| it.is_ascii_alphanumeric() || "!-_.*'()".contains(it);
-    if got.is_empty() || !got.chars().all(is_safe) {
-        let message = format!("{got:?} is not the id of a tenant");
-        let help = "write letters, digits and !-_.*'() only";
-        sink.add_help(&codes::BAD_URL, &node.span, message, help);
-        return None;
-    }
-    Some(got.to_owned())
 }

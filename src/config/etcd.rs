@@ -169,6 +169,7 @@ fn member(
     let client = fields.need("client", sink).and_then(|node| url(node, true, sink));
     let peer = fields.need("peer", sink).and_then(|node| url(node, true, sink));
     let metrics = fields.get("metrics").map(|node| url(node, true, sink));
+    let instance = fields.get("instance").and_then(|node| text(node, sink)).map(str::to_owned);
     let own = PerMember::read(&mut fields).or(common);
     // a pod is its own host
     let is_pod = own.service.is_some_and(|service| service.get("statefulset").is_some());
@@ -197,6 +198,7 @@ fn member(
             Some(read) => Some(read?),
             None => None,
         },
+        instance,
         host: host?,
         data_dir: data_dir?,
         wal_dir: match wal_dir {
@@ -260,7 +262,7 @@ fn nested(a: &Path, b: &Path) -> bool {
     a.starts_with(b) || b.starts_with(a)
 }
 
-fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Tls> {
+pub(super) fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Tls> {
     let mut fields = Fields::of(node, sink)?;
     let ca_file = fields.need("ca_file", sink).and_then(|node| shared.folder.file(node, sink));
     let own = ["cert_file", "key_file"].map(|key| fields.get(key));
@@ -272,7 +274,7 @@ fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Tls> {
     let [cert_file, key_file] =
         own.map(|node| node.and_then(|node| shared.folder.file(node, sink)));
     if let (Some(path), Some(node)) = (&cert_file, own[0]) {
-        here::lives(path, shared.certificates, "no member answers quorate", node, sink);
+        here::lives(path, shared.certificates, "the server rejects quorate", node, sink);
     }
     Some(Tls { ca_file: ca_file?, cert_file, key_file })
 }

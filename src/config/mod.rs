@@ -23,6 +23,7 @@ mod agent;
 pub(crate) mod builtin;
 mod check;
 mod cluster;
+mod endpoint;
 mod etcd;
 mod field;
 mod files;

@@ -120,12 +120,24 @@ pub struct Endpoint {
     pub auth: Option<Credentials>,
     /// Whose it is, where one server has many tenants: the header `X-Scope-OrgID`.
     pub tenant_id: Option<String>,
+    /// The other instances of an Alertmanager HA set, in the same form as `url`.
+    pub replicas: Vec<String>,
+    /// A private CA and a client certificate. Without it, the system's CAs are trusted.
+    pub tls: Option<Tls>,
+    /// Prometheus only: the labels that select this cluster's series.
+    pub selector: Option<Matchers>,
 }
 
 impl Endpoint {
     /// One that asks for nothing.
     pub fn open(url: impl Into<String>) -> Self {
-        Self { url: url.into(), auth: None, tenant_id: None }
+        let (url, replicas) = (url.into(), Vec::new());
+        Self { url, auth: None, tenant_id: None, replicas, tls: None, selector: None }
+    }
+
+    /// The base URLs of all instances.
+    pub fn urls(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.url).chain(&self.replicas)
     }
 }
 
@@ -183,6 +195,9 @@ pub struct Member {
     pub peer: String,
     /// Metrics URL (without `/metrics`), where it has a listener of its own.
     pub metrics: Option<String>,
+    /// Its `instance` label in Prometheus, if that is not the address of `client` or `metrics`. Agents do not need it.
+    #[serde(skip)]
+    pub instance: Option<String>,
     /// The host it stands on.
     pub host: HostName,
     /// Its data directory.

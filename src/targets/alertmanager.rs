@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures::future::join_all;
 use serde::Deserialize;
 
 use super::{
     AlertState,
-    http::{self, Trust, get_api},
+    http::{self, get_api},
 };
 use crate::domain::{
     alert::labels::{Labels, Matchers},
@@ -45,32 +46,67 @@ impl Status {
     }
 }
 
-/// `GET /api/v2/alerts`: all that it has not let go, silenced and inhibited ones too.
+/// The cluster's alerts, including suppressed ones, merged over all instances that answer.
 pub(crate) async fn alerts(
     endpoint: &Endpoint,
+    matches: &Matchers,
     timeout: Duration,
 ) -> Result<Vec<AlertState>, Failure> {
-    get(endpoint, "/api/v2/alerts", timeout, read).await
+    let lists = join_all(endpoint.urls().map(|url| alerts_at(endpoint, url, matches, timeout)));
+    let mut merged = BTreeMap::<Labels, AlertState>::new();
+    for alert in concatenate(lists.await)? {
+        if let Some(known) = merged.get_mut(&alert.labels) {
+            known.starts_at = known.starts_at.min(alert.starts_at);
+            known.silenced |= alert.silenced;
+        } else {
+            merged.insert(alert.labels.clone(), alert);
+        }
+    }
+    Ok(merged.into_values().collect())
 }
 
-/// `GET /api/v2/silences`: the matchers of each silence that is active now.
+/// The cluster's alerts at one instance. Only plain equalities filter on the server: every version reads them alike.
+pub(crate) async fn alerts_at(
+    endpoint: &Endpoint,
+    url: &str,
+    matches: &Matchers,
+    timeout: Duration,
+) -> Result<Vec<AlertState>, Failure> {
+    let is_plain = |(name, value): &(&str, &str)| {
+        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') && !value.contains(['"', '\\', '\n'])
+    };
+    let filters = matches.equalities().filter(is_plain);
+    let query: Vec<_> = filters.map(|(name, value)| ("filter", format!("{name}=\"{value}\""))).collect();
+    get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, read).await
+}
+
+/// The matchers of each silence that is active at any instance.
 pub(crate) async fn active_silences(
     endpoint: &Endpoint,
     timeout: Duration,
 ) -> Result<Vec<Matchers>, Failure> {
-    get(endpoint, "/api/v2/silences", timeout, read_silences).await
+    let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/silences")).collect();
+    concatenate(join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, read_silences))).await)
+}
+
+/// Joins the lists of the instances that answered. Fails only if none did.
+fn concatenate<T>(mut lists: Vec<Result<Vec<T>, Failure>>) -> Result<Vec<T>, Failure> {
+    if lists.iter().any(Result::is_ok) {
+        return Ok(lists.into_iter().flatten().flatten().collect());
+    }
+    lists.pop().unwrap_or(Ok(Vec::new()))
 }
 
 async fn get<T>(
     endpoint: &Endpoint,
-    path: &str,
+    url: &str,
+    query: &[(&str, String)],
     timeout: Duration,
     parse: fn(&[u8]) -> Result<T, serde_json::Error>,
 ) -> Result<T, Failure> {
-    let what = format!("asking the Alertmanager {}", http::authority(&endpoint.url));
-    let client = http::client(Trust::of([&endpoint.url]), timeout).await;
-    let client = client.map_err(|error| error.failure(&what))?;
-    let body = get_api(&client, endpoint, path, &[]).await.map_err(|error| error.failure(&what))?;
+    let what = format!("asking the Alertmanager {}", http::authority(url));
+    let client = http::client_for(endpoint, timeout).await.map_err(|error| error.failure(&what))?;
+    let body = get_api(&client, endpoint, url, query).await.map_err(|error| error.failure(&what))?;
     parse(&body).map_err(|error| {
         Failure::new(ErrorKind::Other, format!("{what}: its answer cannot be read: {error}"))
     })

@@ -234,8 +234,7 @@ impl Target for HostsTarget {
     fn revision_max(&self, from: Time, until: Time) -> BoxFuture<'_, Option<i64>> {
         Box::pin(async move {
             let endpoint = self.cluster.prometheus.as_ref()?;
-            let trust = http::Trust::of([&endpoint.url]);
-            let client = http::client(trust, self.cluster.probe_timeout).await.ok()?;
+            let client = http::client_for(endpoint, self.cluster.probe_timeout).await.ok()?;
             prometheus::revision_max(&client, endpoint, &self.cluster, from, until).await
         })
     }
@@ -267,7 +266,7 @@ impl Target for HostsTarget {
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         Box::pin(async move {
             let endpoint = self.cluster.alertmanager.as_ref()?;
-            Some(alertmanager::alerts(endpoint, self.cluster.probe_timeout).await)
+            Some(alertmanager::alerts(endpoint, &self.cluster.matches, self.cluster.probe_timeout).await)
         })
     }
 

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reqwest::{ClientBuilder, Method, RequestBuilder, Url, redirect};
+use reqwest::{ClientBuilder, Method, RequestBuilder, Url, header::{HeaderMap, RETRY_AFTER}, redirect};
 
 use super::papers::{self, Papers};
 use crate::domain::{
@@ -123,6 +123,12 @@ pub(crate) async fn outward(url: &Url, limit: Duration) -> Result<Client, Silenc
     Ok(Client { http, limit })
 }
 
+/// A client for a cluster's Prometheus or Alertmanager.
+pub(crate) async fn client_for(endpoint: &Endpoint, limit: Duration) -> Result<Client, Silence> {
+    let trust = endpoint.tls.as_ref().map_or_else(|| Trust::of(endpoint.urls()), Trust::Files);
+    client(trust, limit).await
+}
+
 fn builder() -> ClientBuilder {
     by_proxy().no_proxy()
 }
@@ -225,10 +231,10 @@ pub(super) async fn admitted(
 pub(crate) async fn get_api(
     client: &Client,
     endpoint: &Endpoint,
-    path: &str,
+    url: &str,
     query: &[(&str, String)],
 ) -> Result<Vec<u8>, Silence> {
-    let request = client.get(&format!("{}{path}", endpoint.url)).query(query);
+    let request = client.get(url).query(query);
     answer(admitted(request, endpoint).await.map_err(|why| Silence::new(Cause::Auth, why))?).await
 }
 
@@ -259,6 +265,20 @@ pub(crate) async fn answered(
     request: RequestBuilder,
     most: usize,
 ) -> Result<(u16, Vec<u8>), Silence> {
+    let reply = exchange(request, most).await?;
+    Ok((reply.status, reply.body))
+}
+
+/// A response with the start of its body.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    pub(crate) retry_after: Option<Duration>,
+    pub(crate) body: Vec<u8>,
+}
+
+/// Sends a request and reads at most `most` bytes of the response.
+pub(crate) async fn exchange(request: RequestBuilder, most: usize) -> Result<Reply, Silence> {
     let mut response = request.send().await.map_err(|error| silence(&error))?;
     let mut body = Vec::new();
     while body.len() < most
@@ -267,7 +287,17 @@ pub(crate) async fn answered(
         body.extend_from_slice(&chunk);
     }
     body.truncate(most);
-    Ok((response.status().as_u16(), body))
+    let retry_after = retry_after(response.headers());
+    Ok(Reply { status: response.status().as_u16(), retry_after, body })
+}
+
+/// The delay that a `Retry-After` header asks for, given in seconds or as a date.
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+        Duration::try_from(at.duration_since(jiff::Timestamp::now())).ok()
+    })
 }
 
 /// Whether anything answers there at all, whatever it says: an answer that we do not trust shows as

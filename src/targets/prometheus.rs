@@ -1,12 +1,13 @@
 //! What Prometheus scraped of the members: `up`, and the highest revision seen.
 //!
 //! A sample counts only while it is fresher than three scrape intervals; the interval is read off
-//! the samples themselves. A series that is not there says nothing.
+//! the samples themselves. A missing series is no evidence. Neither are several series with one `instance`, which may
+//! belong to different clusters, nor a partial response.
 //!
 //! Samples bear the time of Prometheus, which may be another one than ours: it is asked for its own.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -20,12 +21,24 @@ use crate::domain::{
     inventory::{Cluster, Endpoint, Member},
 };
 
+/// How much of a response's warnings is shown.
+const WARNING_CHARS_MAX: usize = 300;
+
 /// Scrape intervals that a sample may be old.
 const FRESH_INTERVALS: f64 = 3.0;
+
+/// Labels that tell apart the replicas of an HA Prometheus, which scrape the same target.
+const REPLICA_LABELS: [&str; 3] = ["prometheus_replica", "replica", "__replica__"];
 
 #[derive(Deserialize)]
 struct Answer {
     data: Results,
+    /// Thanos and Mimir report a partial response here.
+    #[serde(default)]
+    warnings: Vec<String>,
+    /// `VictoriaMetrics` does so here.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
 }
 
 #[derive(Deserialize)]
@@ -48,19 +61,25 @@ pub(crate) async fn up(
     endpoint: &Endpoint,
     cluster: &Cluster,
 ) -> Result<BTreeMap<MemberName, Result<bool, Silence>>, Silence> {
-    let query = format!("up{{instance=~\"{}\"}}[5m]", pattern(cluster));
-    let query = [("query", query)];
+    let query = [("query", format!("up{}[5m]", selector(endpoint, cluster)))];
     let (series, now) = try_join(ask(client, endpoint, &query), clock(client, endpoint)).await?;
     let of = |member: &Member| {
-        let ours = |series: &&Series| {
-            series
-                .metric
-                .get("instance")
-                .is_some_and(|name| instances(member).any(|one| one == name))
-        };
-        let mut answer =
-            Err(Silence { cause: Cause::Vanished, detail: "Prometheus has no such target".into() });
-        for one in series.iter().filter(ours) {
+        let ours = || series.iter().filter(|series| series.is_of(member));
+        let current: Vec<&Series> = ours().filter(|one| fresh(&one.values, now).is_ok()).collect();
+        if let Some(label) = ambiguity(&current) {
+            let detail = format!(
+                "several series have its `instance` and differ in `{label}`, so they are ignored. Set \
+                 `prometheus.selector` to select one"
+            );
+            return (member.name.clone(), Err(Silence { cause: Cause::Unsupported, detail }));
+        }
+        let wanted = instances(member).collect::<Vec<_>>().join(" or ");
+        let detail = format!(
+            "Prometheus has no such target (instance {wanted}). If it is scraped under another address, set the \
+             member's `instance`"
+        );
+        let mut answer = Err(Silence { cause: Cause::Vanished, detail });
+        for one in ours() {
             answer = match (answer, fresh(&one.values, now)) {
                 (Ok(true), _) | (_, Ok(true)) => Ok(true),
                 (_, Ok(false)) | (Ok(false), _) => Ok(false),
@@ -70,6 +89,25 @@ pub(crate) async fn up(
         (member.name.clone(), answer)
     };
     Ok(cluster.etcd.members.iter().map(of).collect())
+}
+
+impl Series {
+    fn label(&self, name: &str) -> Option<&str> {
+        self.metric.get(name).map(String::as_str)
+    }
+
+    fn is_of(&self, member: &Member) -> bool {
+        instances(member).any(|instance| self.label("instance") == Some(instance))
+    }
+}
+
+/// A label in which two series with the same `instance` differ.
+fn ambiguity<'s>(series: &[&'s Series]) -> Option<&'s str> {
+    let names: BTreeSet<&str> = series.iter().flat_map(|one| one.metric.keys()).map(String::as_str).collect();
+    names.into_iter().filter(|name| !REPLICA_LABELS.contains(name)).find(|name| {
+        let differs = |a: &Series, b: &Series| a.label("instance") == b.label("instance") && a.label(name) != b.label(name);
+        series.iter().any(|a| series.iter().any(|b| differs(a, b)))
+    })
 }
 
 /// The last sample, if it is fresh at `now` (seconds).
@@ -99,17 +137,18 @@ pub(crate) async fn revision_max(
     until: Time,
 ) -> Option<i64> {
     let span = until.since(from).as_millis().max(1);
-    let query = format!(
-        "max(max_over_time(etcd_debugging_mvcc_current_revision{{instance=~\"{}\"}}[{span}ms]))",
-        pattern(cluster)
-    );
+    let selector = selector(endpoint, cluster);
+    let query = format!("max_over_time(etcd_debugging_mvcc_current_revision{selector}[{span}ms])");
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
     let ahead = clock(client, endpoint).await.ok()? - ours;
     #[expect(clippy::cast_precision_loss, reason = "a time in milliseconds has 41 bits")]
     let at = format!("{:.3}", until.0 as f64 / 1000.0 + ahead);
     let series = ask(client, endpoint, &[("query", query), ("time", at)]).await.ok()?;
-    let (_, value) = series.first()?.value.as_ref()?;
-    super::etcd::metrics::whole(value)
+    let unambiguous = cluster.etcd.members.iter().flat_map(|member| {
+        let own: Vec<&Series> = series.iter().filter(|one| one.is_of(member)).collect();
+        if ambiguity(&own).is_some() { Vec::new() } else { own }
+    });
+    unambiguous.filter_map(|one| super::etcd::metrics::whole(&one.value.as_ref()?.1)).max()
 }
 
 /// What time it is there, in seconds.
@@ -127,16 +166,39 @@ async fn ask(
     endpoint: &Endpoint,
     query: &[(&str, String)],
 ) -> Result<Vec<Series>, Silence> {
-    let body = get_api(client, endpoint, "/api/v1/query", query).await?;
+    let query = [query, &[("partial_response", "false".to_owned())]].concat();
+    let body = get_api(client, endpoint, &format!("{}/api/v1/query", endpoint.url), &query).await?;
     let answer: Answer = serde_json::from_slice(&body).map_err(|error| Silence {
         cause: Cause::Unsupported,
         detail: format!("its answer cannot be read: {error}"),
     })?;
+    if answer.is_partial || !answer.warnings.is_empty() {
+        let warnings: String = answer.warnings.join("; ").chars().take(WARNING_CHARS_MAX).collect();
+        let detail = format!("the response may be partial, so it is ignored: {warnings}");
+        return Err(Silence { cause: Cause::Unsupported, detail });
+    }
     Ok(answer.data.result)
 }
 
 fn instances(member: &Member) -> impl Iterator<Item = &str> {
-    std::iter::once(&member.client).chain(&member.metrics).map(|url| authority(url))
+    let addresses = std::iter::once(&member.client).chain(&member.metrics).map(|url| authority(url));
+    member.instance.as_deref().into_iter().chain(addresses.filter(|_| member.instance.is_none()))
+}
+
+/// The `PromQL` selector of all members' series.
+fn selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
+    let configured = endpoint.selector.iter().flat_map(|matchers| matchers.written());
+    let configured = configured.map(|(name, value, is_pattern, is_negated)| {
+        let operator = match (is_negated, is_pattern) {
+            (false, false) => "=",
+            (false, true) => "=~",
+            (true, false) => "!=",
+            (true, true) => "!~",
+        };
+        format!("{name}{operator}{}", serde_json::json!(value))
+    });
+    let all: Vec<_> = configured.chain([format!("instance=~\"{}\"", pattern(cluster))]).collect();
+    format!("{{{}}}", all.join(","))
 }
 
 /// A pattern of all members' instances, as a string of a query holds it.

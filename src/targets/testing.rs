@@ -28,6 +28,7 @@ pub(crate) fn mk_cluster(dir: &Path, ports: &[u16], tools: Tools) -> Cluster {
             client: format!("http://127.0.0.1:{}", ports[0]),
             peer: format!("http://127.0.0.1:{}", ports[1]),
             metrics: Some(format!("http://127.0.0.1:{}", ports[2])),
+            instance: None,
             data_dir: dir.join(&name).join("data"),
             service: Service::Command(Commands {
                 start: script(dir, "start", &name),

@@ -22,7 +22,8 @@ pub(super) fn parts() -> Vec<(&'static str, Form)> {
         ("member", Form::Keys(member())),
         ("service", Form::Keys(service())),
         ("args", args()),
-        ("endpoint", Form::Keys(endpoint())),
+        ("prometheus", Form::Keys(prometheus())),
+        ("alertmanager", Form::Keys(alertmanager())),
     ]
 }
 
@@ -50,8 +51,8 @@ fn entry() -> Vec<Key> {
         key("ssh", Form::Keys(ssh), "How hosts with `transport: ssh` are reached."),
         key("agent", Form::words(&["installed", "push"]), "Whether quorate is on those hosts, or copies itself there.").or("installed"),
         key("kubernetes", Form::Keys(kubernetes), "What leads to its API: `kubeconfig` or `in_cluster`. With layout `statefulset` it is required, and is the cluster that runs the pods."),
-        key("prometheus", Form::Part("endpoint"), "Its Prometheus."),
-        key("alertmanager", Form::Part("endpoint"), "Its Alertmanager, which is asked what fires and what is silenced."),
+        key("prometheus", Form::Part("prometheus"), "Its Prometheus."),
+        key("alertmanager", Form::Part("alertmanager"), "Its Alertmanager, which is asked what fires and what is silenced."),
         key("maintenance", Form::list(window()), "Times in which no repair is begun: once, or as one of Alertmanager's `time_intervals`."),
         key("schedule", Form::named(Names::Kebab, Form::Duration(schedule::EVERY)), "Playbooks that are run unasked, with the time between two runs; none may change the cluster."),
     ]
@@ -122,12 +123,16 @@ fn host() -> Vec<Key> {
 }
 
 #[rustfmt::skip]
+fn tls() -> Form {
+    Form::Keys(vec![
+        need("ca_file", FILE, "The CA certificates that signed the server's certificate."),
+        key("cert_file", FILE, "quorate's client certificate. Requires `key_file`."),
+        key("key_file", FILE, "The client certificate's private key."),
+    ])
+}
+
+#[rustfmt::skip]
 fn etcd() -> Vec<Key> {
-    let tls = vec![
-        need("ca_file", FILE, "Who signed the members' certificates."),
-        key("cert_file", FILE, "quorate's own certificate; it goes with `key_file`."),
-        key("key_file", FILE, "Its key."),
-    ];
     let auth = vec![
         need("username", Form::TEXT, "A user of etcd."),
         need("password_file", FILE, "Holds the password."),
@@ -150,7 +155,7 @@ fn etcd() -> Vec<Key> {
         key("wal_dir", HOST_PATH, "Their WAL directory, where it is not in `data_dir`."),
         key("service", Form::Part("service"), "Who starts and stops members that name none."),
         key("args", Form::Part("args"), "How a start gets other arguments: `command` appends them to `start`; a unit gets them by `drop_in`, its default, or by a file. Not for pods."),
-        key("tls", Form::Keys(tls), "What quorate trusts, and shows to the members."),
+        key("tls", tls(), "What quorate trusts, and shows to the members."),
         key("auth", Form::Keys(auth), "Where etcd knows its users by password."),
         key("tools", Form::Keys(tools), "Programs on the members' hosts."),
         key("backups", Form::Keys(backups), "Snapshots and copies, on each member's own host."),
@@ -167,6 +172,7 @@ fn member() -> Vec<Key> {
         need("client", ADDRESS, "Where clients reach it."),
         need("peer", ADDRESS, "Where the others reach it; it is found by this in etcd's list."),
         key("metrics", ADDRESS, "Its listener for metrics, where it has one."),
+        key("instance", Form::TEXT, "Its `instance` label in Prometheus. Defaults to the address of `client` or `metrics`."),
         key("host", NAME, "One of the cluster's `hosts`. Required except in a StatefulSet."),
         key("data_dir", HOST_PATH, "In the place of `etcd.data_dir`; one of the two is required."),
         key("wal_dir", HOST_PATH, "In the place of `etcd.wal_dir`."),
@@ -209,9 +215,27 @@ fn args() -> Form {
 }
 
 #[rustfmt::skip]
+fn prometheus() -> Vec<Key> {
+    let own = [
+        need("url", URL, "The base URL of its API."),
+        key("selector", Form::MATCHERS, "Label matchers that select this cluster's series when several clusters share a Prometheus."),
+    ];
+    own.into_iter().chain(endpoint()).collect()
+}
+
+#[rustfmt::skip]
+fn alertmanager() -> Vec<Key> {
+    let own = [
+        one_of("url", URL, "The base URL of its API."),
+        one_of("urls", Form::some(URL), "The base URL of each instance of an HA set."),
+    ];
+    own.into_iter().chain(endpoint()).collect()
+}
+
+#[rustfmt::skip]
 fn endpoint() -> Vec<Key> {
     vec![
-        need("url", URL, "Where its API begins."),
+        key("tls", tls(), "A private CA, and a client certificate for mutual TLS. Without it, the system's CAs are trusted."),
         key("auth", Form::Keys(vec![one_of("bearer_file", FILE, "Holds a bearer token."), super::basic()]), "What quorate shows there."),
         key("tenant_id", Form::TEXT, "The tenant in Mimir or Cortex; sent as `X-Scope-OrgID`."),
     ]

@@ -65,7 +65,7 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
     tls(["cert_file", "key_file", "client_ca_file"].map(|key| at(&["tls", key])), folder, sink);
 }
 
-/// Of the `etcd` of a cluster's entry.
+/// Checks the TLS files and the password of a cluster's `etcd`, `prometheus` or `alertmanager` section.
 pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
     let mut read = |section: &str, key: &str| {
         let node = etcd.get(section)?.get(key)?;
@@ -94,8 +94,9 @@ pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
 
 /// Of what is shown to the Prometheus and the Alertmanager of a cluster's entry.
 pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Sink<'_>) {
-    let auths = ["prometheus", "alertmanager"].map(|key| cluster.get(key)?.get("auth"));
-    for auth in auths.into_iter().flatten() {
+    for endpoint in ["prometheus", "alertmanager"].into_iter().filter_map(|key| cluster.get(key)) {
+        check_etcd(endpoint, folder, sink);
+        let Some(auth) = endpoint.get("auth") else { continue };
         if let Some(node) =
             auth.get("bearer_file").or_else(|| auth.get("basic")?.get("password_file"))
             && let Some(path) = secret(node, folder, sink)

@@ -149,7 +149,10 @@ pub fn ways(cluster: &Cluster) -> Ways {
         let host = host.filter(|transport| **transport != Transport::Local);
         let places = (&one.host, host, &one.data_dir, &one.wal_dir);
         let text = format!("{places:?} {:?} {:?} {prometheus:?}", one.service.asked(), one.metrics);
-        let digest = Sha256::digest(text);
+        // Appended only if set, so that stored digests stay valid.
+        let selector = cluster.prometheus.as_ref().and_then(|endpoint| endpoint.selector.as_ref());
+        let series = selector.map(ToString::to_string).into_iter().chain(one.instance.clone());
+        let digest = Sha256::digest(series.fold(text, |text, part| format!("{text} {part}")));
         (one.name.clone(), digest.first_chunk().map_or(0, |head| u64::from_be_bytes(*head)))
     };
     cluster.etcd.members.iter().map(way).collect()

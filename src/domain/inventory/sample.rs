@@ -57,6 +57,7 @@ pub fn member(name: &str) -> Member {
         client: format!("http://{name}:2379"),
         peer: format!("http://{name}:2380"),
         metrics: Some(format!("http://{name}:2381")),
+        instance: None,
         host: format!("h-{name}").into(),
         data_dir: PathBuf::from(format!("/data/{name}")),
         wal_dir: None,

@@ -19,7 +19,7 @@ use crate::{
     },
     targets::{
         action::{Action, Doing, On, arg, done, optional},
-        http::{self, Trust},
+        host::run::typed, http,
     },
 };
 
@@ -94,7 +94,8 @@ impl Action for Silence {
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let line = |names: String| {
             let (lasts, of) = (format_duration(lasts(on.call)), &on.cluster.matches);
-            format!("amtool silence add --duration={lasts} 'alertname=~\"{names}\"' '{of}'")
+            let matchers = typed(&[format!("alertname=~\"{names}\""), of.to_string()]);
+            format!("amtool silence add --duration={lasts} {matchers}")
         };
         let manager = on.cluster.alertmanager.as_ref().filter(|_| is_told_apart(on));
         manager.and(pattern(on.call)).map(line).into_iter().collect()
@@ -187,7 +188,7 @@ async fn ask(
     path: &str,
     body: Option<&Json>,
 ) -> Result<Json, String> {
-    let client = http::client(Trust::of([&at.url]), LIMIT).await.map_err(|it| it.detail)?;
+    let client = http::client_for(at, LIMIT).await.map_err(|it| it.detail)?;
     let url = Url::parse(&format!("{}/api/v2/{path}", at.url)).map_err(|it| it.to_string())?;
     let mut request = client.request(method, url);
     if let Some(body) = body {
@@ -210,7 +211,20 @@ async fn own(at: &Endpoint, call: &Call) -> Result<Vec<(String, String)>, String
     Ok(found.map(|(id, comment)| (id.to_owned(), comment.to_owned())).collect())
 }
 
+/// The first instance of an HA set that answers. Gossip takes a silence to the others.
+async fn responsive(set: &Endpoint) -> Result<Endpoint, String> {
+    if set.replicas.is_empty() {
+        return Ok(set.clone());
+    }
+    let each = set.urls().map(|url| {
+        let one = Endpoint { url: url.clone(), ..set.clone() };
+        Box::pin(async move { ask(&one, Method::GET, "status", None).await.map(|_| one.clone()) })
+    });
+    Ok(futures::future::select_ok(each).await?.0)
+}
+
 async fn put(at: &Endpoint, call: &Call, wanted: &Json) -> Result<String, String> {
+    let at = &responsive(at).await?;
     let mut own = own(at, call).await?.into_iter();
     if let Some((id, _)) = own.find(|(_, comment)| wanted["comment"] == *comment) {
         return Ok(id);
@@ -221,6 +235,7 @@ async fn put(at: &Endpoint, call: &Call, wanted: &Json) -> Result<String, String
 
 /// Whether there was any.
 async fn expire(at: &Endpoint, call: &Call) -> Result<bool, String> {
+    let at = &responsive(at).await?;
     let own = own(at, call).await?;
     for (id, _) in &own {
         ask(at, Method::DELETE, &format!("silence/{id}"), None).await?;

@@ -44,7 +44,7 @@ use crate::{
             remote::{Question, ask, machine, would_connect},
             service,
         },
-        http::{self, Trust},
+        http,
         prometheus,
     },
 };
@@ -384,7 +384,7 @@ async fn linearized(cluster: &Cluster, member: &Member) -> Result<(Api, i64), St
 async fn scraped(cluster: &Cluster) -> Option<Finding> {
     let api = cluster.prometheus.as_ref()?;
     let up = async {
-        let client = http::client(Trust::of([&api.url]), cluster.probe_timeout).await?;
+        let client = http::client_for(api, cluster.probe_timeout).await?;
         prometheus::up(&client, api, cluster).await
     };
     let found = up.await.map_err(|silence| silence.detail).and_then(|up| {
@@ -396,10 +396,12 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
     Some(Finding::new(Capability::Prometheus, &api.url, found))
 }
 
-async fn alerted(cluster: &Cluster) -> Option<Finding> {
-    let api = cluster.alertmanager.as_ref()?;
-    let found =
-        alertmanager::alerts(api, cluster.probe_timeout).await.map_err(|failure| failure.message);
-    let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
-    Some(Finding::new(Capability::Alertmanager, &api.url, found))
+async fn alerted(cluster: &Cluster) -> Vec<Finding> {
+    let Some(api) = &cluster.alertmanager else { return Vec::new() };
+    let each = api.urls().map(async |url| {
+        let found = alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
+        let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
+        Finding::new(Capability::Alertmanager, url, found.map_err(|failure| failure.message))
+    });
+    join_all(each).await
 }

@@ -64,9 +64,7 @@ pub(crate) async fn look(
     let limit = |host: &HostName| {
         if is_hurried(host) { cluster.probe_timeout.min(HURRIED) } else { cluster.probe_timeout }
     };
-    let apis = Trust::of(cluster.prometheus.iter().map(|api| &api.url));
-    let (clients, prometheus) =
-        join(Clients::of(cluster), http::client(apis, cluster.probe_timeout)).await;
+    let clients = Clients::of(cluster).await;
     let members = async {
         let looks = cluster.etcd.members.iter().map(|member| {
             let was_silent = silent.processes.get(&member.name).copied();
@@ -82,12 +80,12 @@ pub(crate) async fn look(
         (members, read)
     };
     let up = async {
-        match (&cluster.prometheus, depth, &prometheus) {
-            (Some(endpoint), Depth::Full | Depth::FailFast | Depth::Brief, Ok(client)) => {
-                Some(read(now, crate::targets::prometheus::up(client, endpoint, cluster)).await)
-            }
-            _ => None,
-        }
+        let endpoint = cluster.prometheus.as_ref().filter(|_| depth != Depth::Shallow)?;
+        let up = async {
+            let client = http::client_for(endpoint, cluster.probe_timeout).await?;
+            crate::targets::prometheus::up(&client, endpoint, cluster).await
+        };
+        Some(read(now, up).await)
     };
     let claims = async {
         if depth == Depth::Shallow {
