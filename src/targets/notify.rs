@@ -4,10 +4,11 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use futures::future::join_all;
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
-use super::http::{self, Trust, secret};
+use super::http::{self, Reply, secret};
 use crate::domain::{
     base::{id::ClusterName, time::Time},
     inventory::Endpoint,
@@ -20,14 +21,20 @@ const LASTS: Duration = Duration::from_mins(4);
 /// `PagerDuty` refuses a longer summary.
 const SUMMARY_BYTES_MAX: usize = 1024;
 
+/// How much of an error response is logged.
+const REPLY_BYTES_MAX: usize = 300;
+
 /// Where the Debian package installs the runbooks. The shipped alert rules link there too.
 pub(crate) const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
 
 /// The kind of what a playbook says: it happens, and is never over.
 pub const NOTE: &str = "note";
 
+/// The kind of a run that succeeded or was cancelled. It needs no action, and is never resolved.
+pub(crate) const FINISHED: &str = "finished";
+
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 10] = [
+pub const KINDS: [(&str, &str); 12] = [
     ("ask", "A run waits for a yes or a no."),
     ("park", "A run can neither go on nor back until a person has looked."),
     ("loss", "Writes may be missing, and nobody has acknowledged that."),
@@ -38,6 +45,8 @@ pub const KINDS: [(&str, &str); 10] = [
     ("blind", "quorate reaches no control target, and judges nothing."),
     ("deaf", "No heartbeat of a cluster has come for 15 minutes: its alerts may not get here."),
     (NOTE, "A playbook says something by `notify`."),
+    ("failed", "A run failed, was rolled back or was abandoned."),
+    (FINISHED, "A run succeeded or was cancelled."),
 ];
 
 /// Something that a person has to see to, for as long as it stands.
@@ -90,9 +99,20 @@ impl Channel {
         (*self == Self::Alertmanager).then_some(LASTS / 4)
     }
 
+    /// The shortest time between two requests. Alertmanagers belong to single clusters and are not paced.
+    pub(crate) fn spacing(&self) -> Option<Duration> {
+        match self {
+            Self::Alertmanager => None,
+            // Slack accepts one message a second, and PagerDuty 120 events a minute.
+            Self::Webhook(_) => Some(Duration::from_secs(1)),
+            Self::PagerDuty { .. } => Some(Duration::from_millis(500)),
+        }
+    }
+
     /// Tells that it stands, or that it is over.
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
-        self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL).await
+        let sent = self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL).await;
+        sent.map_err(|error| error.to_string())
     }
 
     /// Like [`Self::send`], with a link to the given runbook page.
@@ -102,46 +122,103 @@ impl Channel {
         stands: bool,
         now: Time,
         runbook_url: &str,
-    ) -> Result<(), String> {
-        let (url, endpoint, body) = match self {
-            Self::Alertmanager => {
-                let Some(at) = &told.alertmanager else {
-                    return if stands { Err(told.has_nowhere_to_go()) } else { Ok(()) };
-                };
-                (
-                    format!("{}/api/v2/alerts", at.url),
-                    Some(at),
-                    told.alert(stands, now, runbook_url),
-                )
+    ) -> Result<(), DeliveryError> {
+        match self {
+            Self::Alertmanager => match &told.alertmanager {
+                Some(at) => post_alert(at, &told.alert(stands, now, runbook_url)).await,
+                None if stands => Err(told.has_nowhere_to_go().into()),
+                None => Ok(()),
+            },
+            Self::Webhook(_) | Self::PagerDuty { .. } if told.is_event() && !stands => Ok(()),
+            Self::Webhook(file) => {
+                let url = secret(file).await?;
+                let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
+                post_outward(&url, &told.message(stands), &path).await
             }
-            Self::Webhook(_) | Self::PagerDuty { .. } if told.kind == NOTE && !stands => {
-                return Ok(());
-            }
-            Self::Webhook(file) => (secret(file).await?, None, told.message(stands)),
             Self::PagerDuty { url, key_file } => {
-                (url.clone(), None, told.event(&secret(key_file).await?, stands))
+                let key = secret(key_file).await?;
+                if told.kind == FINISHED {
+                    // A change event appears on the service without paging anyone.
+                    let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
+                    return post_outward(&url, &told.change_event(&key), &key).await;
+                }
+                post_outward(url, &told.event(&key, stands), &key).await
             }
-        };
-        let trust = Trust::of([&url]);
-        let url = Url::parse(&url).map_err(|error| format!("that is not a URL: {error}"))?;
-        let client = match self {
-            Self::Alertmanager => http::client(trust, LIMIT).await, // as it is asked
-            Self::Webhook(_) | Self::PagerDuty { .. } => http::outward(&url, LIMIT).await,
-        };
-        let mut request = client.map_err(|it| it.detail)?.request(Method::POST, url).json(&body);
-        if let Some(endpoint) = endpoint {
-            request = http::admitted(request, endpoint).await?;
-        }
-        match http::answered(request, 0).await.map_err(|it| it.detail)? {
-            (200..300, _) => Ok(()),
-            (status, _) => Err(format!("it answers {status}")),
         }
     }
 }
 
+/// Why a channel did not accept a notification.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum DeliveryError {
+    /// There was no response, or a server error.
+    #[error("{0}")]
+    Failed(String),
+    /// The channel asked for a pause.
+    #[error("{0}")]
+    Throttled(String, Option<Duration>),
+    /// The channel refused the request, and would refuse it again.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl From<String> for DeliveryError {
+    fn from(message: String) -> Self {
+        Self::Failed(message)
+    }
+}
+
+/// Posts to every instance of an HA set, and succeeds if one accepts. The next repeat reaches the others.
+async fn post_alert(endpoint: &Endpoint, body: &Json) -> Result<(), DeliveryError> {
+    let client = http::client_for(endpoint, LIMIT).await.map_err(|it| it.detail)?;
+    let each = endpoint.urls().map(async |url| {
+        let request = client.request(Method::POST, parse(&format!("{url}/api/v2/alerts"))?);
+        let request = http::admitted(request.json(body), endpoint).await?;
+        check(&http::exchange(request, REPLY_BYTES_MAX).await.map_err(|it| it.detail)?, "")
+    });
+    join_all(each).await.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+}
+
+async fn post_outward(url: &str, body: &Json, secret: &str) -> Result<(), DeliveryError> {
+    let url = parse(url)?;
+    let client = http::outward(&url, LIMIT).await.map_err(|it| it.detail)?;
+    let request = client.request(Method::POST, url).json(body);
+    let reply = http::exchange(request, REPLY_BYTES_MAX + secret.len()).await;
+    check(&reply.map_err(|it| it.detail)?, secret)
+}
+
+fn parse(url: &str) -> Result<Url, String> {
+    Url::parse(url).map_err(|error| format!("that is not a URL: {error}"))
+}
+
+/// Classifies a response. An error quotes its body, without `secret`.
+fn check(reply: &Reply, secret: &str) -> Result<(), DeliveryError> {
+    let mut body = String::from_utf8_lossy(&reply.body).replace(char::is_control, " ");
+    if secret.len() > 1 {
+        body = body.replace(secret, "[redacted]");
+    }
+    body.truncate(body.floor_char_boundary(REPLY_BYTES_MAX));
+    let message = format!("it answers {} {}", reply.status, body.trim()).trim_end().to_owned();
+    match (reply.status, reply.retry_after) {
+        (200..300, _) => Ok(()),
+        (429, after) | (_, after @ Some(_)) => Err(DeliveryError::Throttled(message, after)),
+        (408 | 500.., None) => Err(DeliveryError::Failed(message)),
+        (_, None) => Err(DeliveryError::Rejected(message)),
+    }
+}
+
 impl Notification {
+    /// Whether it reports something that happened, as opposed to a condition that is resolved later.
+    pub(crate) fn is_event(&self) -> bool {
+        [NOTE, FINISHED].contains(&self.kind)
+    }
+
     fn severity(&self) -> &'static str {
-        if self.is_critical { "critical" } else { "warning" }
+        match (self.kind, self.is_critical) {
+            (FINISHED, _) => "info",
+            (_, true) => "critical",
+            (_, false) => "warning",
+        }
     }
 
     /// With all that it says: the log is the only place where that stands then.
@@ -156,6 +233,8 @@ impl Notification {
         let labels = json!({
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
             "severity": self.severity(),
+            // Common inhibit rules compare these labels. Unique values keep one notification from muting another.
+            "namespace": self.key, "instance": self.key, "service": self.key,
         });
         let link = format!("{runbook_url}#quoratenotice");
         let annotations =
@@ -169,17 +248,27 @@ impl Notification {
         let text = if stands {
             format!("[{kind}] {cluster}: {text}\n`{command}`")
         } else {
-            format!("[{kind}, over] {cluster}: {text}")
+            format!("[{kind}, resolved] {cluster}: {text}")
         };
         // what a host has said calls nobody, and links nowhere
         json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
     }
 
-    fn event(&self, routing_key: &str, stands: bool) -> Json {
+    fn summary(&self) -> String {
         let mut summary = format!("{}: {}", self.cluster, self.text);
         summary.truncate(summary.floor_char_boundary(SUMMARY_BYTES_MAX));
+        summary
+    }
+
+    fn change_event(&self, routing_key: &str) -> Json {
+        let details = json!({"command": self.command});
+        let payload = json!({"summary": self.summary(), "source": self.cluster, "custom_details": details});
+        json!({"routing_key": routing_key, "payload": payload})
+    }
+
+    fn event(&self, routing_key: &str, stands: bool) -> Json {
         let payload = json!({
-            "summary": summary, "source": self.cluster, "severity": self.severity(), "class": self.kind,
+            "summary": self.summary(), "source": self.cluster, "severity": self.severity(), "class": self.kind,
             "custom_details": {"command": self.command, "text": self.text},
         });
         let action = if stands { "trigger" } else { "resolve" };
@@ -192,7 +281,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, BufReader};
 
     use super::*;
-    use crate::domain::inventory::Credentials;
+    use crate::{domain::inventory::Credentials, targets::http::Trust};
 
     #[tokio::test]
     async fn what_has_no_alertmanager_to_go_to_is_not_taken_for_told() {
@@ -217,9 +306,9 @@ mod tests {
         std::fs::write(&password, "the old one\n#open sesame\n").unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let alertmanager = Some(Endpoint {
-            url: format!("http://{}/alertmanager", listener.local_addr().unwrap()),
             auth: Some(Credentials::Basic("ann".into(), password.path().into())),
             tenant_id: Some("team-a".into()),
+            ..Endpoint::open(format!("http://{}/alertmanager", listener.local_addr().unwrap()))
         });
         let (key, text, command) = ("k".into(), String::new(), String::new());
         let (kind, is_critical, cluster) = ("ask", true, "c1".into());

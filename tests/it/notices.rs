@@ -72,7 +72,7 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
     assert_eq!(typed.code, 0, "{typed:?}");
 
     // the loss may be told first
-    while !next(&mut messages).await["text"].to_string().contains("[ask, over]") {}
+    while !next(&mut messages).await["text"].to_string().contains("[ask, resolved]") {}
     let mut end = next(&mut events).await;
     while end["dedup_key"] != event["dedup_key"] {
         end = next(&mut events).await;

@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     domain::base::{id::ClusterName, time::Time},
-    targets::notify::{KINDS, NOTE, Notification},
+    targets::notify::{KINDS, Notification},
 };
 
 /// Its file in the folder of the store.
@@ -99,7 +99,7 @@ impl Memory {
 
     /// Has it written that these are open. Nobody waits for the disk.
     pub(super) fn keep<'n>(&mut self, open: impl Iterator<Item = (&'n str, &'n Notification)>) {
-        let open = open.filter(|(_, told)| told.kind != NOTE);
+        let open = open.filter(|(_, told)| !told.is_event());
         let open: BTreeMap<_, _> = open.map(|(by, told)| ((by, &*told.key), told)).collect();
         let written = self.written.iter().map(|(by, key)| (by.as_str(), key.as_str()));
         let is_writing = self.writing.as_ref().is_some_and(|it| !it.is_finished());

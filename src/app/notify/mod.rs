@@ -6,6 +6,8 @@
 
 mod memory;
 mod outbox;
+mod outcome;
+mod resolution;
 mod standing;
 
 use std::{collections::BTreeMap, iter::repeat, path::PathBuf, sync::Arc, time::Duration};
@@ -18,7 +20,7 @@ use tokio::{
 
 use self::{memory::Memory, outbox::Outbox};
 use crate::{
-    config::Config, engine::Handle, http::ApiState, targets::notify::Channel,
+    config::Config, engine::Handle, http::ApiState, targets::notify::{Channel, DeliveryError},
     telemetry::metrics::Metrics,
 };
 
@@ -52,8 +54,12 @@ pub(super) async fn run(
         standing::still_deaf(&memory.inherited, handle.state().now()).collect();
     let mut looks = tokio::time::interval(EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut checked_at = Instant::now();
     loop {
+        let pauses = outboxes.iter().filter_map(|(_, outbox)| outbox.resumes_at(checked_at));
+        let resumes_at = pauses.min();
         tokio::select! {
+            () = tokio::time::sleep_until(resumes_at.unwrap_or(checked_at)), if resumes_at.is_some() => {}
             _ = looks.tick() => {
                 follow(&mut outboxes, &settings.borrow().channels, &memory);
                 if !outboxes.is_empty() {
@@ -67,17 +73,21 @@ pub(super) async fn run(
                 memory.keep(open.flatten());
             }
             Some((channel, key, sent)) = under_way.next() => {
-                let (key, sent): (String, Result<bool, String>) = (key, sent);
+                let (key, sent): (String, Result<bool, DeliveryError>) = (key, sent);
                 for (channel, outbox) in outboxes.iter_mut().filter(|(own, _)| *own == channel) {
-                    let failures = outbox.answered(&key, sent.as_ref().ok().copied(), Instant::now());
+                    let failures = outbox.answered(&key, &sent, Instant::now());
                     if let Some(error) = sent.as_ref().err().filter(|_| failures.is_power_of_two()) {
-                        tracing::warn!(channel = channel.label(), key, error, failures, "a notice was not taken; it is sent again");
+                        tracing::warn!(channel = channel.label(), key, %error, failures, "a notification was not accepted and will be retried");
                     }
                 }
             }
         }
+        checked_at = Instant::now();
         for (channel, outbox) in &mut outboxes {
-            for (told, stands) in outbox.due(channel.repeats(), Instant::now()) {
+            for (mut told, stands) in outbox.due(channel.repeats(), checked_at) {
+                if !stands && let Some(text) = resolution::describe(handle.state(), &told) {
+                    told.text = text;
+                }
                 let (channel, now) = (channel.clone(), handle.state().now());
                 let metrics = Arc::clone(&metrics);
                 let runbook_url = settings.borrow().runbook_url.clone();
@@ -99,7 +109,7 @@ fn follow(outboxes: &mut Vec<(Channel, Outbox)>, channels: &[Channel], memory: &
     outboxes.retain(|(channel, _)| channels.contains(channel));
     for channel in channels {
         if outboxes.iter().all(|(known, _)| known != channel) {
-            let mut outbox = Outbox::default();
+            let mut outbox = Outbox::new(channel.spacing());
             for (_, told) in memory.inherited.iter().filter(|(by, _)| by == channel.label()) {
                 outbox.inherit(told, Instant::now(), memory.settled);
             }

@@ -4,15 +4,26 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use crate::targets::notify::Notification;
+use crate::targets::notify::{DeliveryError, Notification};
 
 /// Requests to one channel at once.
 const UNDER_WAY_MAX: usize = 16;
 /// The wait after a failure doubles from a second up to this.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
+/// The wait after a rejection. A corrected URL or key takes effect within it, and `QuorateNoticesFail` keeps firing.
+const REJECTED_WAIT: Duration = Duration::from_mins(2);
+/// The longest `Retry-After` that is obeyed.
+const PAUSE_MAX: Duration = Duration::from_mins(15);
+
 #[derive(Debug, Default)]
-pub(super) struct Outbox(BTreeMap<String, Item>);
+pub(super) struct Outbox {
+    items: BTreeMap<String, Item>,
+    /// The shortest time between two requests. With it, only one is under way at a time.
+    spacing: Option<Duration>,
+    /// No request is sent before this.
+    paused_until: Option<Instant>,
+}
 
 #[derive(Debug)]
 struct Item {
@@ -50,25 +61,34 @@ impl Item {
 }
 
 impl Outbox {
+    pub(super) fn new(spacing: Option<Duration>) -> Self {
+        Self { spacing, ..Self::default() }
+    }
+
+    /// When the current pause ends.
+    pub(super) fn resumes_at(&self, now: Instant) -> Option<Instant> {
+        self.paused_until.filter(|until| *until > now)
+    }
+
     /// The channel may have heard of this before a restart. Unless it stands again `by` then, it is over.
     pub(super) fn inherit(&mut self, told: &Notification, now: Instant, by: Instant) {
         let item = Item { is_inherited: true, held: by, ..Item::new(told, now) };
-        self.0.insert(told.key.clone(), item);
+        self.items.insert(told.key.clone(), item);
     }
 
     /// What the channel has been told or is being told, and of whose end it has not heard.
     pub(super) fn open(&self) -> impl Iterator<Item = &Notification> {
-        self.0.values().map(|item| &item.told)
+        self.items.values().map(|item| &item.told)
     }
 
     /// These stand now.
     pub(super) fn update(&mut self, standing: &[Notification], now: Instant) {
-        self.0.values_mut().for_each(|item| item.stands = false);
+        self.items.values_mut().for_each(|item| item.stands = false);
         for told in standing {
-            let item = self.0.entry(told.key.clone()).or_insert_with(|| Item::new(told, now));
+            let item = self.items.entry(told.key.clone()).or_insert_with(|| Item::new(told, now));
             (item.told, item.stands) = (told.clone(), true);
         }
-        self.0.retain(|_, item| item.stands || item.is_under_way || item.may_stand_there());
+        self.items.retain(|_, item| item.stands || item.is_under_way || item.may_stand_there());
     }
 
     /// What is to be sent now, the urgent first, and whether each stands.
@@ -77,8 +97,12 @@ impl Outbox {
         repeats: Option<Duration>,
         now: Instant,
     ) -> Vec<(Notification, bool)> {
+        if self.resumes_at(now).is_some() {
+            return Vec::new();
+        }
+        let at_once = if self.spacing.is_some() { 1 } else { UNDER_WAY_MAX };
         let room =
-            UNDER_WAY_MAX.saturating_sub(self.0.values().filter(|item| item.is_under_way).count());
+            at_once.saturating_sub(self.items.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut Item| {
             let is_news = item.failures > 0
                 || item.known.is_none_or(|(stood, at)| {
@@ -88,7 +112,7 @@ impl Outbox {
             let is_known = item.stands || now >= item.held;
             is_news && is_known && !item.is_under_way && now >= item.not_before
         };
-        let mut due: Vec<_> = self.0.values_mut().filter(is_due).collect();
+        let mut due: Vec<_> = self.items.values_mut().filter(is_due).collect();
         due.sort_by_key(|item| (item.failures, !item.told.is_critical));
         let send = |item: &mut Item| {
             item.is_under_way = true;
@@ -97,16 +121,29 @@ impl Outbox {
         due.into_iter().take(room).map(send).collect()
     }
 
-    /// The channel has heard that it stands, or that it does not, or nothing; how often in a row that was so.
-    pub(super) fn answered(&mut self, key: &str, heard: Option<bool>, now: Instant) -> u32 {
-        let Some(item) = self.0.get_mut(key) else { return 0 };
+    /// Records the result of a request: whether the notification was sent as active, or why it was not accepted.
+    /// Returns its number of consecutive failures.
+    pub(super) fn answered(&mut self, key: &str, sent: &Result<bool, DeliveryError>, now: Instant) -> u32 {
+        self.paused_until = self.spacing.map(|spacing| now + spacing);
+        let Some(item) = self.items.get_mut(key) else { return 0 };
         item.is_under_way = false;
-        if let Some(stands) = heard {
-            (item.known, item.failures, item.is_inherited) = (Some((stands, now)), 0, false);
-        } else {
-            item.not_before = now + Duration::from_secs(1 << item.failures.min(6)).min(BACKOFF_MAX);
-            item.failures = item.failures.saturating_add(1);
-        }
+        let factor = 1 << item.failures.min(6);
+        let backoff = (Duration::from_secs(1) * factor).min(BACKOFF_MAX);
+        let wait = match sent {
+            Ok(stands) => {
+                (item.known, item.failures, item.is_inherited) = (Some((*stands, now)), 0, false);
+                return 0;
+            }
+            Err(DeliveryError::Failed(_)) => backoff,
+            Err(DeliveryError::Rejected(_)) => REJECTED_WAIT,
+            Err(DeliveryError::Throttled(_, after)) => {
+                let wait = after.map_or(backoff, |after| after.clamp(backoff, PAUSE_MAX));
+                self.paused_until = self.spacing.map(|spacing| now + wait.max(spacing));
+                wait
+            }
+        };
+        item.not_before = now + wait;
+        item.failures = item.failures.saturating_add(1);
         item.failures
     }
 }
@@ -138,7 +175,7 @@ mod tests {
             let sent = outbox.due(None, now).pop().map(|(_, stands)| stands);
             assert_eq!(sent, wanted, "at {second}");
             if sent.is_some() {
-                outbox.answered("k", sent, now);
+                outbox.answered("k", &Ok(stands), now);
             }
         }
     }
@@ -170,9 +207,10 @@ mod tests {
             assert_eq!(sent, wanted, "at {second}");
             assert!(outbox.due(None, now).is_empty(), "it is under way");
             if sent.is_some() {
-                outbox.answered("k", sent.filter(|_| works), now);
+                let failed = DeliveryError::Failed(String::new());
+                outbox.answered("k", &sent.filter(|_| works).ok_or(failed), now);
             }
         }
-        assert!(outbox.0.is_empty());
+        assert!(outbox.items.is_empty());
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn all(
                 .into_iter()
                 .chain(of_the_rest(cell))
                 .chain(notes(cell, now))
+                .chain(super::outcome::of(cell, now))
                 .map(|one| (one, Duration::ZERO)),
         );
         let since = before.get(cell.name()).copied().unwrap_or(now);

@@ -55,6 +55,12 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
             useless(&path, &why, node, sink);
         }
     }
+    // A custom `url` may be a compatible service with other keys.
+    if let Some(pager) = at(&["notify", "pagerduty"]).filter(|pager| is_pager_duty(pager))
+        && let Some(node) = pager.get("routing_key_file")
+    {
+        check_routing_key(node, folder, sink);
+    }
     if let Some(node) = at(&["store", "embedded", "path"])
         && let Some(path) = node.as_str().map(|path| folder.join(path))
         && fs::metadata(&path).is_ok_and(|meta| !meta.is_dir())
@@ -104,6 +110,21 @@ pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Sink<'_>
         {
             useless(&path, "it is empty", node, sink);
         }
+    }
+}
+
+fn is_pager_duty(section: &Node) -> bool {
+    section.get("url").and_then(Node::as_str).is_none_or(|url| url.contains(".pagerduty.com"))
+}
+
+fn check_routing_key(node: &Node, folder: &Path, sink: &mut Sink<'_>) {
+    let text = node.as_str().and_then(|path| read_regular(&folder.join(path), BYTES_MAX).ok());
+    let key = last_secret(text.as_deref().unwrap_or_default());
+    let is_valid = key.len() == 32 && key.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    if !key.is_empty() && !is_valid {
+        let message = "PagerDuty will reject this routing key: it is not 32 letters and digits";
+        let help = "use the integration key of an Events API v2 integration, not a REST API key";
+        sink.add_help(&codes::BAD_ROUTING_KEY, &node.span, message, help);
     }
 }
 

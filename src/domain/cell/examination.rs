@@ -21,11 +21,18 @@ use crate::domain::{
 /// Between two examinations.
 const EVERY: Duration = Duration::from_hours(1);
 
+/// The wait after a failed check, doubled each time up to [`EVERY`], so that its notification resolves soon after a fix.
+const RECHECK: Duration = Duration::from_secs(30);
+
 impl Examination {
     /// When the next one is due.
     fn due(&self) -> Time {
+        let wait = match self.failures {
+            0 => EVERY,
+            failures => (RECHECK * (1 << (failures - 1).min(7))).min(EVERY),
+        };
         let last = self.last.as_ref().filter(|_| !self.is_of_outage);
-        last.map_or(Time::default(), |(at, _)| at.after(EVERY))
+        last.map_or(Time::default(), |(at, _)| at.after(wait))
     }
 
     /// Forgets what was found by another entry of the inventory.
@@ -95,7 +102,11 @@ impl Draft {
         let (now, at_rest) = (self.now, self.cell.at_rest(self.now));
         let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
         let following = members.filter(|(_, member)| member.follows == Some(true)).count();
+        // An incident can stay open long after recovery. Checks that failed during the outage need not wait for it.
+        let has_recovered = self.cell.state.open_run().is_none()
+            && following >= self.cell.inventory().etcd.members.len();
         let examination = &mut self.cell.sight.examination;
+        let is_calm = is_calm || (has_recovered && examination.failures > 0);
         // an outage of which no alert has come opens no incident
         let is_due = examination.due() <= now || following > examination.following;
         let is_wanted = !examination.waiting.is_empty() || (is_calm && is_due);
@@ -134,6 +145,9 @@ impl Draft {
             return; // it was that of another entry: the next one is due already
         }
         examination.last = Some((now, Arc::new(found.into())));
+        // A cluster that has never alerted fails the `alerts` check, and that is no reason to repeat all others.
+        let has_failed = found.iter().any(|one| !one.ok && one.what != Capability::Alerts);
+        examination.failures = if has_failed { examination.failures.saturating_add(1) } else { 0 };
         // what somebody mended meanwhile is for the next one to see
         let (waiting, later): (Vec<_>, Vec<_>) =
             examination.waiting().into_iter().partition(|(_, since)| *since <= began);

@@ -150,6 +150,8 @@ pub struct Examination {
     under_way: Option<Time>,
     /// Whether the last one was made during an incident: what it found may have passed with that.
     is_of_outage: bool,
+    /// How many examinations in a row had a failed check.
+    failures: u32,
     /// How many members followed a leader when the last one began.
     following: usize,
     /// Who waits for one that began after this time.

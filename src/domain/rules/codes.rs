@@ -113,6 +113,7 @@ codes! {
     TWICE "Q424" Warning "Two clusters have the same member or `match`, or two members of one machine the same commands.";
     NO_RESPONSES "Q425" Warning "Clusters are configured but no response is loaded, so no alert leads to a repair.";
     MISPLACED_STORE "Q426" Warning "An earlier version ignored the leading `..` of the store's path, and its store is still in use.";
+    BAD_ROUTING_KEY "Q427" Warning "The routing key does not have the format that `PagerDuty` requires.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";

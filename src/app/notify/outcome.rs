@@ -1,0 +1,57 @@
+//! Announces how each run ended.
+
+use std::time::Duration;
+
+use crate::{
+    domain::{
+        base::time::Time,
+        cell::Cell,
+        rules::playbook::model::Destroys,
+        run::{event::Outcome, state::Run},
+    },
+    targets::notify::{FINISHED, Notification},
+};
+
+/// How long an outcome is offered to the channels. A failure stays active for longer while its incident waits.
+const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
+
+/// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail.
+pub(super) fn of(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
+    let is_recent = move |run: &Run| now.since(run.at) < ANNOUNCED_FOR;
+    let recent = cell.state.runs.values().rev().take_while(move |run| run.finished.is_none() || is_recent(run));
+    let last_runs = cell.state.open_incidents().filter_map(|incident| incident.runs.last());
+    let unresolved = last_runs.filter_map(|(id, ..)| cell.state.runs.get(id));
+    let older = unresolved.filter(move |run| !is_recent(run)).filter_map(|run| announce(cell, run));
+    recent.filter_map(|run| announce(cell, run)).chain(older.filter(|one| !one.is_event()))
+}
+
+fn announce(cell: &Cell, run: &Run) -> Option<Notification> {
+    let (outcome, failure, _) = run.finished.as_ref()?;
+    let (kind, result) = match outcome {
+        Outcome::Succeeded => (FINISHED, "succeeded"),
+        Outcome::Cancelled => (FINISHED, "was cancelled"),
+        Outcome::Undone => ("failed", "failed and was rolled back"),
+        Outcome::Failed => ("failed", "failed and could not be fully rolled back"),
+        Outcome::Parked => ("failed", "was abandoned"),
+    };
+    if kind == FINISHED && run.plan.is_routine() {
+        return None;
+    }
+    let cause = failure.as_ref().map(|failure| format!(": {}", failure.message.trim_end_matches('.')));
+    let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+    Some(Notification {
+        key: format!("quorate/{kind}/{}", run.id),
+        kind,
+        // Fixed for the life of the run: a changed severity label would be a new alert.
+        is_critical: kind != FINISHED && run.plan.destroys == Destroys::Data,
+        cluster: cell.name().clone(),
+        alertmanager: cell.inventory().alertmanager.clone(),
+        text: format!(
+            "{} {result}{}.{}",
+            run.plan.playbook,
+            cause.unwrap_or_default(),
+            if is_down && kind != FINISHED { " etcd has no quorum." } else { "" }
+        ),
+        command: format!("quorate runs {}", run.id),
+    })
+}
