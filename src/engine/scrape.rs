@@ -33,6 +33,9 @@ impl State {
             store_owned_clusters: cells.len() as u64,
             ..Scrape::default()
         };
+        let unlabelled = self.alerts.unlabelled(&self.settings().rules).into_iter();
+        scrape.alerts_missing_label =
+            unlabelled.filter(|one| one.is_firing).map(|one| (one.name, one.label)).collect();
         let mut runs = BTreeMap::<_, u64>::new();
         for cell in &cells {
             let (name, state) = (cell.name(), &cell.state);

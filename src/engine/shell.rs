@@ -198,7 +198,8 @@ impl Engine {
         match event {
             Event::Input(cluster, Input::Examined(mut found)) if !found.is_empty() => {
                 let cell = self.slots.get(&cluster).map(|slot| slot.cell.clone());
-                found.extend(cell.map(|cell| self.state.alerts.route(cell.inventory())));
+                let alerts = &self.state.alerts;
+                found.extend(cell.map(|cell| alerts.route(cell.inventory(), &cell.setup.rules)));
                 self.give(&cluster, Input::Examined(found));
             }
             Event::Input(cluster, input) => self.give(&cluster, input),

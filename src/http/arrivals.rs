@@ -43,6 +43,8 @@ impl Arrivals {
             } else if !settings.rules.listens_to(name) {
                 unheard += firing.count();
                 self.log_unheard(&shown(name));
+            } else if let Some(alert) = { firing }.next() {
+                self.log_unowned(state, alert);
             }
         }
         unheard
@@ -52,6 +54,24 @@ impl Arrivals {
         if let Owner::Cluster(cluster) = state.alerts.owners().owner(&alert.labels) {
             let mut heartbeats = self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner);
             heartbeats.insert(cluster, state.now());
+        }
+    }
+
+    /// Warns once for each alert name that a response matches but no cluster does.
+    fn log_unowned(&self, state: &State, alert: &Incoming) {
+        let (owners, labels) = (state.alerts.owners(), &alert.labels);
+        if owners.owner(labels) != Owner::Unmatched || !state.settings().rules.matches(labels) {
+            return;
+        }
+        let alertname = &*shown(name_of(alert));
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        if told.len() < TOLD_MAX && told.insert(alertname.to_owned()) {
+            let missing_labels = Vec::from_iter(owners.missing_labels(labels)).join(", ");
+            tracing::warn!(
+                alertname,
+                missing_labels,
+                "alert ignored: it matches a response but no cluster; compare its labels with `match`"
+            );
         }
     }
 

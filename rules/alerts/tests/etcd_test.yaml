@@ -490,3 +490,13 @@ tests:
         eval_time: 7m
         exp_samples:
           - {labels: '{cluster="prod"}', value: 1}
+
+  - name: an ignored alert is named with its missing label
+    interval: 1m
+    input_series:
+      - {series: 'quorate_alerts_missing_label{alert="KubeNodeNotReady", label="cluster"}', values: '1x5'}
+    promql_expr_test:
+      - expr: count by (alert, label) (ALERTS{alertname="QuorateAlertsIgnored", alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alert="KubeNodeNotReady", label="cluster"}', value: 1}

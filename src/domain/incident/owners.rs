@@ -4,7 +4,7 @@
 //! many clusters there are, save for those that demand no label to be equal to anything (patterns and
 //! negations only); they are tried one by one. It answers as trying all of them would.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::domain::{
     alert::labels::{Labels, Matchers},
@@ -33,6 +33,8 @@ pub struct Owners {
     starts: Vec<u32>,
     /// Clusters that demand no label to be equal to anything.
     rest: Vec<u32>,
+    /// The distinct sets of labels that clusters require an alert to have.
+    required: BTreeSet<Vec<String>>,
 }
 
 impl Owners {
@@ -61,7 +63,20 @@ impl Owners {
         for at in 1..starts.len() {
             starts[at] += starts[at - 1];
         }
-        Self { clusters, filed, starts, rest }
+        let required = clusters.iter().map(|(_, matches)| {
+            matches.names().filter(|name| !matches.allows(name, "")).map(str::to_owned).collect()
+        });
+        let required = required.collect();
+        Self { clusters, filed, starts, rest, required }
+    }
+
+    /// The labels that keep an alert from every cluster by their absence. Empty if it has all that some cluster needs.
+    pub(crate) fn missing_labels(&self, labels: &Labels) -> BTreeSet<&str> {
+        let is_missing = |name: &&String| labels.get(name).is_empty();
+        if self.required.iter().any(|names| !names.iter().any(|name| is_missing(&name))) {
+            return BTreeSet::new();
+        }
+        self.required.iter().flatten().filter(is_missing).map(String::as_str).collect()
     }
 
     /// The clusters it was made of, in their order.

@@ -49,6 +49,11 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether a signal of some response matches an alert.
+    pub(crate) fn matches(&self, labels: &crate::domain::alert::labels::Labels) -> bool {
+        self.responses.values().any(|response| response.signals_of(labels).next().is_some())
+    }
+
     /// Whether alerts of this name can be a signal of any response.
     pub fn listens_to(&self, alertname: &str) -> bool {
         self.responses.values().any(|response| response.listens_to(alertname))

@@ -1,17 +1,50 @@
-//! Whether alerts of a cluster find their way here. A route that nobody tried is found broken in the night.
+//! Checks that a cluster's alerts arrive, and that none is ignored for lack of a label.
+
+use std::collections::BTreeMap;
 
 use super::table::AlertTable;
 use crate::domain::{
-    alert::OwnerId,
+    alert::{Alert, OwnerId},
+    base::time::Time,
     etcd::capability::{Capability, Finding},
     inventory::Cluster,
+    rules::Rules,
 };
 
+/// How many alerts without a cluster are inspected at a time.
+const INSPECTED_MAX: usize = 2048;
+/// How many alert names are reported. They become metric labels.
+const REPORTED_MAX: usize = 20;
+/// Longer names are cut to this many characters.
+const NAME_CHARS_MAX: usize = 100;
+
+/// Alerts of one name that a response matches, but that belong to no cluster because they lack a label.
+#[derive(Debug)]
+pub(in crate::engine) struct Unlabelled {
+    pub(in crate::engine) name: String,
+    pub(in crate::engine) label: String,
+    pub(in crate::engine) is_firing: bool,
+    changed_at: Time,
+}
+
 impl AlertTable {
-    /// What `quorate doctor` says of it: an alert that is only listed by the Alertmanager proves no route.
-    pub(in crate::engine) fn route(&self, cluster: &Cluster) -> Finding {
+    /// The `alerts` check of `doctor`. An alert that Alertmanager only lists does not prove a route.
+    pub(in crate::engine) fn route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
         let owner = self.roll().of(&cluster.name);
-        let found = if owner.is_some_and(|owner| self.has_arrived(owner)) {
+        let has = |wanted: &dyn Fn(&Alert) -> bool| owner.is_some_and(|owner| self.any(owner, wanted));
+        let is_fixed = |ignored: &Unlabelled| {
+            has(&|alert| alert.labels.get("alertname") == ignored.name && alert.changed_at > ignored.changed_at)
+        };
+        let mut ignored = self.unlabelled(rules);
+        ignored.retain(|one| !cluster.matches.allows(&one.label, "") && !is_fixed(one));
+        let found = if !ignored.is_empty() {
+            let each = ignored.iter().map(|one| format!("{} has no `{}` label", one.name, one.label));
+            Err(format!(
+                "alerts are ignored because they match no cluster: {}. Add the label to `external_labels` in \
+                 Prometheus, or remove it from this cluster's `match`",
+                each.collect::<Vec<_>>().join(", ")
+            ))
+        } else if has(&|alert| alert.delivered || alert.ends_at.is_some()) {
             Ok("have arrived".to_owned())
         } else {
             let labels =
@@ -25,16 +58,37 @@ impl AlertTable {
         Finding::new(Capability::Alerts, &cluster.name, found)
     }
 
-    /// Whether a webhook has told of any alert of this owner; its end is by the sender's own word, too.
-    fn has_arrived(&self, owner: OwnerId) -> bool {
-        let mut after = None;
-        loop {
-            let piece = self.piece(Some(owner), after);
-            if piece.iter().any(|alert| alert.delivered || alert.ends_at.is_some()) {
-                return true;
+    /// The known alerts that are ignored for lack of a label.
+    pub(in crate::engine) fn unlabelled(&self, rules: &Rules) -> Vec<Unlabelled> {
+        let owners = self.owners();
+        let mut found = BTreeMap::<(String, &str), (bool, Time)>::new();
+        for alert in self.owned_by(OwnerId::NONE).take(INSPECTED_MAX) {
+            if !rules.matches(&alert.labels) {
+                continue;
             }
-            let Some(last) = piece.last() else { return false };
-            after = Some(last.id);
+            for label in owners.missing_labels(&alert.labels) {
+                let name = alert.labels.get("alertname").chars().take(NAME_CHARS_MAX).collect();
+                let (is_firing, at) = found.entry((name, label)).or_default();
+                (*is_firing, *at) = (*is_firing || alert.firing, alert.changed_at.max(*at));
+            }
         }
+        let found = found.into_iter().map(|((name, label), (is_firing, changed_at))| Unlabelled {
+            name,
+            label: label.to_owned(),
+            is_firing,
+            changed_at,
+        });
+        found.take(REPORTED_MAX).collect()
+    }
+
+    fn any(&self, owner: OwnerId, wanted: &dyn Fn(&Alert) -> bool) -> bool {
+        self.owned_by(owner).any(|alert| wanted(&alert))
+    }
+
+    /// The alerts of an owner. The table is locked for one piece at a time.
+    fn owned_by(&self, owner: OwnerId) -> impl Iterator<Item = std::sync::Arc<Alert>> {
+        let first = self.piece(Some(owner), None);
+        std::iter::successors(Some(first), move |piece| Some(self.piece(Some(owner), Some(piece.last()?.id))))
+            .flatten()
     }
 }

@@ -65,6 +65,8 @@ pub struct Scrape {
     pub runs_in_state: Vec<(&'static str, u64)>,
     /// The run of a cluster that waits for a person, by its state.
     pub runs_waiting: Vec<(ClusterName, &'static str)>,
+    /// Names of firing alerts that a response matches but no cluster does, each with the label that it lacks.
+    pub alerts_missing_label: Vec<(String, String)>,
     /// Open incidents that were escalated, one entry each.
     pub escalated: Vec<(ClusterName, ResponseName)>,
     /// Open incidents that only a person can unblock, one entry each, with the reason.
@@ -202,6 +204,9 @@ fn fill_schedule(to: &mut Scraped, from: &Scrape) {
 fn fill_calls(to: &mut Scraped, from: &Scrape) {
     for (cluster, state) in &from.runs_waiting {
         to.runs_waiting.insert(labels!(cluster: cluster, state: *state), 1.0);
+    }
+    for (alert, label) in &from.alerts_missing_label {
+        to.alerts_missing_label.insert(labels!(alert: alert.as_str(), label: label.as_str()), 1.0);
     }
     for (cluster, response) in &from.escalated {
         to.incidents_escalated.count(labels!(cluster: cluster, response: response));

@@ -281,6 +281,8 @@ scraped! {
     runs_in_state: gauge;
     /// Runs that wait for a person, by cluster and state
     runs_waiting: gauge;
+    /// 1 for each firing alert that a response matches but no cluster does, with the label that it lacks
+    alerts_missing_label: gauge;
     /// Open incidents for which quorate has given up and calls a person
     incidents_escalated: gauge;
     /// Open incidents whose repair waits for a person's word, or for something that is missing, by reason
