@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::Path,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -177,10 +176,8 @@ async fn about(
         )),
     });
     let room = files::looked(&cluster.etcd.backups.dir, limit, move |_| {
-        let probe = backups.join(format!(".quorate-writes-{}", uuid::Uuid::now_v7()));
         files::make_dir(&backups)?;
-        fs::File::create_new(&probe).map_err(|error| files::failure("writing", &probe, &error))?;
-        files::remove_own(&probe)?;
+        files::rehearse(&backups, &dir)?;
         lock::open(&lock)?;
         files::free(&backups)
     });

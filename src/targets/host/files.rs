@@ -32,7 +32,8 @@ pub(crate) fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
             (ErrorKind::DiskFull, ": make room and try again")
         }
-        io::ErrorKind::PermissionDenied => (ErrorKind::Denied, ""),
+        // Not `Denied`: playbooks read that as a login that etcd refused.
+        io::ErrorKind::PermissionDenied => (ErrorKind::Other, ": check its owner and permissions"),
         io::ErrorKind::NotFound => (ErrorKind::NotFound, ""),
         io::ErrorKind::CrossesDevices => {
             (ErrorKind::Invalid, ": it is on another file system, and data is only ever renamed")
@@ -144,24 +145,52 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
             Err(error) => return Err(failure("making", dir, &error)),
         }
-        own(dir, &owner)?;
+        own_if_permitted(dir, &owner)?;
         sync_dir(dir)?;
         dir.parent().map_or(Ok(()), sync_dir)?;
     }
     Ok(())
 }
 
-/// Gives a file the owner of another one, where it has a different one.
+/// Gives a file the owner and group of another one, so that etcd can use it.
 fn own(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
     let is = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
     if (is.uid(), is.gid()) == (like.uid(), like.gid()) {
         return Ok(());
     }
+    // The group does not matter to the owner. The root of a pod's volume belongs to root and is written by group.
+    let is_optional = is.uid() == like.uid() || like.uid() == 0;
     match lchown(path, Some(like.uid()), Some(like.gid())) {
-        // the top of a pod's volume is root's, and whoever runs there writes by its group
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && like.uid() == 0 => Ok(()),
-        given => given.map_err(|error| failure("giving away", path, &error)),
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && is_optional => Ok(()),
+        result => result.map_err(|error| failure("chown of", path, &error)),
     }
+}
+
+/// Like [`own`], for files that only quorate reads.
+fn own_if_permitted(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
+    match lchown(path, Some(like.uid()), Some(like.gid())) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        result => result.map_err(|error| failure("chown of", path, &error)),
+    }
+}
+
+/// Performs, in a scratch directory under `backups`, the file operations that a rebuild of `data_dir` needs.
+pub(crate) fn rehearse(backups: &Path, data_dir: &Path) -> Result<(), Failure> {
+    let scratch = backups.join(format!(".quorate-writes-{}", uuid::Uuid::now_v7()));
+    let result = write_atomic(&scratch.join("file"), "").and_then(|()| {
+        if !exists(data_dir)? {
+            return Ok(());
+        }
+        let access = rustix::fs::access(data_dir, rustix::fs::Access::WRITE_OK);
+        if let Err(error @ rustix::io::Errno::ACCESS) = access {
+            return Err(failure("writing to", data_dir, &error.into()));
+        }
+        own_all(&scratch, data_dir).map_err(|failure| {
+            let hint = format!("Run quorate as the owner of {} or as root", data_dir.display());
+            Failure { message: format!("{}. {hint}", failure.message), ..failure }
+        })
+    });
+    result.and(remove_own(&scratch).map(drop))
 }
 
 /// Gives all that stands under `path` the owner of `like`.
@@ -251,7 +280,7 @@ pub(crate) fn write_atomic(path: &Path, text: &str) -> Result<(), Failure> {
         failure("writing", &partial, &error)
     })?;
     let owner = fs::metadata(parent).map_err(|error| failure("looking at", parent, &error))?;
-    own(&partial, &owner)?;
+    own_if_permitted(&partial, &owner)?;
     fs::rename(&partial, path).map_err(|error| failure("renaming", &partial, &error))?;
     sync_dir(parent)
 }
