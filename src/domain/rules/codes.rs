@@ -28,7 +28,7 @@ codes! {
     // The text.
     NOT_YAML "Q001" Error "The text is not YAML.";
     DUPLICATE_KEY "Q002" Error "A key is given twice.";
-    ALIAS "Q003" Error "A YAML alias or merge key.";
+    ALIAS "Q003" Error "An alias that refers to itself, or a merge key whose value is not a map.";
     TAG "Q004" Error "A YAML tag; mostly a condition that begins with `!` without quotes.";
     FLOW_TEMPLATE "Q005" Error "`${…}` without quotes inside `{…}`.";
     TOO_LARGE "Q006" Error "The file is too large or nested too deeply.";

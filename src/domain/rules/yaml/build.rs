@@ -1,6 +1,6 @@
 //! From events to [`Node`]s, with everything that is wrong on the way.
 
-use std::ops::Range;
+use std::{collections::{BTreeMap, BTreeSet}, ops::Range};
 
 use granit_parser::{Event, Parser, ScalarStyle, Span};
 
@@ -19,11 +19,17 @@ pub type Found = (&'static Code, Range<usize>, String, Option<String>);
 
 /// Reads all documents of a text. Problems are collected; what could be read is returned.
 pub fn documents(text: &str) -> (Vec<Document>, Vec<Found>) {
-    if text.len() > FILE_BYTES_MAX {
-        let message = format!("the file has {} bytes, more than {FILE_BYTES_MAX}", text.len());
+    documents_within(text, 1)
+}
+
+/// Like [`documents`], with size limits that are `scale` times the usual ones.
+pub(crate) fn documents_within(text: &str, scale: usize) -> (Vec<Document>, Vec<Found>) {
+    let limit = FILE_BYTES_MAX * scale;
+    if text.len() > limit {
+        let message = format!("the file has {} bytes, more than {limit}", text.len());
         return (Vec::new(), vec![(&codes::TOO_LARGE, 0..0, message, None)]);
     }
-    let mut builder = Builder { text, ..Builder::default() };
+    let mut builder = Builder { text, scale, ..Builder::default() };
     for event in Parser::new_from_str(text) {
         let done = match event {
             Ok((event, span)) => builder.event(event, &span),
@@ -48,7 +54,43 @@ struct Builder<'t> {
     open: Vec<Open>,
     root: Option<Node>,
     document_start: usize,
+    scale: usize,
+    /// Values so far. An alias counts as all the values that it stands for.
     events: usize,
+    /// Bytes of text that aliases have copied.
+    copied: usize,
+    /// The anchor of each open list or map; 0 for none.
+    open_anchors: Vec<usize>,
+    anchors: BTreeMap<usize, Node>,
+}
+
+/// The key that merges other maps into its own. No other key has this name, because it is not valid in YAML text.
+const MERGE: &str = "\0<<";
+
+/// How large a value is.
+#[derive(Default)]
+struct Size {
+    values: usize,
+    bytes: usize,
+    depth: usize,
+}
+
+impl Size {
+    fn of(node: &Node) -> Self {
+        let mut size = Self { values: 1, ..Self::default() };
+        let mut add = |key: usize, child: &Node| {
+            let child = Self::of(child);
+            size.values += child.values;
+            size.bytes += key + child.bytes;
+            size.depth = size.depth.max(child.depth + 1);
+        };
+        match &node.kind {
+            Kind::Scalar(..) => size.bytes = node.as_str().map_or(0, str::len),
+            Kind::Seq(items) => items.iter().for_each(|item| add(0, item)),
+            Kind::Map(pairs) => pairs.iter().for_each(|(key, value)| add(key.name.len(), value)),
+        }
+        size
+    }
 }
 
 /// A list or map that is not closed yet.
@@ -75,25 +117,20 @@ impl Builder<'_> {
         if let Some(tag) = span.tag_span().and_then(|tag| tag.byte_range()) {
             self.tagged(tag);
         }
+        let mut depth = 0;
         match event {
-            Event::Scalar(value, style, ..) => {
+            Event::Scalar(value, style, anchor, ..) => {
                 let node = self.scalar(&value, style, range.clone());
+                self.remember(anchor, &node);
                 self.place(node);
             }
-            Event::Alias(..) => {
-                // behind a merge key, which was reported, it is no second mistake
-                let is_merged =
-                    matches!(self.open.last(), Some(Open::Map { next: Next::Value(None), .. }));
-                if !is_merged {
-                    let help = "write the value out where it is used".to_owned();
-                    let name = self.text.get(range.clone()).unwrap_or_default().trim_end();
-                    let message = format!("aliases are not supported: `{name}`");
-                    self.problems.push((&codes::ALIAS, range.clone(), message, Some(help)));
-                }
-                self.place(nothing(range.clone()));
+            Event::Alias(anchor) => depth = self.expand(anchor, range.clone()),
+            Event::SequenceStart(_, anchor, ..) => {
+                self.open_anchors.push(anchor);
+                self.open.push(Open::Seq(range.start, Vec::new()));
             }
-            Event::SequenceStart(..) => self.open.push(Open::Seq(range.start, Vec::new())),
-            Event::MappingStart(..) => {
+            Event::MappingStart(_, anchor, ..) => {
+                self.open_anchors.push(anchor);
                 self.open.push(Open::Map {
                     start: range.start,
                     pairs: Vec::new(),
@@ -106,15 +143,19 @@ impl Builder<'_> {
                 let root = self.root.take().unwrap_or_else(|| nothing(end..end));
                 self.documents.push(Document { span: self.document_start..end, root });
                 self.document_start = end;
+                self.anchors.clear();
             }
-            // Stream marks carry nothing; comments and anchors are not asked for.
+            // Stream marks and comments carry nothing.
             _ => {}
         }
         self.events += 1;
-        let message = if self.open.len() > DEPTH_MAX {
+        let (values, bytes) = (NODES_MAX * self.scale, FILE_BYTES_MAX * self.scale);
+        let message = if self.open.len() + depth > DEPTH_MAX {
             format!("nested deeper than {DEPTH_MAX} levels")
-        } else if self.events > NODES_MAX {
-            format!("more than {NODES_MAX} values")
+        } else if self.events > values {
+            format!("more than {values} values")
+        } else if self.copied > bytes {
+            format!("aliases expand to more than {bytes} bytes")
         } else {
             return true;
         };
@@ -122,6 +163,27 @@ impl Builder<'_> {
             range.start..range.start + usize::from(self.text.is_char_boundary(range.start + 1));
         self.problems.push((&codes::TOO_LARGE, at, message, None));
         false
+    }
+
+    fn remember(&mut self, anchor: usize, node: &Node) {
+        if anchor != 0 {
+            self.anchors.insert(anchor, node.clone());
+        }
+    }
+
+    /// Places a copy of an anchored value, and returns its depth. Problems in it are reported at the anchor.
+    fn expand(&mut self, anchor: usize, span: Range<usize>) -> usize {
+        let Some(node) = self.anchors.get(&anchor).cloned() else {
+            let message = "an alias must refer to a complete value earlier in the same document";
+            self.problems.push((&codes::ALIAS, span.clone(), message.to_owned(), None));
+            self.place(nothing(span));
+            return 0;
+        };
+        let size = Size::of(&node);
+        self.events += size.values;
+        self.copied += size.bytes;
+        self.place(node);
+        size.depth
     }
 
     fn scalar(&self, value: &str, style: ScalarStyle, span: Range<usize>) -> Node {
@@ -156,12 +218,7 @@ impl Builder<'_> {
 /// A key must be a scalar; its name is its text as written.
 fn named(text: &str, node: Node, problems: &mut Vec<Found>) -> Option<Key> {
     let name = match &node.kind {
-        Kind::Scalar(ScalarValue::Str(name), Style::Plain) if name == "<<" => {
-            let help = "write the keys out where they are used".to_owned();
-            let message = "merge keys are not supported: `<<`".to_owned();
-            problems.push((&codes::ALIAS, node.span, message, Some(help)));
-            return None;
-        }
+        Kind::Scalar(ScalarValue::Str(name), Style::Plain) if name == "<<" => MERGE.to_owned(),
         Kind::Scalar(ScalarValue::Str(name), _) => name.clone(),
         Kind::Scalar(..) => text.get(node.span.clone()).unwrap_or("").to_owned(),
         Kind::Seq(_) | Kind::Map(_) => {
@@ -179,19 +236,43 @@ impl Builder<'_> {
         let node = match self.open.pop() {
             Some(Open::Seq(start, items)) => Node { span: start..end, kind: Kind::Seq(items) },
             Some(Open::Map { start, pairs, .. }) => {
-                Node { span: start..end, kind: Kind::Map(self.unique(pairs)) }
+                Node { span: start..end, kind: Kind::Map(self.merged(pairs)) }
             }
             None => return,
         };
         let shown = self.text.get(node.span.clone()).map_or(0, |text| text.trim_end().len());
         let node = Node { span: node.span.start..node.span.start + shown, ..node };
+        let anchor = self.open_anchors.pop().unwrap_or_default();
+        self.remember(anchor, &node);
         self.place(node);
+    }
+
+    /// Resolves merge keys. The map's own keys win, then those of the earlier merged map.
+    fn merged(&mut self, pairs: Vec<(Key, Node)>) -> Vec<(Key, Node)> {
+        let (merges, own): (Vec<_>, Vec<_>) = pairs.into_iter().partition(|(key, _)| key.name == MERGE);
+        let mut pairs = self.unique(own);
+        if merges.is_empty() {
+            return pairs;
+        }
+        let mut seen: BTreeSet<String> = pairs.iter().map(|(key, _)| key.name.clone()).collect();
+        for (key, value) in merges {
+            let sources = if let Kind::Seq(items) = value.kind { items } else { vec![value] };
+            for source in sources {
+                if let Kind::Map(more) = source.kind {
+                    pairs.extend(more.into_iter().filter(|(key, _)| seen.insert(key.name.clone())));
+                } else {
+                    let message = format!("`<<` merges a map or a list of maps, not {}", source.noun());
+                    self.problems.push((&codes::ALIAS, key.span.clone(), message, None));
+                }
+            }
+        }
+        pairs
     }
 
     /// The first of equal keys stays.
     fn unique(&mut self, pairs: Vec<(Key, Node)>) -> Vec<(Key, Node)> {
         let mut kept: Vec<(Key, Node)> = Vec::with_capacity(pairs.len());
-        let mut seen = std::collections::BTreeMap::new();
+        let mut seen = BTreeMap::new();
         for (key, node) in pairs {
             if let Some(first) = seen.get(&key.name) {
                 let (line, _) = position(self.text, *first);

@@ -2,7 +2,7 @@
 //!
 //! Structure and places come from granit-parser's events, the value of each scalar from `serde_yaml`
 //! (the only value loader, in `scalar`), so that two parsers cannot disagree about a value. What
-//! invites mistakes is refused with a diagnostic of its own: aliases, tags, duplicate keys, an
+//! invites mistakes is refused with a diagnostic of its own: tags, duplicate keys, an
 //! unquoted `${…}` inside `{…}`. Nothing here knows what the keys mean.
 
 use std::ops::Range;
@@ -13,6 +13,7 @@ mod place;
 pub mod read;
 mod scalar;
 
+pub(crate) use build::documents_within;
 pub use build::{Found, documents};
 pub use place::locate;
 

@@ -26,12 +26,8 @@ fn check(text: &str, expected: &[(&str, usize, usize)]) {
 fn what_is_no_good_yaml_is_said_with_its_place() {
     check("a: 1\nb: [1, 2\nc: 3\n", &[("Q001", 3, 2)]);
     check("a: 1\nb: 2\na: 3\nc: {x: 1, x: 2}\n", &[("Q002", 4, 11), ("Q002", 3, 1)]);
-    check("a: &x 1\nb: *x\n", &[("Q003", 2, 4)]);
-    check("a: &x {b: 1}\nc: {<<: *x}\n", &[("Q003", 2, 5)]);
-    check(
-        "a: [&x {b: 1}, &y {c: 1}]\nd:\n  <<: [*x, *y]\n",
-        &[("Q003", 3, 3), ("Q003", 3, 8), ("Q003", 3, 12)],
-    );
+    check("a: &x [*x]\n", &[("Q003", 1, 8)]);
+    check("a: &x 1\nc: {<<: *x}\n", &[("Q003", 2, 5)]);
     check("a: {'<<': 1}\n", &[]);
     check("when: !ready\n", &[("Q004", 1, 7)]);
     check("x:\n  - when: !etcd.members[m].serving\n", &[("Q004", 2, 11)]);
@@ -116,4 +112,24 @@ fn a_place_behind_the_end_is_the_end() {
     let text = "a: 'x &&'\nb: 1\n";
     let node = root(text);
     assert_eq!(locate(text, node.get("a").unwrap(), &(4..4)), 8..8);
+}
+
+#[test]
+fn merge_keys_prefer_own_then_earlier_values() {
+    let text = "a: [&x {b: x, c: x}, &y {c: y, d: y}]\nm: {<<: [*x, *y], b: own}\n";
+    let (documents, problems) = documents(text);
+    assert!(problems.is_empty(), "{problems:?}");
+    let merged = documents[0].root.get("m").unwrap();
+    assert_eq!(["b", "c", "d"].map(|key| merged.get(key).unwrap().as_str().unwrap()), ["own", "x", "y"]);
+}
+
+#[test]
+fn alias_expansion_is_bounded() {
+    let level = |n: usize| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
+    let nested = (1..12).map(level).fold("a0: &a0 x\n".to_owned(), |text, line| text + &line);
+    let long = format!("a: &a {}\nb: [*a, *a, *a]\n", "x".repeat(500_000));
+    for text in [nested, long] {
+        let ids: Vec<_> = documents(&text).1.iter().map(|(code, ..)| code.id).collect();
+        assert_eq!(ids, ["Q006"]);
+    }
 }
