@@ -86,7 +86,8 @@ pub(super) fn document(sink: &mut Sink<'_>, what: &str) -> Option<Node> {
     if let Some(second) = documents.get(1).filter(|document| !document.root.is_null()) {
         sink.add(&codes::WRONG_TYPE, &second.root.span, format!("{what} is one document"));
     }
-    documents.into_iter().next().map(|first| first.root).filter(|root| !root.is_null())
+    let root = documents.into_iter().next().map(|first| first.root).filter(|root| !root.is_null());
+    root.inspect(|root| super::shell_syntax::check(root, sink))
 }
 
 /// Whether a file's name says that it is YAML.

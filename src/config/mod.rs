@@ -45,6 +45,7 @@ mod schedule;
 mod service;
 mod services;
 mod shared;
+mod shell_syntax;
 mod sources;
 mod stateful_set;
 mod whereabouts;

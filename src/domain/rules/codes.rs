@@ -114,6 +114,7 @@ codes! {
     NO_RESPONSES "Q425" Warning "Clusters are configured but no response is loaded, so no alert leads to a repair.";
     MISPLACED_STORE "Q426" Warning "An earlier version ignored the leading `..` of the store's path, and its store is still in use.";
     BAD_ROUTING_KEY "Q427" Warning "The routing key does not have the format that `PagerDuty` requires.";
+    NOT_EXPANDED "Q428" Warning "A value looks like a shell variable, command substitution or `~`, but is used literally.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";
