@@ -54,12 +54,8 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
 fn read(check: &Check) -> Result<Checked, Failed> {
     let (piped, paths): (Vec<PathBuf>, Vec<PathBuf>) =
         check.paths.iter().cloned().partition(|path| path.as_os_str() == "-");
-    if let Some(path) = paths.iter().find(|path| !path.exists()) {
+    if let Some(path) = paths.iter().chain(&check.alerts).find(|path| !path.exists()) {
         return Err(Failed::Usage(format!("{} is not there", path.display())));
-    }
-    let (alerts, unread) = config::rules_files(&check.alerts);
-    if let Some(first) = unread.first() {
-        return Err(Failed::Usage(format!("{} {}", first.file, first.message)));
     }
     let mut checked = if piped.is_empty() {
         config::check_paths(&paths, Path::new("."), &catalogue())
@@ -68,6 +64,16 @@ fn read(check: &Check) -> Result<Checked, Failed> {
         let text = text.map_err(|error| Failed::Usage(format!("standard input: {error}")))?;
         config::check_text("<stdin>", text, &paths, &catalogue())
     };
+    let mut alerts = Vec::new();
+    for (name, text) in config::files::alert_files(&check.alerts) {
+        match text {
+            Ok(text) => alerts.push((name, text)),
+            Err(error) => complain(format!("{name} is not checked: {error}")),
+        }
+    }
+    if alerts.is_empty() && !check.alerts.is_empty() {
+        return Err(Failed::Usage("--alerts names no readable file".into()));
+    }
     checked.lint(&alerts, &catalogue());
     Ok(checked)
 }

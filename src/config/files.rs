@@ -30,6 +30,24 @@ pub fn rules_files(paths: &[PathBuf]) -> (Vec<(String, String)>, Vec<Diagnostic>
     (files, problems)
 }
 
+/// How many times larger than quorate's own files a Prometheus rule file may be.
+pub(super) const ALERT_FILE_SCALE: usize = 32;
+
+/// Reads every file under the paths of `check --alerts`, whatever its name, with the error of each that is unreadable.
+pub(crate) fn alert_files(paths: &[PathBuf]) -> Vec<(String, io::Result<String>)> {
+    let (mut names, mut files) = (Vec::new(), Vec::new());
+    for path in paths {
+        if let Err(error) = walk(path, &|_| true, &mut names) {
+            files.push((path.display().to_string(), Err(error)));
+        }
+    }
+    names.sort();
+    names.dedup();
+    let limit = (FILE_BYTES_MAX * ALERT_FILE_SCALE) as u64;
+    files.extend(names.iter().map(|path| (path.display().to_string(), read_regular(path, limit))));
+    files
+}
+
 /// The files that paths stand for, by name.
 pub(super) fn names(paths: &[PathBuf]) -> (Vec<PathBuf>, Vec<Diagnostic>) {
     let (mut names, mut problems) = (Vec::new(), Vec::new());

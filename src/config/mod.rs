@@ -26,7 +26,7 @@ mod cluster;
 mod endpoint;
 mod etcd;
 mod field;
-mod files;
+pub(crate) mod files;
 mod grammar;
 mod here;
 mod hosts;

@@ -9,6 +9,7 @@ use super::{
     nodes::{items, one_or_all, pairs},
     promql::{self, Label, Series},
 };
+use crate::config::files::ALERT_FILE_SCALE;
 use crate::domain::{
     alert::labels::Matchers,
     base::time::{format_duration, parse_duration},
@@ -16,7 +17,7 @@ use crate::domain::{
         codes,
         diagnostic::Lines,
         response::Response,
-        yaml::{Key, Node, documents, read::Sink},
+        yaml::{Key, Kind, Node, documents_within, read::Sink},
     },
 };
 
@@ -40,28 +41,51 @@ struct Rule {
 }
 
 impl Alerts {
-    /// Of rule files and objects of kind `PrometheusRule`, by name and text.
+    /// Reads files by name and text. Rule groups count wherever they are nested: in a `PrometheusRule`, a list of
+    /// objects, a `ConfigMap` or Helm values.
     pub(in crate::config) fn read(files: &[(String, String)]) -> Self {
         let external = vec!["cluster".to_owned()];
         let mut alerts = Self { rules: Vec::new(), external, skipped: Vec::new() };
         for (file, text) in files {
-            let ((documents, problems), lines) = (documents(text), Lines::of(text));
-            if !problems.is_empty() {
-                let why = "it has aliases or tags, is too large or is not YAML; only the names of the rules that could be read count";
+            let (before, lines) = ((alerts.rules.len(), alerts.external.len()), Lines::of(text));
+            let is_whole = alerts.search_text(text, &|node| format!("{file}:{}", lines.position(node.span.start).0));
+            if before == (alerts.rules.len(), alerts.external.len()) {
+                let why = if is_whole { "it has no alerting rules" } else { "it is not valid YAML" };
+                alerts.skipped.push((file.clone(), why));
+            } else if !is_whole {
+                let why = "it has tags, is too large or is not valid YAML; only the names of the rules that could be read count";
                 alerts.skipped.push((format!("some of {file}"), why));
-            }
-            let place = |node: &Node| format!("{file}:{}", lines.position(node.span.start).0);
-            for root in documents.iter().map(|one| one.root.get("spec").unwrap_or(&one.root)) {
-                let external = root.get("global").and_then(|all| all.get("external_labels"));
-                alerts.external.extend(pairs(external).iter().map(|(key, _)| key.name.clone()));
-                for group in items(root.get("groups")) {
-                    for rule in items(group.get("rules")) {
-                        alerts.add(group, rule, place(rule), problems.is_empty());
-                    }
-                }
             }
         }
         alerts
+    }
+
+    /// Adds the rules in a YAML text. Returns whether all of it could be read.
+    fn search_text(&mut self, text: &str, place: &dyn Fn(&Node) -> String) -> bool {
+        let (documents, problems) = documents_within(text, ALERT_FILE_SCALE);
+        let mut is_whole = problems.is_empty();
+        for document in documents.iter().filter(|one| one.root.as_str().is_none()) {
+            is_whole &= self.search(&document.root, place, problems.is_empty());
+        }
+        is_whole
+    }
+
+    fn search(&mut self, node: &Node, place: &dyn Fn(&Node) -> String, is_whole: bool) -> bool {
+        let external = [node.get("external_labels"), node.get("externalLabels")];
+        self.external.extend(external.into_iter().flat_map(pairs).map(|(key, _)| key.name.clone()));
+        for rule in items(node.get("rules")) {
+            self.add(node, rule, place(rule), is_whole);
+        }
+        let children: Vec<&Node> = match &node.kind {
+            Kind::Seq(items) => items.iter().collect(),
+            // Annotations may hold a second copy of the object.
+            Kind::Map(pairs) => pairs.iter().filter(|(key, _)| key.name != "metadata").map(|(_, value)| value).collect(),
+            Kind::Scalar(..) => {
+                let is_embedded = |text: &&str| ["groups:", "\"groups\"", "external_labels:"].iter().any(|key| text.contains(key));
+                return node.as_str().filter(is_embedded).is_none_or(|text| self.search_text(text, &|_| place(node)));
+            }
+        };
+        children.into_iter().fold(true, |all, child| self.search(child, place, is_whole) && all)
     }
 
     fn add(&mut self, group: &Node, rule: &Node, place: String, is_whole: bool) {
