@@ -36,6 +36,12 @@ impl Validity {
     }
 }
 
+/// Whether a certificate is X.509 v1, which has no version field.
+pub(crate) fn is_v1(der: &[u8]) -> bool {
+    let first_field = || element(element(element(der)?.1)?.1);
+    first_field().is_some_and(|(tag, ..)| tag != VERSION)
+}
+
 /// Tags of DER.
 const VERSION: u8 = 0xa0;
 const UTC_TIME: u8 = 0x17;

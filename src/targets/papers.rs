@@ -15,10 +15,11 @@ use rustls::{
     ClientConfig, RootCertStore,
     client::Resumption,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 
 use super::{
-    certificate::Validity,
+    certificate::{Validity, is_v1},
     host::files::{failure, looked},
 };
 use crate::domain::{inventory::Tls, rules::action::Failure};
@@ -133,12 +134,19 @@ pub(crate) fn config(
     let mut config = match own {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
-            let chain = CertificateDer::pem_slice_iter(cert).collect::<Result<_, _>>();
+            let chain = CertificateDer::pem_slice_iter(cert).collect::<Result<Vec<_>, _>>();
             let chain = chain.map_err(|error| format!("our certificate: {error}"))?;
             let key = PrivateKeyDer::from_pem_slice(key);
             let key = key.map_err(|error| format!("the key of our certificate: {error}"))?;
-            let client = builder.with_client_auth_cert(chain, key);
-            client.map_err(|error| format!("our certificate and its key: {error}"))?
+            let unusable = |error| format!("our certificate and its key: {error}");
+            if chain.first().is_some_and(|own| is_v1(own)) {
+                // etcd accepts a v1 certificate. rustls can present one, but cannot compare it with its key.
+                let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(unusable)?;
+                let identity = SingleCertAndKey::from(CertifiedKey::new(chain, key));
+                builder.with_client_cert_resolver(Arc::new(identity))
+            } else {
+                builder.with_client_auth_cert(chain, key).map_err(unusable)?
+            }
         }
     };
     config.resumption = Resumption::disabled();
