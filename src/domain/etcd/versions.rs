@@ -35,6 +35,7 @@ impl Toolset {
     /// Whether they may be started on the data of `whose`, which this version wrote.
     pub fn fits(&self, wrote: &str, whose: &str) -> Result<(), String> {
         let Some((major, minor)) = minor_of(wrote) else { return Ok(()) };
+        check_rebuildable((major, minor))?;
         for (key, Tool { path, version }) in [("etcd", &self.etcd), ("etcdutl", &self.etcdutl)] {
             if version != OF_MEMBERS && minor_of(version) != Some((major, minor)) {
                 return Err(format!(
@@ -58,6 +59,14 @@ pub struct Tool {
 
 /// The first minor that this repair is made for.
 const FIRST: (u32, u32) = (3, 5);
+
+/// Fails for a version of etcd that has no `etcdutl`.
+pub(crate) fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
+    if (major, minor) >= FIRST {
+        return Ok(());
+    }
+    Err(format!("rebuilds need etcd 3.5 or later, and this is etcd {major}.{minor}. Upgrade etcd"))
+}
 
 /// The version of tools that are taken from the members' own image.
 pub const OF_MEMBERS: &str = "that of the members";

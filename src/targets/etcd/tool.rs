@@ -54,6 +54,10 @@ pub(super) const BRIEF: Duration = Duration::from_secs(10);
 pub(crate) async fn toolset(cluster: &Cluster) -> Result<Toolset, Failure> {
     let tools = &cluster.etcd.tools;
     let etcd = lately(&tools.etcd, async { Ok(etcd(cluster).await?.0.version) }).await?;
+    if let Some((major, minor, _)) = parse_version(&etcd.version) {
+        let supported = crate::domain::etcd::versions::check_rebuildable((major, minor));
+        supported.map_err(|why| Failure::new(ErrorKind::Tool, why))?;
+    }
     let etcdutl = lately(&tools.etcdutl, etcdutl_version(cluster)).await?;
     raises(cluster, &etcdutl.version)?;
     Ok(Toolset { etcd, etcdutl })
