@@ -52,14 +52,15 @@ fn program(argv: &[String]) -> &str {
 
 /// A command as a person would type it: each word can be read as it is, whatever is in it.
 pub(crate) fn typed(argv: &[String]) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "._-/=:@%+,<>".contains(c);
+    let is_plain = |c: char| c.is_alphanumeric() || "._-/=:@%+,".contains(c);
     let typed = argv.iter().map(|word| {
         if !word.is_empty() && word.chars().all(is_plain) {
             word.clone()
-        } else if word.contains(char::is_control) {
-            format!("$'{}'", word.escape_default())
+        } else if let Some(quoted) = shlex::try_quote(word).ok().filter(|_| !word.contains(char::is_control)) {
+            quoted.into_owned()
         } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
+            // shlex would pass control characters through to the terminal.
+            format!("$'{}'", word.escape_default())
         }
     });
     typed.collect::<Vec<_>>().join(" ")

@@ -449,7 +449,7 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
         Verb::Unmask => commands.unmask.as_ref(),
         Verb::SetArgs | Verb::ResetArgs => None,
     };
-    argv.map(|argv| argv.join(" "))
+    argv.map(|argv| super::run::typed(argv))
 }
 
 /// Fails unless the member's process is gone and stays so, by its manager and by the lock that etcd holds on
