@@ -5,9 +5,9 @@
 //! Senders disagree, deliver late and out of order, and repeat. An alert that some sender still
 //! calls firing is firing, so nothing that repeats is ever held back for good:
 //!
-//! - A firing that began no later than the last resolve ended is most likely a delivery that was
-//!   overtaken. It is old news for that one delivery. The next one fires, and so does any that comes
-//!   later than the usual `group_interval` after the resolve: by then it is no straggler.
+//! - A firing with the same `startsAt` as the last resolve is most likely a delivery that was overtaken, and is ignored
+//!   once. The next one fires, and so does any that comes more than the usual `group_interval` after the resolve. A
+//!   firing with another `startsAt` comes from another sender, and fires at once.
 //! - Prometheus may skip some sends, so that Alertmanager's deadline ends an alert whose condition
 //!   goes on; it then fires again with the same `startsAt`. That is why the start alone decides
 //!   nothing.
@@ -50,7 +50,7 @@ pub struct Alert {
     pub(super) print: u64,
     /// Whether it fires.
     pub firing: bool,
-    /// When it began: the earliest of what the senders say.
+    /// When it began: the earliest start of any sender while it fires, and the resolving sender's start afterwards.
     pub starts_at: Time,
     /// The end of its last resolve, by the sender's clock, but never ahead of ours.
     pub ends_at: Option<Time>,
@@ -186,6 +186,7 @@ impl Alert {
             }
             (true, false) => {
                 self.ends_at = ends_at.max(self.ends_at);
+                self.starts_at = incoming.starts_at;
                 self.delivered = false;
                 self.turn(false, now);
                 changed = true;
@@ -214,7 +215,8 @@ impl Alert {
             let began_before = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
             let is_first = !self.doubted || held_back.contains(&self.id);
             let is_soon = now.since(self.changed_at) <= GROUP_INTERVAL;
-            return !self.firing && began_before && is_first && is_soon;
+            let is_same_sender = incoming.starts_at == self.starts_at;
+            return !self.firing && began_before && is_same_sender && is_first && is_soon;
         }
         // A resolve of the episode before: it says no more than the last one did, or both its start
         // and its end lie before what fires now began. One that ends before its own start resolves.

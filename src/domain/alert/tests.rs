@@ -121,7 +121,7 @@ fn a_repeat_writes_nothing() {
 }
 
 #[test]
-fn a_resolve_ends_it_and_what_began_no_later_is_old_news() {
+fn a_resolve_ends_it_and_a_firing_with_the_same_start_is_old_news() {
     check(
         vec![
             (fires(100), NEW),
@@ -129,7 +129,7 @@ fn a_resolve_ends_it_and_what_began_no_later_is_old_news() {
             (resolves(100, 200), REPEAT),
             (fires(100), OLD),
             (resolves(100, 200), REPEAT),
-            (fires(200), OLD),
+            (fires(100), OLD),
             (resolves(100, 200), REPEAT),
             (fires(201), CHANGED),
             (fires(100), REPEAT),
@@ -142,7 +142,7 @@ fn a_resolve_ends_it_and_what_began_no_later_is_old_news() {
 
 #[test]
 fn a_resolve_without_prior_firing_is_kept_quietly() {
-    let alerts = check(vec![(resolves(100, 200), NEW), (fires(150), OLD)], false);
+    let alerts = check(vec![(resolves(100, 200), NEW), (fires(100), OLD)], false);
     assert_eq!(alerts.get(1).unwrap().ends_at, Some(Time(200)));
 }
 
@@ -463,5 +463,13 @@ proptest! {
         deliver(&mut alerts, fires(start), Time(2000));
         deliver(&mut alerts, fires(start), Time(2001));
         prop_assert!(alerts.get(1).unwrap().firing && !alerts.get(1).unwrap().is_context());
+    }
+}
+
+#[test]
+fn second_sender_fires_after_the_first_resolved() {
+    for other_start in [50, 150] {
+        let steps = vec![(fires(100), NEW), (fires(other_start), REPEAT), (resolves(100, 200), CHANGED)];
+        check([steps, vec![(fires(other_start), CHANGED)]].concat(), false);
     }
 }
