@@ -32,3 +32,4 @@ mod tail;
 mod told;
 mod volumes;
 pub(crate) mod wal;
+mod walpb;

@@ -11,7 +11,12 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use super::files::{entries, failure};
+use prost::{Message, bytes::Bytes};
+
+use super::{
+    files::{entries, failure},
+    walpb,
+};
 use crate::domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Where a log ends.
@@ -20,9 +25,6 @@ pub(crate) struct Last {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
-
-/// Bytes of a record in which type, term and index stand, whatever the entry holds.
-const HEAD: usize = 64;
 
 /// What a record says of the end of its log; the others hold checksums and the member's id.
 enum Record {
@@ -90,17 +92,13 @@ fn read(path: &Path, found: &mut Found, stop: &AtomicBool) -> io::Result<()> {
             Err(error) => return Err(error),
         }
         left = left.saturating_sub(8);
-        // The highest byte says how many bytes fill the record up to a multiple of eight.
-        let length = u64::from_le_bytes(length);
-        let padding = if length >> 63 == 1 { (length >> 56) & 7 } else { 0 };
-        let record = length & !(0xff << 56);
+        let (record, padding) = walpb::frame(length);
         if record == 0 || record + padding > left {
             break; // the end, or a record that is only half written
         }
-        let mut head = [0; HEAD];
-        let read = usize::try_from(record).unwrap_or(usize::MAX).min(HEAD);
-        log.read_exact(&mut head[..read])?;
-        match parse(&head[..read]) {
+        let mut bytes = vec![0; usize::try_from(record).map_err(io::Error::other)?];
+        log.read_exact(&mut bytes)?;
+        match parse(bytes.into()) {
             Some(Record::Entry(last)) => found.entry = Some(last),
             Some(Record::ThrownOut(last, id)) => {
                 found.entry = Some(last);
@@ -110,64 +108,34 @@ fn read(path: &Path, found: &mut Found, stop: &AtomicBool) -> io::Result<()> {
             Some(Record::Snapshot(last)) => found.snapshots.push(last),
             None => {}
         }
-        let rest = record - read as u64 + padding;
-        log.seek_relative(i64::try_from(rest).map_err(io::Error::other)?)?;
+        log.seek_relative(padding.cast_signed())?;
         left -= record + padding;
     }
     Ok(())
 }
 
-/// A record is `{1: type, 2: checksum, 3: {…}}`, as in etcd's `walpb`.
-fn parse(mut record: &[u8]) -> Option<Record> {
-    let [of_type, ..] = fields(&mut record)?;
-    if record.split_off_first()? != &(3 << 3 | 2) {
-        return None;
-    }
-    number(&mut record)?; // its length
-    match (of_type, fields(&mut record)?) {
-        (2, [kind, term, index]) => {
-            let last = Last { index, term };
-            let id = forced_removal(record).filter(|_| kind == 1);
-            Some(id.map_or(Record::Entry(last), |id| Record::ThrownOut(last, id)))
+fn parse(bytes: Bytes) -> Option<Record> {
+    let walpb::Record { kind, data } = Message::decode(bytes).ok()?;
+    match kind {
+        walpb::ENTRY => {
+            let entry = walpb::Entry::decode(data).ok()?;
+            let last = Last { index: entry.index, term: entry.term };
+            Some(forced_removal(entry).map_or(Record::Entry(last), |id| Record::ThrownOut(last, id)))
         }
-        (3, [_, _, commit]) => Some(Record::Commit(commit)),
-        (5, [index, term, _]) => Some(Record::Snapshot(Last { index, term })),
+        walpb::HARD_STATE => Some(Record::Commit(walpb::HardState::decode(data).ok()?.commit)),
+        walpb::SNAPSHOT => {
+            let walpb::Snapshot { index, term } = Message::decode(data).ok()?;
+            Some(Record::Snapshot(Last { index, term }))
+        }
         _ => None,
     }
 }
 
-/// A change of the members is `4: {1: request, 2: type, 3: member}`. No client has asked for one that is forced.
-fn forced_removal(mut data: &[u8]) -> Option<EtcdId> {
-    data = data.strip_prefix(&[4 << 3 | 2])?;
-    number(&mut data)?; // its length
-    let [request, kind, member] = fields(&mut data)?;
-    (request == 0 && kind == 1).then_some(EtcdId(member))
-}
-
-/// The numbers in the first three fields of a message. One that is left out is 0, as the type of a plain entry is
-/// since etcd 3.7.
-fn fields(bytes: &mut &[u8]) -> Option<[u64; 3]> {
-    let mut found = [0; 3];
-    for (tag, field) in (1..).zip(&mut found) {
-        if let Some(rest) = bytes.strip_prefix(&[tag << 3]) {
-            *bytes = rest;
-            *field = number(bytes)?;
-        }
-    }
-    Some(found)
-}
-
-/// A number of seven bits a byte, the lowest first.
-fn number(bytes: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = *bytes.split_off_first()?;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-    }
-    None
+/// The member that an entry removes, if no client asked for that.
+fn forced_removal(entry: walpb::Entry) -> Option<EtcdId> {
+    let data = (entry.kind == walpb::CONF_CHANGE).then_some(entry.data)?;
+    let change = walpb::ConfChange::decode(data).ok()?;
+    (change.request == 0 && change.kind == walpb::REMOVE_NODE).then_some(EtcdId(change.member))
 }
 
 #[cfg(test)]

@@ -6,12 +6,14 @@
 
 use std::{fs::File, io::Read as _, path::Path, sync::atomic::AtomicBool};
 
+use prost::Message as _;
 use sha2::{Digest, Sha256};
 
 use super::{
     copy::{hex, sha256_file},
     files::{entries, exists, failure},
     places::Places,
+    walpb::{self, Metadata, Record},
 };
 use crate::domain::{base::id::EtcdId, rules::action::Failure};
 
@@ -44,95 +46,37 @@ pub(crate) fn mark_in(dir: &Path, stop: &AtomicBool) -> Result<Option<String>, F
 
 /// The member that a log belongs to; `None` where that cannot be read.
 pub(crate) fn owner(dir: &Path) -> Option<EtcdId> {
-    id(dir, MEMBER)
+    metadata(dir)?.member.map(EtcdId)
 }
 
 /// The same of the cluster.
 pub(crate) fn cluster(dir: &Path) -> Option<EtcdId> {
-    id(dir, CLUSTER)
+    metadata(dir)?.cluster.map(EtcdId)
 }
 
-/// One of the ids that etcd writes at the head of each file of a log.
-fn id(dir: &Path, field: u64) -> Option<EtcdId> {
+/// The IDs that etcd writes at the start of each WAL file.
+fn metadata(dir: &Path) -> Option<Metadata> {
     let logs = entries(dir).ok()?;
     let first = logs.iter().find(|path| path.extension().is_some_and(|ext| ext == "wal"))?;
     let mut head = [0; HEAD];
     let read = File::open(first).and_then(|mut file| file.read(&mut head)).ok()?;
-    id_in(&head[..read], field)
+    metadata_in(&head[..read])
 }
 
 /// Of a log's file this much is read: the two records at its head have some 40 bytes.
 const HEAD: usize = 512;
-/// The kind of the record that names the member.
-const METADATA: u64 = 1;
-/// Its fields.
-const MEMBER: u64 = 1;
-const CLUSTER: u64 = 2;
 
-fn id_in(mut head: &[u8], field: u64) -> Option<EtcdId> {
+fn metadata_in(mut head: &[u8]) -> Option<Metadata> {
     loop {
-        let (frame, rest) = head.split_first_chunk::<8>()?;
-        // the highest byte says how much the record was padded to whole words
-        let length = usize::try_from(u64::from_le_bytes(*frame) & 0x00ff_ffff_ffff_ffff).ok()?;
-        let padding = if frame[7] & 0x80 == 0 { 0 } else { usize::from(frame[7] & 0x7) };
-        let record = rest.get(..length).filter(|record| !record.is_empty())?;
-        if number(record, 1) == Some(METADATA) {
-            return number(bytes(record, 3)?, field).map(EtcdId);
+        let (header, rest) = head.split_first_chunk::<8>()?;
+        let (length, padding) = walpb::frame(*header);
+        let bytes = rest.get(..usize::try_from(length).ok()?).filter(|bytes| !bytes.is_empty())?;
+        let record = Record::decode(bytes).ok()?;
+        if record.kind == walpb::METADATA {
+            return Metadata::decode(record.data).ok();
         }
-        head = rest.get(length + padding..)?;
+        head = rest.get(usize::try_from(length + padding).ok()?..)?;
     }
-}
-
-/// A field of a protobuf message.
-enum Field<'m> {
-    Number(u64),
-    Bytes(&'m [u8]),
-}
-
-fn number(message: &[u8], field: u64) -> Option<u64> {
-    match find(message, field)? {
-        Field::Number(number) => Some(number),
-        Field::Bytes(_) => None,
-    }
-}
-
-fn bytes(message: &[u8], field: u64) -> Option<&[u8]> {
-    match find(message, field)? {
-        Field::Bytes(bytes) => Some(bytes),
-        Field::Number(_) => None,
-    }
-}
-
-fn find(mut message: &[u8], wanted: u64) -> Option<Field<'_>> {
-    loop {
-        let key = varint(&mut message)?;
-        let found = match key & 7 {
-            0 => Field::Number(varint(&mut message)?),
-            2 => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
-                let (found, rest) = message.split_at_checked(length)?;
-                message = rest;
-                Field::Bytes(found)
-            }
-            _ => return None, // etcd's log has no others
-        };
-        if key >> 3 == wanted {
-            return Some(found);
-        }
-    }
-}
-
-fn varint(from: &mut &[u8]) -> Option<u64> {
-    let mut number = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = from.split_first()?;
-        *from = rest;
-        number |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(number);
-        }
-    }
-    None
 }
 
 fn name(path: &Path) -> String {
@@ -159,12 +103,12 @@ mod tests {
             [0xb5, 0xc5, 0xf9, 0x8b, 0x86, 0x97, 1, 0, 14, 0, 0, 0, 0, 0, 0, 0x82],
         ]
         .concat();
-        assert_eq!(id_in(&log, MEMBER), EtcdId::parse("2655385e771cb2eb"));
-        assert_eq!(id_in(&log, CLUSTER), EtcdId::parse("970c2fcc56acff62"));
+        assert_eq!(metadata_in(&log).unwrap().member.map(EtcdId), EtcdId::parse("2655385e771cb2eb"));
+        assert_eq!(metadata_in(&log).unwrap().cluster.map(EtcdId), EtcdId::parse("970c2fcc56acff62"));
         for end in 0..55 {
-            assert_eq!(id_in(&log[..end], MEMBER), None, "{end} bytes");
+            assert!(metadata_in(&log[..end]).is_none(), "{end} bytes");
         }
-        assert_eq!(id_in(&[0; HEAD], MEMBER), None);
+        assert!(metadata_in(&[0; HEAD]).is_none());
     }
 
     #[test]

@@ -206,7 +206,7 @@ fn fill_calls(to: &mut Scraped, from: &Scrape) {
         to.runs_waiting.insert(labels!(cluster: cluster, state: *state), 1.0);
     }
     for (alert, label) in &from.alerts_missing_label {
-        to.alerts_missing_label.insert(labels!(alert: alert.as_str(), label: label.as_str()), 1.0);
+        to.alerts_missing_label.insert(labels!(alert: *alert, label: *label), 1.0);
     }
     for (cluster, response) in &from.escalated {
         to.incidents_escalated.count(labels!(cluster: cluster, response: response));

@@ -6,14 +6,13 @@ const MAX_DISTANCE: usize = 2;
 /// The name nearest to `got` by edit distance, if it is at most 2 away and shares a letter with
 /// it. Of equally near ones the first by the alphabet.
 pub fn near<'a>(got: &str, all: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let letters: Vec<char> = got.chars().collect();
+    let length = got.chars().count();
     let candidates = all.into_iter().filter_map(|name| {
-        let other: Vec<char> = name.chars().collect();
-        let longer = letters.len().max(other.len());
-        if longer - letters.len().min(other.len()) > MAX_DISTANCE {
+        let other = name.chars().count();
+        if length.abs_diff(other) > MAX_DISTANCE {
             return None;
         }
-        let distance = distance(&letters, &other);
+        let (longer, distance) = (length.max(other), strsim::levenshtein(got, name));
         (distance <= MAX_DISTANCE && distance < longer).then_some((distance, name))
     });
     candidates.min().map(|(_, name)| name)
@@ -31,22 +30,6 @@ pub(super) fn suggestion<'a>(got: &str, all: impl IntoIterator<Item = &'a str>) 
     }
     let more = if all.len() > SHOWN { ", …" } else { "" };
     format!("there is {}{more}", all[..all.len().min(SHOWN)].join(", "))
-}
-
-/// Levenshtein's distance, one row at a time.
-fn distance(a: &[char], b: &[char]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, right) in b.iter().enumerate() {
-            let above = row[j + 1];
-            let exchange = diagonal + usize::from(left != right);
-            row[j + 1] = exchange.min(above + 1).min(row[j] + 1);
-            diagonal = above;
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
