@@ -13,11 +13,10 @@ use crate::{
     config,
     domain::rules::{
         Rules,
-        action::{ActionSpec, ArgType, Catalogue, Verbs},
+        action::{Catalogue, Verbs},
         has_errors, load,
-        playbook::model::{ActionCall, Arg},
     },
-    targets::{KUBERNETES_ALWAYS, catalogue::catalogue},
+    targets::{KUBERNETES_ALWAYS, catalogue::catalogue, permissions},
 };
 
 /// Prints the role.
@@ -51,10 +50,8 @@ fn role(rules: &Rules, catalogue: &Catalogue) -> String {
     }
     for playbook in rules.playbooks.values() {
         for call in playbook.calls() {
-            let row = catalogue.get(call.action.as_str());
-            let row = row.expect("a playbook that was read calls known actions");
-            let needed = row.verbs.iter().filter(|verbs| !is_ruled_out(verbs, row, call));
-            needed.for_each(|verbs| need(*verbs, playbook.name.as_str()));
+            permissions::of_call(call, catalogue)
+                .for_each(|verbs| need(verbs, playbook.name.as_str()));
         }
     }
     let list = |words: BTreeSet<&str>| words.into_iter().collect::<Vec<_>>().join(", ");
@@ -67,15 +64,6 @@ fn role(rules: &Rules, catalogue: &Catalogue) -> String {
             .expect("writing to a string cannot fail");
     }
     text
-}
-
-/// Whether an argument chooses among kinds of objects, and the playbook spells out another one than this.
-fn is_ruled_out(verbs: &Verbs, row: &ActionSpec, call: &ActionCall) -> bool {
-    let kind = verbs.resource.trim_end_matches('s');
-    row.args.iter().any(|arg| {
-        matches!(&arg.ty, ArgType::Word(kinds) if kinds.contains(&kind))
-            && matches!(call.args.get(arg.name), Some(Arg::Template(given)) if given.is_literal() && given.source() != kind)
-    })
 }
 
 const HEAD: &str = "\

@@ -39,11 +39,13 @@ pub(super) fn read(
         None => Matchers::parse("{}").ok(),
     };
     let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
-    let Systems { etcd, hosts, kubernetes, hosting, management } =
+    let Systems { etcd, hosts, kubernetes, hosting, management, api_port } =
         systems(node, &mut fields, shared, sink);
     let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
-    let prometheus = fields.get("prometheus").and_then(|node| endpoint::prometheus(node, shared, sink));
-    let manager = fields.get("alertmanager").and_then(|node| endpoint::alertmanager(node, shared, sink));
+    let prometheus =
+        fields.get("prometheus").and_then(|node| endpoint::prometheus(node, shared, sink));
+    let manager =
+        fields.get("alertmanager").and_then(|node| endpoint::alertmanager(node, shared, sink));
     let words = Mode::ALL.map(Mode::label);
     let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let budget_at = fields.get("loss_budget");
@@ -73,6 +75,7 @@ pub(super) fn read(
         kubernetes,
         hosting,
         management,
+        api_port,
         prometheus,
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
@@ -100,6 +103,7 @@ struct Systems {
     kubernetes: Option<Kubernetes>,
     hosting: Option<Kubernetes>,
     management: Option<Kubernetes>,
+    api_port: Option<u16>,
 }
 
 fn systems(
@@ -114,7 +118,8 @@ fn systems(
     let agent = fields.get("agent").and_then(|node| word(node, &["installed", "push"], sink));
     let section = if has_pods { fields.need("kubernetes", sink) } else { fields.get("kubernetes") };
     let section = section.map(|node| kubernetes::read(node, shared.folder, sink));
-    let kubernetes::Section { way, management, services: common } = section.unwrap_or_default();
+    let kubernetes::Section { way, management, api_port, services: common } =
+        section.unwrap_or_default();
     let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
     let ways = hosts::Ways { ssh, push, kubernetes: way.as_ref() };
     let hosts_at = if has_pods { None } else { fields.need("hosts", sink) };
@@ -136,7 +141,7 @@ fn systems(
         hosts = hosts::of_pods(etcd, set, way);
     }
     let (kubernetes, hosting) = if has_pods { (None, way) } else { (way, None) };
-    Systems { etcd, hosts, kubernetes, hosting, management }
+    Systems { etcd, hosts, kubernetes, hosting, management, api_port }
 }
 
 /// Whether a target exists that does not run on the cluster's hosts.

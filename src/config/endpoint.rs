@@ -19,7 +19,11 @@ use crate::domain::{
     },
 };
 
-pub(super) fn prometheus(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Endpoint> {
+pub(super) fn prometheus(
+    node: &Node,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Endpoint> {
     let mut fields = Fields::of(node, sink)?;
     let url = fields.need("url", sink).and_then(|node| url(node, false, sink));
     let selector = fields.get("selector").and_then(|node| selector(node, sink));
@@ -27,7 +31,11 @@ pub(super) fn prometheus(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) 
     Some(Endpoint { url: url?, selector, ..endpoint })
 }
 
-pub(super) fn alertmanager(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Endpoint> {
+pub(super) fn alertmanager(
+    node: &Node,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Endpoint> {
     let mut fields = Fields::of(node, sink)?;
     let nodes = match ["url", "urls"].map(|key| fields.get(key)) {
         [Some(one), None] => Some(std::slice::from_ref(one)),

@@ -11,18 +11,22 @@ use crate::{
             codes,
             yaml::{
                 Node,
-                read::{Fields, Sink, boolean, head, text},
+                read::{Fields, Sink, boolean, count, head, text},
             },
         },
     },
     targets,
 };
 
+/// The values of `api_port`.
+pub(super) const PORTS: std::ops::RangeInclusive<u32> = 1..=65_535;
+
 /// What stands there.
 #[derive(Debug, Default)]
 pub(super) struct Section {
     pub(super) way: Option<Kubernetes>,
     pub(super) management: Option<Kubernetes>,
+    pub(super) api_port: Option<u16>,
     /// Those that are not as usual.
     pub(super) services: Option<Services>,
 }
@@ -33,8 +37,11 @@ pub(super) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Sec
     let services = fields.get("services").map(|node| services::read(node, sink));
     let management = fields.get("management").and_then(|node| Fields::of(node, sink));
     let management = management.and_then(|fields| way(fields, folder, sink));
+    let api_port = fields.get("api_port").and_then(|node| count(node, &PORTS, sink));
+    let api_port = api_port.and_then(|port| u16::try_from(port).ok());
     Section {
         way: way(fields, folder, sink),
+        api_port,
         management,
         services: Some(services.unwrap_or_default()),
     }
@@ -60,13 +67,21 @@ fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opti
             return None;
         }
     };
-    if let Some(at) = file.filter(|_| is_there(&way))
-        && let Err(why) = targets::check_kubeconfig(&way)
-    {
-        let at = context.unwrap_or(at);
-        let message = format!("this kubeconfig leads to no cluster: {why}");
-        let help = "`kubectl --kubeconfig FILE --context NAME get nodes` has to work with it";
-        sink.add_help(&codes::BAD_KUBECONFIG, &at.span, message, help);
+    let Some(file) = file.filter(|_| is_there(&way)) else { return Some(way) };
+    let span = &context.unwrap_or(file).span;
+    match targets::inspect_kubeconfig(&way) {
+        Ok(None) => {}
+        Ok(Some(why)) => {
+            let message = format!("quorate cannot use this kubeconfig here: {why}");
+            let help = "supported are tokens, client certificates, `auth-provider: oidc`, and `exec` \
+                        plugins that are installed where `quorate serve` runs and need no terminal";
+            sink.add_help(&codes::UNSUPPORTED_KUBECONFIG, span, message, help);
+        }
+        Err(why) => {
+            let message = format!("this kubeconfig leads to no cluster: {why}");
+            let help = "`kubectl --kubeconfig FILE --context NAME get nodes` has to work with it";
+            sink.add_help(&codes::BAD_KUBECONFIG, span, message, help);
+        }
     }
     Some(way)
 }

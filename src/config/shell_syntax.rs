@@ -14,7 +14,8 @@ const PER_MEMBER: [&str; 4] = ["data_dir", "wal_dir", "service", "args"];
 
 /// A variable, a command substitution or a home directory.
 static EXPANSION: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\$\{[^}]*\}|\$\([^)]+\)|\$[A-Za-z_]\w*|`[^`]+`|^~[\w-]*/").expect("the pattern is valid")
+    Regex::new(r"\$\{[^}]*\}|\$\([^)]+\)|\$[A-Za-z_]\w*|`[^`]+`|^~[\w-]*/")
+        .expect("the pattern is valid")
 });
 
 /// Checks every value of a document.
@@ -31,16 +32,21 @@ fn walk(node: &Node, is_per_member: bool, sink: &mut Sink<'_>) {
         }
         Kind::Seq(items) => {
             // What follows `sh -c` or `bash -ec` is read by a shell.
-            let is_script_flag = |word: &str| word.starts_with('-') && !word.starts_with("--") && word.ends_with('c');
+            let is_script_flag = |word: &str| {
+                word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
+            };
             for item in items.iter().take_while(|item| !item.as_str().is_some_and(is_script_flag)) {
                 walk(item, is_per_member, sink);
             }
         }
         Kind::Scalar(..) => {
-            let mut found = EXPANSION.find_iter(node.as_str().unwrap_or_default()).map(|one| one.as_str());
+            let mut found =
+                EXPANSION.find_iter(node.as_str().unwrap_or_default()).map(|one| one.as_str());
             if let Some(text) = found.find(|text| !(is_per_member && *text == "${member}")) {
-                let message = format!("{text} is not expanded; the value is used exactly as written");
-                let help = "write the value out, or render the file first, for example with envsubst";
+                let message =
+                    format!("{text} is not expanded; the value is used exactly as written");
+                let help =
+                    "write the value out, or render the file first, for example with envsubst";
                 sink.add_help(&codes::NOT_EXPANDED, &node.span, message, help);
             }
         }

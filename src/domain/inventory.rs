@@ -79,6 +79,8 @@ pub struct Cluster {
     pub hosting: Option<Kubernetes>,
     /// The cluster from which Cluster API and Argo CD manage it, where that is another one.
     pub management: Option<Kubernetes>,
+    /// The port on which the API server of each control plane listens, if it is configured.
+    pub api_port: Option<u16>,
     /// Its Prometheus.
     pub prometheus: Option<Endpoint>,
     /// Its Alertmanager.
@@ -437,6 +439,7 @@ impl Cluster {
             kubernetes: None,
             hosting: None,
             management: None,
+            api_port: None,
             prometheus: None,
             alertmanager: None,
             control_targets: Vec::new(),

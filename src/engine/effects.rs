@@ -5,7 +5,7 @@ pub(super) mod calls;
 mod nodes;
 mod silences;
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::join3};
 use tokio::{
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     domain::{
         base::{
-            id::{ClusterName, RunId},
+            id::{ClusterName, MemberName, RunId},
             time::format_duration,
         },
         cell::{
@@ -34,13 +34,15 @@ use crate::{
             effect::{Effect, LookWanted, Pace},
             input::{Input, Looked, RunLooked},
         },
+        etcd::capability::Finding,
+        inventory::Mode,
         journal::{kept::Aside, record::FollowUp},
         rules::{
-            action::{ActionSpec, Call},
+            action::{ActionSpec, Call, Verbs},
             expr::Value,
         },
     },
-    targets::{Deadline, Depth, Target},
+    targets::{Deadline, Depth, Target, permissions},
     telemetry::metrics::Metrics,
 };
 
@@ -199,13 +201,15 @@ impl Performer {
                 self.show(None, cell, &target, leash); // the last time may have come to nothing
                 let (lanes, hurry) = (self.lanes.clone(), leash.hurry.clone());
                 let routine = self.routine_of(cell);
+                let mut needed =
+                    permissions::of_responses(&cell.setup.rules, &cell.setup.catalogue);
+                needed.retain(|_| cell.setup.cluster.mode != Mode::Observe);
                 let work = async move {
-                    let examine = || {
-                        let (target, at_rest) = (target.clone(), at_rest.clone());
-                        let found = async move { target.examine(at_rest).await };
+                    let attempt = || {
+                        let found = examine(target.clone(), at_rest.clone(), needed.clone());
                         tokio::time::timeout(limit, lanes.apart(&routine, &hurry, found))
                     };
-                    let found = lanes.pass(last, &hurry, examine).await;
+                    let found = lanes.pass(last, &hurry, attempt).await;
                     Input::Examined(found.unwrap_or_default())
                 };
                 let failed = |_| Input::Examined(Vec::new());
@@ -417,4 +421,16 @@ async fn observe(
     super::narrate::count_readings(&metrics, &evidence);
     let is_shallow = wanted.is_shallow;
     Looked { began, evidence, is_shallow, prometheus_max, tools }
+}
+
+/// Runs the preflight checks that `quorate doctor` shows.
+async fn examine(
+    target: Arc<dyn Target>,
+    at_rest: Vec<MemberName>,
+    permissions: BTreeSet<Verbs>,
+) -> Vec<Finding> {
+    let mut findings = target.examine(at_rest).await;
+    findings.extend(target.review_permissions(permissions).await);
+    findings.sort_by_key(|finding| finding.what);
+    findings
 }

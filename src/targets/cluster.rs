@@ -29,7 +29,10 @@ use crate::domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    etcd::{capability::{Capability, Finding}, evidence::Evidence},
+    etcd::{
+        capability::{Capability, Finding},
+        evidence::Evidence,
+    },
     host::evidence::Hosts,
     inventory::Cluster,
     journal::kept::Aside,
@@ -104,7 +107,8 @@ async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|one| one.ok && one.what == Capability::Host) {
         let host = HostName::from(finding.of.as_str());
         if remote::elsewhere(cluster, &host).is_some()
-            && let Err(failure) = remote::require_features(cluster, &host, questions::supported()).await
+            && let Err(failure) =
+                remote::require_features(cluster, &host, questions::supported()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
         }
@@ -263,10 +267,20 @@ impl Target for HostsTarget {
         }))
     }
 
+    fn review_permissions(
+        &self,
+        needed: std::collections::BTreeSet<crate::domain::rules::action::Verbs>,
+    ) -> BoxFuture<'_, Option<Finding>> {
+        Box::pin(async move { kubernetes::permissions::review(&self.cluster, &needed).await })
+    }
+
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         Box::pin(async move {
             let endpoint = self.cluster.alertmanager.as_ref()?;
-            Some(alertmanager::alerts(endpoint, &self.cluster.matches, self.cluster.probe_timeout).await)
+            Some(
+                alertmanager::alerts(endpoint, &self.cluster.matches, self.cluster.probe_timeout)
+                    .await,
+            )
         })
     }
 

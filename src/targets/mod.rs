@@ -31,8 +31,6 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::targets::*;
 pub use self::{
     effect::Deadline,
     host::{
@@ -44,8 +42,12 @@ pub use self::{
         pod::{Agent as AgentInPod, relay as relay_to_pod},
     },
 };
+#[doc(hidden)]
+pub use crate::compat::targets::*;
 
-use std::{fmt::Debug, time::Duration};
+pub(crate) use self::kubernetes::{check as inspect_kubeconfig, permissions};
+
+use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use futures::future::BoxFuture;
 
@@ -69,7 +71,7 @@ use crate::domain::{
 
 /// Whether a kubeconfig leads to a cluster; the error says why not.
 pub fn check_kubeconfig(way: &crate::domain::inventory::Kubernetes) -> Result<(), String> {
-    kubernetes::config(way).map(drop)
+    kubernetes::check(way).map(drop)
 }
 
 /// What one look must hold.
@@ -191,6 +193,14 @@ pub trait Target: Send + Sync + Debug {
     /// taken away.
     fn examine(&self, _at_rest: Vec<MemberName>) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(std::future::ready(Vec::new()))
+    }
+
+    /// Checks that the Kubernetes role grants these permissions. Returns `None` if there is no API to ask.
+    fn review_permissions(
+        &self,
+        _needed: BTreeSet<crate::domain::rules::action::Verbs>,
+    ) -> BoxFuture<'_, Option<Finding>> {
+        Box::pin(std::future::ready(None))
     }
 
     /// What fires and what is suppressed (`GET /api/v2/alerts`); `None` where there is no Alertmanager.

@@ -48,9 +48,11 @@ impl Alerts {
         let mut alerts = Self { rules: Vec::new(), external, skipped: Vec::new() };
         for (file, text) in files {
             let (before, lines) = ((alerts.rules.len(), alerts.external.len()), Lines::of(text));
-            let is_whole = alerts.search_text(text, &|node| format!("{file}:{}", lines.position(node.span.start).0));
+            let is_whole = alerts
+                .search_text(text, &|node| format!("{file}:{}", lines.position(node.span.start).0));
             if before == (alerts.rules.len(), alerts.external.len()) {
-                let why = if is_whole { "it has no alerting rules" } else { "it is not valid YAML" };
+                let why =
+                    if is_whole { "it has no alerting rules" } else { "it is not valid YAML" };
                 alerts.skipped.push((file.clone(), why));
             } else if !is_whole {
                 let why = "it has tags, is too large or is not valid YAML; only the names of the rules that could be read count";
@@ -79,10 +81,21 @@ impl Alerts {
         let children: Vec<&Node> = match &node.kind {
             Kind::Seq(items) => items.iter().collect(),
             // Annotations may hold a second copy of the object.
-            Kind::Map(pairs) => pairs.iter().filter(|(key, _)| key.name != "metadata").map(|(_, value)| value).collect(),
+            Kind::Map(pairs) => pairs
+                .iter()
+                .filter(|(key, _)| key.name != "metadata")
+                .map(|(_, value)| value)
+                .collect(),
             Kind::Scalar(..) => {
-                let is_embedded = |text: &&str| ["groups:", "\"groups\"", "external_labels:"].iter().any(|key| text.contains(key));
-                return node.as_str().filter(is_embedded).is_none_or(|text| self.search_text(text, &|_| place(node)));
+                let is_embedded = |text: &&str| {
+                    ["groups:", "\"groups\"", "external_labels:"]
+                        .iter()
+                        .any(|key| text.contains(key))
+                };
+                return node
+                    .as_str()
+                    .filter(is_embedded)
+                    .is_none_or(|text| self.search_text(text, &|_| place(node)));
             }
         };
         children.into_iter().fold(true, |all, child| self.search(child, place, is_whole) && all)

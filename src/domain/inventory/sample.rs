@@ -38,6 +38,7 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
         kubernetes: None,
         hosting: None,
         management: None,
+        api_port: None,
         prometheus: None,
         alertmanager: None,
         control_targets: vec!["http://prometheus:9090".into()],

@@ -115,6 +115,7 @@ codes! {
     MISPLACED_STORE "Q426" Warning "An earlier version ignored the leading `..` of the store's path, and its store is still in use.";
     BAD_ROUTING_KEY "Q427" Warning "The routing key does not have the format that `PagerDuty` requires.";
     NOT_EXPANDED "Q428" Warning "A value looks like a shell variable, command substitution or `~`, but is used literally.";
+    UNSUPPORTED_KUBECONFIG "Q429" Warning "The kubeconfig needs a credential plugin, authentication provider or proxy that is missing or unsupported.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that is not there.";
     NOTHING_TO_PLAY "Q502" Error "An entry of a scenario in which nothing happens, or more than one thing, or an expectation that shows nothing.";

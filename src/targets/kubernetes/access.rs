@@ -10,10 +10,12 @@ use std::{
 
 use tokio::time::timeout;
 
-use super::client::{Way, Ways, late};
+use super::{
+    client::{ControlPlanes, Way, Ways, late},
+    credentials::Cache,
+};
 use crate::{
     domain::{
-        base::id::HostName,
         etcd::reading::Cause,
         inventory::{Cluster, Kubernetes},
     },
@@ -29,8 +31,7 @@ const LIMIT_MIN: Duration = Duration::from_secs(6);
 /// What leads to the API servers of a cluster.
 pub(super) struct Access {
     pub(super) way: Kubernetes,
-    /// Its control planes, by their addresses.
-    planes: Vec<(HostName, String)>,
+    planes: ControlPlanes,
     /// Of one question.
     pub(super) limit: Duration,
     ways: Mutex<Option<(Instant, Arc<Ways>)>>,
@@ -44,14 +45,15 @@ impl Access {
         let way = cluster.kubernetes.clone().or_else(|| cluster.hosting.clone())?;
         let planes = cluster.hosts.iter().filter(|(_, host)| host.control_plane);
         let planes = planes.filter_map(|(name, host)| Some((name.clone(), host.address.clone()?)));
-        Some(Self { planes: planes.collect(), ..Self::to(way, cluster.probe_timeout) })
+        let planes = ControlPlanes { addresses: planes.collect(), port: cluster.api_port };
+        Some(Self { planes, ..Self::to(way, cluster.probe_timeout) })
     }
 
     /// To whichever one a kubeconfig leads.
     pub(super) fn to(way: Kubernetes, limit: Duration) -> Self {
         Self {
             way,
-            planes: Vec::new(),
+            planes: ControlPlanes::default(),
             limit: limit.max(LIMIT_MIN),
             ways: Mutex::default(),
             turns: AtomicUsize::new(0),
@@ -80,6 +82,9 @@ impl Access {
     /// What we show may have been renewed.
     pub(super) fn forget(&self) {
         *self.known() = None;
+        if let Ok(mut credentials) = Cache::of(&self.way).try_lock() {
+            credentials.mark_rejected();
+        }
     }
 
     /// The ways. Files are read and helpers run off the event loop.
@@ -89,8 +94,15 @@ impl Access {
             return Ok(ways);
         }
         let (way, planes) = (self.way.clone(), self.planes.clone());
-        let opened = tokio::task::spawn_blocking(move || Ways::open(&way, &planes));
-        let opened = timeout(self.limit, opened).await.map_err(|_| late(self.limit))?;
+        let opened = async {
+            // The blocking task owns the lock, so a plugin that outlasts the timeout still fills the cache.
+            let mut credentials = Cache::of(&way).lock_owned().await;
+            tokio::task::spawn_blocking(move || Ways::open(&way, &planes, &mut credentials)).await
+        };
+        let opened = timeout(self.limit, opened).await.map_err(|_| Silence {
+            cause: Cause::Auth,
+            detail: format!("kubeconfig: loading the credentials: {}", late(self.limit).detail),
+        })?;
         let broken = |_| Silence { cause: Cause::Unsupported, detail: "a bug in quorate".into() };
         let ways = Arc::new(opened.map_err(broken)??);
         *self.known() = Some((Instant::now(), ways.clone()));

@@ -6,16 +6,36 @@ use std::{
     time::{Duration, Instant},
 };
 
+use hyper::{
+    Uri,
+    header::{HeaderValue, USER_AGENT},
+};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnectorBuilder};
-use hyper_util::{client::legacy, rt::TokioExecutor};
+use hyper_util::{
+    client::{
+        legacy::{
+            self,
+            connect::{
+                Connection,
+                proxy::{SocksV5, Tunnel},
+            },
+        },
+        proxy::matcher::Intercept,
+    },
+    rt::TokioExecutor,
+};
 use kube::{
     Client, Config,
     client::{Body, ConfigExt as _},
     config::{KubeConfigOptions, Kubeconfig},
 };
-use rustls::{client::Resumption, pki_types::ServerName};
-use tower::{BoxError, ServiceBuilder};
+use rustls::pki_types::ServerName;
+use tower::{BoxError, Service, ServiceBuilder, ServiceExt as _};
 
+use super::{
+    credentials::{self, Cache, Credential},
+    proxy::{Proxies, ProxyError},
+};
 use crate::{
     domain::{
         base::{
@@ -28,7 +48,7 @@ use crate::{
     targets::http::{Silence, cause},
 };
 
-/// Where an API server listens, unless the kubeconfig itself leads to a control plane.
+/// The default API server port, used unless `api_port` is set or the kubeconfig points at a control plane.
 const PORT: u16 = 6443;
 /// The name that every server's certificate holds: pods ask for it.
 const NAME: &str = "kubernetes.default.svc";
@@ -40,6 +60,8 @@ pub(super) struct Way {
     /// The control plane at its end, where that is known.
     pub(super) host: Option<HostName>,
     pub(super) url: String,
+    /// The proxy that requests go through.
+    pub(super) proxy: Option<String>,
     pub(super) client: Client,
 }
 
@@ -51,26 +73,49 @@ pub(super) struct Ways {
     pub(super) direct: Vec<Way>,
 }
 
-/// What leads to the API, as it would be used; the error says what is wrong with it.
-pub(crate) fn config(way: &Kubernetes) -> Result<Config, String> {
-    let mut config = match way {
-        Kubernetes::InCluster => Config::incluster().map_err(|error| chain(&error))?,
+/// The control planes of a cluster, which are probed directly.
+#[derive(Clone, Default)]
+pub(super) struct ControlPlanes {
+    pub(super) addresses: Vec<(HostName, String)>,
+    /// `kubernetes.api_port`.
+    pub(super) port: Option<u16>,
+}
+
+/// Reads a kubeconfig or the pod's service account. Runs no credential plugin.
+fn load(way: &Kubernetes) -> Result<(Config, Proxies), String> {
+    let (mut config, proxy_url) = match way {
+        Kubernetes::InCluster => (Config::incluster().map_err(|error| chain(&error))?, None),
         Kubernetes::Kubeconfig { file, context } => {
             let read = Kubeconfig::read_from(file).map_err(|error| chain(&error))?;
             // `kubectl config use-context` would turn a repair on another cluster
             if context.is_none() && read.contexts.len() > 1 {
                 return Err("it has several contexts, and which is the current one may change: name one by `context`".into());
             }
+            let proxy_url = proxy_url(&read, context.as_deref());
             let options = KubeConfigOptions { context: context.clone(), ..Default::default() };
             let config = Config::from_custom_kubeconfig(read, &options);
-            futures::executor::block_on(config).map_err(|error| chain(&error))?
+            (futures::executor::block_on(config).map_err(|error| chain(&error))?, proxy_url)
         }
     };
-    if config.proxy_url.is_some() {
-        return Err("it leads through a proxy, and quorate uses none".into());
-    }
-    config.default_retry = false; // it would hide a refusal for minutes
-    Ok(config)
+    let agent = HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
+    config.headers.push((USER_AGENT, agent));
+    Ok((config, Proxies::from_env(proxy_url)))
+}
+
+/// The `proxy-url` of a context. `Config::proxy_url` cannot be used because it falls back to the environment.
+fn proxy_url(kubeconfig: &Kubeconfig, context: Option<&str>) -> Option<String> {
+    let name = context.or(kubeconfig.current_context.as_deref())?;
+    let context = kubeconfig.contexts.iter().find(|one| one.name == name)?.context.as_ref()?;
+    let cluster = kubeconfig.clusters.iter().find(|one| one.name == context.cluster)?;
+    cluster.cluster.as_ref()?.proxy_url.clone()
+}
+
+/// Checks a kubeconfig offline. `Err`: it is invalid. `Ok(Some)`: it is valid, but needs something that is
+/// unsupported or not installed.
+pub(crate) fn check(way: &Kubernetes) -> Result<Option<String>, String> {
+    let (config, proxies) = load(way)?;
+    let proxy = proxies.select(&config.cluster_url).err().map(|error| error.to_string());
+    Ok(credentials::unsupported(&config.auth_info).or(proxy))
 }
 
 /// An error with its causes; many say those themselves.
@@ -89,17 +134,23 @@ pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
 
 impl Ways {
     /// Reads files, and runs the kubeconfig's helper where it names one.
-    pub(super) fn open(way: &Kubernetes, planes: &[(HostName, String)]) -> Result<Self, Silence> {
-        let unusable =
-            |why: String| Silence { cause: Cause::Auth, detail: format!("kubeconfig: {why}") };
-        let config = config(way).map_err(unusable)?;
+    pub(super) fn open(
+        way: &Kubernetes,
+        planes: &ControlPlanes,
+        credentials: &mut Cache,
+    ) -> Result<Self, Silence> {
+        let (config, proxies) = load(way).map_err(unusable)?;
+        let credential = credentials.get(way, &config).map_err(unusable)?;
         let (at, port) =
             (config.cluster_url.host().unwrap_or_default(), config.cluster_url.port_u16());
         let at = at.trim_matches(['[', ']']);
-        let is_plane = |(_, address): &&(HostName, String)| address == at;
-        let own = planes.iter().find(is_plane).map(|(host, _)| host.clone());
-        let port = port.filter(|_| own.is_some()).unwrap_or(PORT);
-        let direct = planes.iter().filter(|plane| !is_plane(plane)).map(|(host, address)| {
+        // Another port on a control plane's address is a load balancer that runs there.
+        let is_api_port = planes.port.is_none_or(|api_port| port.unwrap_or(443) == api_port);
+        let is_plane = |(_, address): &&(HostName, String)| is_api_port && address == at;
+        let own = planes.addresses.iter().find(is_plane).map(|(host, _)| host.clone());
+        let port = planes.port.or(port.filter(|_| own.is_some())).unwrap_or(PORT);
+        let others = planes.addresses.iter().filter(|plane| !is_plane(plane));
+        let direct = others.map(|(host, address)| {
             let mut config = config.clone();
             let scheme = config.cluster_url.scheme_str().unwrap_or("https");
             let address = match address.parse::<IpAddr>() {
@@ -110,9 +161,10 @@ impl Ways {
             let wrong = |error| unusable(format!("{url}: {error}"));
             config.cluster_url = url.parse().map_err(wrong)?;
             config.tls_server_name.get_or_insert_with(|| NAME.into());
-            Way::open(Some(host.clone()), &config)
+            Way::open(Some(host.clone()), &config, &credential, &proxies)
         });
-        Ok(Self { direct: direct.collect::<Result<_, _>>()?, named: Way::open(own, &config)? })
+        let direct = direct.collect::<Result<_, _>>()?;
+        Ok(Self { direct, named: Way::open(own, &config, &credential, &proxies)? })
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Way> {
@@ -120,21 +172,64 @@ impl Ways {
     }
 }
 
+fn unusable(why: impl std::fmt::Display) -> Silence {
+    Silence { cause: Cause::Auth, detail: format!("kubeconfig: {why}") }
+}
+
 impl Way {
-    fn open(host: Option<HostName>, config: &Config) -> Result<Self, Silence> {
-        let client = open(config).map_err(|error| silence(&error))?;
-        Ok(Self { host, url: config.cluster_url.to_string(), client })
+    fn open(
+        host: Option<HostName>,
+        config: &Config,
+        credential: &Credential,
+        proxies: &Proxies,
+    ) -> Result<Self, Silence> {
+        let proxy = proxies.select(&config.cluster_url).map_err(unusable)?;
+        let client =
+            connect(config, credential, proxy.as_ref()).map_err(|error| silence(&error))?;
+        let proxy = proxy.map(|proxy| proxy.uri().to_string());
+        Ok(Self { host, url: config.cluster_url.to_string(), proxy, client })
     }
 }
 
-/// Each question has a connection of its own.
-fn open(config: &Config) -> kube::Result<Client> {
-    let mut connector = crate::targets::dns::connector();
-    connector.set_keepalive(Some(ALIVE));
-    connector.set_keepalive_interval(Some(ALIVE));
-    connector.set_keepalive_retries(Some(2));
-    let mut tls = config.rustls_client_config()?;
-    tls.resumption = Resumption::disabled(); // a resumed session shows no certificate, also none that has expired
+/// Builds a client that connects directly or through `proxy`.
+fn connect(
+    config: &Config,
+    credential: &Credential,
+    proxy: Option<&Intercept>,
+) -> kube::Result<Client> {
+    let mut tcp = crate::targets::dns::connector();
+    tcp.set_keepalive(Some(ALIVE));
+    tcp.set_keepalive_interval(Some(ALIVE));
+    tcp.set_keepalive_retries(Some(2));
+    let Some(proxy) = proxy else { return client_over(tcp, config, credential) };
+    let url = proxy.uri().clone();
+    if url.scheme_str() == Some("http") {
+        let mut tunnel = Tunnel::new(url.clone(), tcp);
+        if let Some(auth) = proxy.basic_auth() {
+            tunnel = tunnel.with_auth(auth.clone());
+        }
+        return client_over(
+            tunnel.map_err(move |error| ProxyError::new(&url, &error)),
+            config,
+            credential,
+        );
+    }
+    let mut socks = SocksV5::new(url.clone(), tcp);
+    if let Some((user, password)) = proxy.raw_auth() {
+        socks = socks.with_auth(user.to_owned(), password.to_owned());
+    }
+    client_over(socks.map_err(move |error| ProxyError::new(&url, &error)), config, credential)
+}
+
+/// Builds a client that opens a new connection for each request, so that a probe sees the server's current state.
+fn client_over<C>(connector: C, config: &Config, credential: &Credential) -> kube::Result<Client>
+where
+    C: Service<Uri> + Clone + Send + Sync + 'static,
+    C::Response: Connection + hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
+    C::Future: Send + 'static,
+    C::Error: Into<BoxError>,
+{
+    let tls = credential.tls.clone();
     let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = config.tls_server_name.clone() {
         let name =
@@ -146,7 +241,8 @@ fn open(config: &Config) -> kube::Result<Client> {
     let http = http.pool_max_idle_per_host(0).build::<_, Body>(connector);
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(config.auth_layer()?)
+        .option_layer(credential.auth.as_ref())
+        .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(http);
     Ok(Client::new(service, "default"))
@@ -156,7 +252,12 @@ fn open(config: &Config) -> kube::Result<Client> {
 pub(super) fn silence(error: &kube::Error) -> Silence {
     let kube::Error::Api(status) = error else {
         let detail = chain(error);
-        let is_ours = matches!(error, kube::Error::Auth(_));
+        if ProxyError::caused(error) {
+            return Silence { cause: Cause::Unsupported, detail };
+        }
+        // A token that cannot be renewed is reported as a failure of the service stack.
+        let is_ours = matches!(error, kube::Error::Auth(_))
+            || matches!(error, kube::Error::Service(inner) if inner.is::<kube::client::AuthError>());
         let cause = if is_ours { Cause::Auth } else { cause(error, &detail) };
         return Silence { cause, detail };
     };
@@ -201,7 +302,7 @@ mod tests {
         let host = |context: Option<&str>| {
             let way =
                 Kubernetes::Kubeconfig { file: file.clone(), context: context.map(str::to_owned) };
-            config(&way).map(|config| config.cluster_url.to_string())
+            load(&way).map(|(config, _)| config.cluster_url.to_string())
         };
         assert_eq!(host(Some("b")), Ok("http://b/".into()));
         assert!(host(None).unwrap_err().contains("name one by `context`"));

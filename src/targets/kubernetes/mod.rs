@@ -14,34 +14,35 @@ mod access;
 pub(crate) mod actions;
 mod api;
 mod client;
+mod credentials;
 mod events;
 mod follow;
 pub(crate) mod forward;
 mod leases;
 mod node;
 mod objects;
+pub(crate) mod permissions;
 pub(crate) mod pod;
+mod preflight;
+mod proxy;
 mod servers;
 pub(crate) mod statefulset;
 
 use std::{fmt, time::Instant};
 
-use futures::future::{join_all, join3, try_join};
+use futures::future::{join_all, join3};
 use tokio::time::timeout;
 
-pub(crate) use self::client::config;
 use self::{
     access::Access,
     client::{Now, Ways, late, reading},
     follow::Following,
 };
+pub(crate) use self::{client::check, preflight::examine};
 use super::{http::Silence, notice::Notice};
 use crate::domain::{
     api_server::evidence::{Evidence as Servers, Server},
-    etcd::{
-        capability::{Capability, Finding},
-        reading::Reading,
-    },
+    etcd::reading::Reading,
     inventory::Cluster,
     node::evidence::{Evidence as Nodes, Lease},
     rules::action::Verbs,
@@ -59,24 +60,6 @@ pub const ALWAYS: &[Verbs] = &[
         verbs: &["get", "create", "patch"],
     },
 ];
-
-/// Whether nodes and leases can be read, where the cluster has any: leases are not asked for until the night.
-pub(crate) async fn examine(cluster: &Cluster) -> Option<Finding> {
-    cluster.kubernetes.as_ref()?;
-    let nodes = objects::find(cluster, "/api/v1/nodes?limit=1");
-    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases?limit=1";
-    let found = match try_join(nodes, objects::find(cluster, leases)).await {
-        Ok(_) => {
-            let well = || Ok("its nodes and their leases can be read".to_owned());
-            actions::overdue(cluster).await.map_or_else(well, Err)
-        }
-        Err(refusal) => Err(format!(
-            "{}: try its kubeconfig with kubectl; `quorate rbac` prints the role that it needs",
-            refusal.failure
-        )),
-    };
-    Some(Finding::new(Capability::Kubernetes, &cluster.name, found))
-}
 
 /// Writes an event beside what it is about.
 pub(crate) async fn announce(cluster: &Cluster, notice: &Notice) {

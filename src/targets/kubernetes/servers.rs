@@ -37,6 +37,12 @@ pub(super) async fn ask(way: &Way, limit: Duration, now: Now<'_>) -> Server {
     Server { host: way.host.clone(), url: way.url.clone(), ready, without_etcd }
 }
 
+/// Why a server does not answer the readiness probe at all. A server that reports itself unready is reachable.
+pub(super) async fn unreachable(way: &Way, limit: Duration) -> Option<String> {
+    let reply = timeout(limit, said(&way.client, WITHOUT_ETCD)).await;
+    reply.unwrap_or_else(|_| Err(late(limit))).err().map(|silence| silence.detail)
+}
+
 async fn question(
     client: &Client,
     path: &str,

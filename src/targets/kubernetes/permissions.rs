@@ -1,0 +1,91 @@
+//! The Kubernetes permissions that playbooks need, and whether quorate's user has them.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use serde_json::json;
+
+use super::objects::{Refusal, Server, find};
+use crate::domain::{
+    etcd::capability::{Capability, Finding},
+    inventory::Cluster,
+    rules::{
+        Rules,
+        action::{ActionSpec, ArgType, Catalogue, Verbs},
+        playbook::model::{ActionCall, Arg},
+    },
+};
+
+const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+
+/// The permissions that one step needs.
+pub(crate) fn of_call<'c>(
+    call: &'c ActionCall,
+    catalogue: &'c Catalogue,
+) -> impl Iterator<Item = Verbs> + 'c {
+    catalogue.get(call.action.as_str()).into_iter().flat_map(move |spec| {
+        spec.verbs.iter().copied().filter(move |verbs| !is_ruled_out(verbs, spec, call))
+    })
+}
+
+/// Whether an argument selects a kind of object, and the step names a different kind than `verbs` covers.
+fn is_ruled_out(verbs: &Verbs, spec: &ActionSpec, call: &ActionCall) -> bool {
+    let kind = verbs.resource.trim_end_matches('s');
+    spec.args.iter().any(|arg| {
+        matches!(&arg.ty, ArgType::Word(kinds) if kinds.contains(&kind))
+            && matches!(call.args.get(arg.name), Some(Arg::Template(given)) if given.is_literal() && given.source() != kind)
+    })
+}
+
+/// The permissions needed by the `kubernetes.*` steps of every playbook that a response can start.
+pub(crate) fn of_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Verbs> {
+    let rungs = rules.responses.values().flat_map(|response| &response.ladder);
+    let playbooks = rungs.filter_map(|rung| rules.playbooks.get(&rung.playbook));
+    let calls = playbooks.flat_map(|playbook| playbook.calls());
+    let calls = calls.filter(|call| call.action.as_str().starts_with("kubernetes."));
+    calls.flat_map(|call| of_call(call, catalogue)).collect()
+}
+
+/// Asks the API server whether each permission is granted. Returns `None` if it cannot be asked, which another
+/// finding reports.
+pub(crate) async fn review(cluster: &Cluster, needed: &BTreeSet<Verbs>) -> Option<Finding> {
+    cluster.kubernetes.as_ref().filter(|_| !needed.is_empty())?;
+    let (server, installed) = find(cluster, "/apis").await.ok()?;
+    let is_installed = |group: &str| {
+        let mut groups = installed["groups"].as_array().into_iter().flatten();
+        group.is_empty() || groups.any(|one| one["name"] == group)
+    };
+    // A permission for one named object, such as kured's DaemonSet, is checked when the object is used.
+    let needed = needed.iter().filter(|verbs| verbs.name.is_none() && is_installed(verbs.group));
+    let requests: BTreeSet<_> = needed
+        .flat_map(|verbs| verbs.verbs.iter().map(|verb| (verbs.resource, verbs.group, *verb)))
+        .collect();
+    let denied = try_join_all(requests.into_iter().map(|request| denied(&server, request))).await;
+    let denied: Vec<String> = denied.ok()?.into_iter().flatten().collect();
+    let result = if denied.is_empty() {
+        Ok("the role allows everything that the responses' playbooks do".to_owned())
+    } else {
+        Err(format!(
+            "repairs will fail because the role does not allow: {}. `quorate rbac` prints the role \
+             that they need",
+            denied.join(", ")
+        ))
+    };
+    Some(Finding::new(Capability::Kubernetes, "role", result))
+}
+
+/// Describes the request if it is denied.
+async fn denied(
+    server: &Server,
+    (path, group, verb): (&str, &str, &str),
+) -> Result<Option<String>, Refusal> {
+    let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+    let attributes =
+        json!({"group": group, "resource": resource, "subresource": subresource, "verb": verb});
+    let review = json!({
+        "apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+        "spec": {"resourceAttributes": attributes},
+    });
+    let review = server.create(REVIEWS, &review).await?;
+    Ok((review["status"]["allowed"] != true).then(|| format!("{verb} {path}")))
+}
