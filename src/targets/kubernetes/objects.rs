@@ -1,13 +1,13 @@
 //! Single objects of the API: read, changed, made and deleted.
 //!
-//! Each question has a limit, and none is repeated in secret: what is refused is told as it was refused. Who
+//! Each request has a timeout. It is repeated only when the server throttles it, and so has not acted on it. Who
 //! changes an object names the one that it read, by its uid and version; another one is never changed.
 
 use std::time::Duration;
 
 use futures::future::select_ok;
 use hyper::Method;
-use kube::{Client, core::Status};
+use kube::{Client, client::Body, core::Status};
 use serde_json::{Value as Json, json};
 use tokio::time::timeout;
 
@@ -20,7 +20,7 @@ use crate::{
         inventory::Cluster,
         rules::action::{ErrorKind, Failure},
     },
-    targets::http::Silence,
+    targets::http::{Silence, retry_after},
 };
 
 /// Longest name of an object that there may be.
@@ -30,6 +30,11 @@ const DEPTH_MAX: usize = 64;
 /// Tries to change an object that others change at the same time: kubelets and controllers do so now and then,
 /// and nobody does it all the time.
 pub(super) const TRIES: usize = 8;
+
+/// Total time that one request may wait for a server that answers 429.
+const THROTTLED_MAX: Duration = Duration::from_mins(1);
+/// The delay after a 429 without `Retry-After`, and the shortest delay.
+const THROTTLED_DELAY: Duration = Duration::from_secs(1);
 
 /// One API server that answered.
 #[derive(Clone)]
@@ -86,6 +91,7 @@ fn refusal(error: kube::Error, what: &str) -> Refusal {
         401 | 403 => ErrorKind::Denied,
         404 => ErrorKind::NotFound,
         409 => ErrorKind::Conflict,
+        429 if is_throttled(&status) => ErrorKind::Unavailable,
         429 => ErrorKind::RefusedByGuard,
         400..=499 => ErrorKind::Invalid,
         504 => ErrorKind::Timeout,
@@ -93,6 +99,11 @@ fn refusal(error: kube::Error, what: &str) -> Refusal {
     };
     let message = format!("{what}: the API server answers {}: {}", status.code, status.message);
     Refusal { failure: Failure::new(kind, message), status: Some(status) }
+}
+
+/// Whether the server is shedding load. An eviction that a disruption budget blocks has the same status code.
+fn is_throttled(status: &Status) -> bool {
+    status.code == 429 && !status.message.contains("disruption budget")
 }
 
 /// The same JSON with `null` for what lies too deep. The API server takes any depth in `managedFields`, and a parser
@@ -167,11 +178,36 @@ pub(super) async fn find_by(access: &Access, path: &str) -> Result<(Server, Json
             }
         })
     });
-    let ((server, answer), _) = select_ok(asked).await?;
+    let ((server, answer), _) = select_ok(asked).await.inspect_err(|refusal| {
+        if refusal.code() == 401 {
+            access.forget();
+        }
+    })?;
     answer.map(|object| (server, object))
 }
 
+/// The response to one request.
+enum Reply {
+    Accepted(String),
+    Rejected { status: Box<Status>, retry_after: Option<Duration> },
+}
+
 impl Server {
+    /// Sends one request. kube's typed helpers drop the response headers, and `Retry-After` with them.
+    async fn send(&self, request: hyper::Request<Body>) -> kube::Result<Reply> {
+        let (head, body) = self.client.send(request).await?.into_parts();
+        let text = String::from_utf8(body.collect_bytes().await?.into());
+        let text = text.map_err(kube::Error::FromUtf8)?;
+        if !head.status.is_client_error() && !head.status.is_server_error() {
+            return Ok(Reply::Accepted(text));
+        }
+        // Proxies and the server's own flow control answer in plain text.
+        let status =
+            serde_json::from_str(&text).unwrap_or_else(|_| Status::failure(text.trim(), ""));
+        let status = Box::new(status.with_code(head.status.as_u16()));
+        Ok(Reply::Rejected { status, retry_after: retry_after(&head.headers) })
+    }
+
     async fn ask(
         &self,
         method: Method,
@@ -181,15 +217,27 @@ impl Server {
         let what = format!("{method} {path}");
         let (kind, body) =
             body.map_or(("json", Vec::new()), |(kind, body)| (kind, body.to_string().into_bytes()));
-        let request = hyper::Request::builder().method(method).uri(path);
-        let request = request.header("content-type", format!("application/{kind}")).body(body);
-        let request = request.map_err(|error| Refusal {
-            status: None,
-            failure: Failure::new(ErrorKind::Invalid, format!("{what}: {error}")),
-        })?;
-        let text = timeout(self.limit, self.client.request_text(request)).await;
-        let text = text.map_err(|_| Refusal::of(&late(self.limit), &what))?;
-        let text = text.map_err(|error| refusal(error, &what))?;
+        let mut waited = Duration::ZERO;
+        let text = loop {
+            let request = hyper::Request::builder().method(method.clone()).uri(path);
+            let request = request.header("content-type", format!("application/{kind}"));
+            let request = request.body(Body::from(body.clone())).map_err(|error| {
+                Refusal::ours(Failure::new(ErrorKind::Invalid, format!("{what}: {error}")))
+            })?;
+            let reply = timeout(self.limit, self.send(request)).await;
+            let reply = reply.map_err(|_| Refusal::of(&late(self.limit), &what))?;
+            let (status, delay) = match reply.map_err(|error| refusal(error, &what))? {
+                Reply::Accepted(text) => break text,
+                Reply::Rejected { status, retry_after } => {
+                    (status, retry_after.unwrap_or_default().max(THROTTLED_DELAY))
+                }
+            };
+            waited = waited.saturating_add(delay);
+            if !is_throttled(&status) || waited > THROTTLED_MAX {
+                return Err(refusal(kube::Error::Api(status), &what));
+            }
+            tokio::time::sleep(delay).await;
+        };
         let read = serde_json::from_str(&text).or_else(|_| serde_json::from_slice(&shallow(&text)));
         read.map_err(|error| {
             let message = format!("{what}: the answer cannot be read: {error}");
