@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::{
+    entry_point,
     hold::{DELETES_CLAIMS, DRUID, FORCES, GROW, Held, deletes_claims, owner},
     set::{HELD, Set, items, range},
     template::{self, Start},
@@ -97,6 +98,11 @@ impl Set<'_> {
         }
         let unfit = Start::Barred.of(container).err();
         found.extend(unfit.map(|why| format!("its pods cannot be told to join: {why}")));
+        // etcd-druid is paused for a repair, and with it the sidecar that manages membership.
+        let api_version = owner(&self.object).and_then(|owner| owner["apiVersion"].as_str());
+        if !api_version.is_some_and(|version| version.starts_with(DRUID)) {
+            found.extend(entry_point::obstacles(self.container()));
+        }
         found.extend(owner(&self.object).and_then(unpausable));
         found
     }

@@ -11,6 +11,7 @@
 //! another claim would need the right to change volumes, and loses the data where a step fails under `Delete`.
 
 pub(crate) mod actions;
+mod entry_point;
 pub(crate) mod fit;
 mod hold;
 pub(crate) mod lease;
