@@ -2,7 +2,7 @@
 # A node does not come back. Its pods leave it, and its machine is replaced: by Cluster API, or by a request to
 # whatever makes machines here.
 #
-#   ASK - pause other healers - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
+#   check - ASK - pause other healers - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
 #
 # With `hook` a request is put there, with the node's name and uid, and the node's machine is not deleted by quorate.
 # Where the node is silent and keeps pods, its volumes are taken from it only where somebody says in `off` how its machine
@@ -20,15 +20,32 @@ spec:
     off: {type: string}             # "power off by ipmitool, 14:02": who saw that the machine is off, and how
     hook: {type: string}            # https://…, asked by POST
     token_file: {type: string, default: /dev/null}    # the value of the header `authorization`
-    despite: {type: list, default: []}  # healers that you answer for: karpenter, cluster-api, medik8s, system-upgrade
+    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
   timeout: 2h
   steps:
     - name: needed
       expect:
         that: '!nodes[params.node].ready'
         message: "${params.node} is ready, or nobody can tell. Nothing was done to it."
+    - name: controllers         # obstacles are found before the approval request
+      kubernetes.check_healers: {node: "${params.node}", despite: "${params.despite}"}
+    - name: can
+      expect:
+        that: 'has(params.hook) || steps.controllers.output.has_machine'
+        message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
+    - name: pods
+      kubernetes.check_drain: {node: "${params.node}", allow: "${params.allow}"}
+    - name: warn                # notes are shown in the approval request
+      when: 'steps.pods.output.warning != ""'
+      record: {note: "${steps.pods.output.warning}"}
     - name: ask
       approve: {show: [evidence, commands]}
+    - name: covered             # an approval covers the pods that it listed; mode `auto` has no approval
+      expect:
+        that: 'size(steps.pods.output.at_risk) == 0 || steps.ask.output.by_person'
+        message: >-
+          ${steps.pods.output.warning} Nothing was evicted, because nobody approved that. Set the parameter
+          `allow` to [emptydir] or [unmanaged], or use mode `propose`.
     - name: still_needed        # the question may have stood for hours
       expect:
         that: '!nodes[params.node].ready'
@@ -36,10 +53,6 @@ spec:
     - name: healers             # refused where another one is at work on the node, or cannot be kept from it
       kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
-    - name: can
-      expect:
-        that: 'has(params.hook) || "cluster-api" in steps.healers.output.paused'
-        message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
     - name: cordon
       kubernetes.cordon: {node: "${params.node}"}
       undo: [{kubernetes.uncordon: {node: "${params.node}"}}]
@@ -48,6 +61,7 @@ spec:
         node: "${params.node}"
         uid: "${steps.cordon.output.uid}"
         allow: "${params.allow}"
+        approved: "${steps.pods.output.at_risk}"
       timeout: 30m
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
     - name: is_off              # a person may have switched off another one

@@ -14,7 +14,7 @@ spec:
   destroys: nothing
   params:
     node: {type: node, required: true}
-    despite: {type: list, default: []}  # healers that you answer for: karpenter, cluster-api, medik8s, system-upgrade
+    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
   timeout: 20m
   steps:
     - name: look
@@ -34,6 +34,9 @@ spec:
         message: >-
           ${params.node} is a control plane, and its own API server is not ready, or is not known to be: its kubelet is not
           restarted. Mend the API server first (playbook api-server-restart), and mark its host `control_plane: true`.
+
+    - name: controllers         # obstacles are found before the approval request
+      kubernetes.check_healers: {node: "${params.node}", despite: "${params.despite}"}
 
     - name: ask
       approve: {show: [evidence, commands]}

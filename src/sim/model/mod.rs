@@ -105,6 +105,8 @@ pub(super) const MODELS: &[Model] = &[
     ),
     again("http.request", |_, _| Ok(answered())),
     again("kubernetes.apply", nodes::apply),
+    again("kubernetes.check_drain", nodes::check_drain),
+    again("kubernetes.check_healers", nodes::check_healers),
     again("kubernetes.cordon", nodes::cordon),
     asked("kubernetes.delete", nodes::delete, nodes::deleted_before),
     again("kubernetes.diff", |world, _| nodes::diff(world)),

@@ -77,6 +77,12 @@ pub(super) fn drain(world: &mut World, call: &Call) -> Result<Done, Failure> {
     Ok(done([uid(call), ("evicted", evicted), ("stuck", Value::list(stuck))], !had))
 }
 
+/// Modelled pods have controllers, no local data and no disruption budgets.
+pub(super) fn check_drain(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    node(world, call)?;
+    Ok(done([("at_risk", Value::list(Vec::new())), ("warning", Value::str(""))], false))
+}
+
 /// It helps all whose kubelets run.
 pub(super) fn rollout_restart(world: &mut World) -> Result<Done, Failure> {
     api(world)?;
@@ -122,6 +128,14 @@ pub(super) fn network(world: &World, call: &Call) -> Result<Done, Failure> {
         [("names", names), ("namespaces", spaces), ("at", Value::Time(call.started_at.0))],
         false,
     ))
+}
+
+pub(super) fn check_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let run = call.run.to_string();
+    if node(world, call)?.paused_by.as_ref().is_some_and(|by| *by != run) {
+        return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
+    }
+    Ok(done([("has_machine", Value::Bool(true))], false))
 }
 
 pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {

@@ -53,8 +53,12 @@ impl Draft {
                 let ask = run.ask.iter().filter(|(step, _)| *step == at.path);
                 reachable.extend(ask.flat_map(|(_, ask)| ask.reachable.iter().cloned()));
                 let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
-                let output =
-                    [("digest", Value::str(digest)), ("reachable", Value::list(reachable))];
+                let by_person = run.approval.is_some() && has_asked(run, at);
+                let output = [
+                    ("digest", Value::str(digest)),
+                    ("reachable", Value::list(reachable)),
+                    ("by_person", Value::Bool(by_person)),
+                ];
                 self.done(run, at, &Value::map(output));
                 true
             }
@@ -188,8 +192,10 @@ impl Draft {
         chosen: Option<&Choice>,
         (digest, show): (String, &[Show]),
     ) -> Ask {
-        let mut warnings =
-            chosen.map_or_else(|| passed_over(run).collect(), |chosen| chosen.notes.clone());
+        let mut warnings = chosen.map_or_else(
+            || passed_over(run).chain(notes(run)).collect(),
+            |chosen| chosen.notes.clone(),
+        );
         warnings.extend(unmasked(run, look));
         let tools = self.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
         warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
@@ -455,6 +461,14 @@ fn passed_over(run: &Run) -> impl Iterator<Item = String> {
         | Stage::Skipped
         | Stage::Disproved
         | Stage::Doubted { .. } => None,
+    })
+}
+
+/// The notes that the playbook has recorded so far.
+fn notes(run: &Run) -> impl Iterator<Item = String> {
+    run.steps.iter().filter_map(|(path, row)| {
+        let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
+        row.output().filter(|_| is_note)?["note"].as_str().map(str::to_owned)
     })
 }
 

@@ -22,7 +22,9 @@ use super::{
 };
 use crate::{
     domain::rules::{
-        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+        action::{
+            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+        },
         expr::{Type, Value},
     },
     targets::{
@@ -43,27 +45,35 @@ const MARGIN: Duration = Duration::from_secs(8);
 /// Pods that a failure names.
 const TOLD: usize = 5;
 
+pub(super) const VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
+    Verbs { group: "", resource: "pods", name: None, verbs: &["list"] },
+    Verbs { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
+];
+
+/// The `allow` argument.
+pub(super) fn allow() -> ArgSpec {
+    let help = "Kinds of pods that may be evicted although something is lost: `unmanaged` (no controller recreates them) and `emptydir` (their local data is deleted).";
+    optional("allow", ArgType::List(Box::new(ArgType::Word(WORDS))), help)
+}
+
 /// `kubernetes.drain`.
 #[derive(Debug)]
 pub(super) struct Drain(ActionSpec);
 
 impl Drain {
     pub(super) fn new() -> Self {
-        let allow = "What goes although it is lost by that: `unmanaged` pods, which nobody makes again, and pods with `emptydir` volumes.";
-        let allow = optional("allow", ArgType::List(Box::new(ArgType::Word(WORDS))), allow);
+        let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
+        let approved = optional("approved", ArgType::List(Box::new(ArgType::Text)), approved);
         Self(ActionSpec {
-            args: vec![node(), uid(), allow],
+            args: vec![node(), uid(), allow(), approved],
             output: Type::record([
                 ("uid", Type::Str),
                 ("evicted", Type::Int),
                 ("stuck", Type::list(Type::Str)),
             ]),
-            verbs: &[
-                Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
-                Verbs { group: "", resource: "pods", name: None, verbs: &["list"] },
-                Verbs { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
-                Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
-            ],
+            verbs: VERBS,
             timeout: Duration::from_mins(10),
             stays: true,
             ..ActionSpec::new(
@@ -93,7 +103,7 @@ impl Action for Drain {
         Box::pin(async move {
             let spent = spent(before);
             let subject = Subject::of(on).await.map_err(Failure::before_any_change)?;
-            let drained = Drained::of(&subject, &allowed(on.call)).await;
+            let drained = Drained::of(&subject, on.call).await;
             let mut drained = drained.map_err(Failure::before_any_change)?;
             drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
             let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await);
@@ -113,9 +123,10 @@ impl Action for Drain {
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
-        let allowed = allowed(on.call);
+        let allowed = strings(on.call, "allow");
+        let has_approved = !strings(on.call, "approved").is_empty();
         let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
-        let flags = flags.into_iter().filter(|(word, _)| allowed.contains(word));
+        let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
         let node = word(on.call, "node", "<node>");
         let words = ["drain", node, "--ignore-daemonsets"];
         let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
@@ -130,8 +141,9 @@ fn spent(before: &Value) -> Duration {
     Duration::from_millis(spent.unwrap_or_default())
 }
 
-fn allowed(call: &Call) -> Vec<&str> {
-    let words = call.args.get("allow").and_then(Value::as_list).into_iter().flatten();
+/// The items of a list argument.
+pub(super) fn strings<'c>(call: &'c Call, argument: &str) -> Vec<&'c str> {
+    let words = call.args.get(argument).and_then(Value::as_list).into_iter().flatten();
     words.filter_map(Value::as_str).collect()
 }
 
@@ -153,14 +165,14 @@ struct Drained {
 }
 
 /// What came of an eviction.
-enum Answer {
+pub(super) enum Answer {
     Taken,
     Gone,
     Blocked(String),
     Unclear(String),
 }
 
-async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
+pub(super) async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
     let unreadable = |error: serde_json::Error| {
         Failure::new(ErrorKind::Other, format!("a pod of {node} cannot be read: {error}"))
@@ -170,7 +182,7 @@ async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
 }
 
 /// Which of their daemon sets are there.
-async fn daemon_sets<'p>(
+pub(super) async fn daemon_sets<'p>(
     server: &Server,
     pods: &'p [Pod],
 ) -> Result<BTreeSet<(&'p str, &'p str)>, Failure> {
@@ -189,14 +201,16 @@ async fn daemon_sets<'p>(
 
 impl Drained {
     /// Those that go. Where one needs a word that was not said, none does.
-    async fn of(subject: &Subject, allowed: &[&str]) -> Result<Self, Failure> {
+    async fn of(subject: &Subject, call: &Call) -> Result<Self, Failure> {
+        let (allowed, approved) = (strings(call, "allow"), strings(call, "approved"));
         let node = subject.name();
         let server = subject.server.clone();
         let pods = pods(&server, name(node)?).await?;
         let there = daemon_sets(&server, &pods).await?;
         let (mut left, mut refused) = (BTreeMap::new(), Vec::new());
         for pod in &pods {
-            match pod.fate(allowed, &there) {
+            let is_approved = approved.contains(&pod.metadata.uid.as_str());
+            match pod.fate(if is_approved { WORDS } else { &allowed }, &there) {
                 Fate::Goes => drop(left.insert(pod.metadata.uid.clone(), pod.clone())),
                 Fate::Stays => {}
                 Fate::NeedsWord(word, why) => {
@@ -261,7 +275,7 @@ impl Drained {
             self.left.iter().filter(|(uid, _)| is_due(uid)).map(|(_, pod)| pod.clone()).collect();
         let server = &self.server;
         let answers = stream::iter(due).map(|pod| async move {
-            let answer = evict(server, &pod).await;
+            let answer = evict(server, &pod, Eviction::Real).await;
             (pod.metadata.uid, answer)
         });
         let answers: Vec<_> = answers.buffer_unordered(AT_ONCE).collect().await;
@@ -303,8 +317,16 @@ fn some(all: &[String]) -> String {
     if more == 0 { told } else { format!("{told}; and {more} more") }
 }
 
+/// Whether an eviction takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Eviction {
+    Real,
+    /// The server checks permissions and disruption budgets, and changes nothing.
+    DryRun,
+}
+
 /// One eviction, of this very pod.
-async fn evict(server: &Server, pod: &Pod) -> Result<Answer, Failure> {
+pub(super) async fn evict(server: &Server, pod: &Pod, kind: Eviction) -> Result<Answer, Failure> {
     let meta = &pod.metadata;
     let (namespace, own) = (name(&meta.namespace)?, name(&meta.name)?);
     let eviction = json!({
@@ -312,7 +334,8 @@ async fn evict(server: &Server, pod: &Pod) -> Result<Answer, Failure> {
         "metadata": {"name": own, "namespace": namespace},
         "deleteOptions": {"preconditions": {"uid": meta.uid}},
     });
-    let path = format!("/api/v1/namespaces/{namespace}/pods/{own}/eviction");
+    let query = if kind == Eviction::DryRun { "?dryRun=All" } else { "" };
+    let path = format!("/api/v1/namespaces/{namespace}/pods/{own}/eviction{query}");
     let refusal = match server.create(&path, &eviction).await {
         // two budgets for one pod are refused with the code of a success
         Ok(said) if said["status"] == "Failure" => {

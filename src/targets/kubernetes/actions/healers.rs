@@ -24,7 +24,9 @@ use crate::{
     domain::{
         node::others::at_work,
         rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+            action::{
+                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+            },
             expr::{Type, Value},
         },
     },
@@ -41,7 +43,59 @@ const KARPENTER: (&str, &str) = ("karpenter.sh/do-not-disrupt", "true");
 /// By this a node is karpenter's.
 const POOL: &str = "karpenter.sh/nodepool";
 /// Healers that a person may answer for.
-const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s", "system-upgrade"];
+const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s", "system-upgrade", "kured"];
+
+/// The `despite` argument.
+fn despite_arg() -> ArgSpec {
+    let help = "Remediation controllers to ignore, at your own risk: `karpenter` (if its NodeRepair gate is off), `cluster-api` (if it manages the node from another cluster, or its health check does not confirm the pause), `medik8s` (likewise), `system-upgrade` (if a plan is stuck on the node), `kured` (if another node holds its lock).";
+    optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), help)
+}
+
+/// `kubernetes.check_healers`.
+#[derive(Debug)]
+pub(super) struct Check(ActionSpec);
+
+impl Check {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node(), despite_arg()],
+            output: Type::record([("has_machine", Type::Bool)]),
+            verbs: CHECK_VERBS,
+            ..ActionSpec::new(
+                "kubernetes.check_healers",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API has a Machine for the node.",
+            )
+        })
+    }
+}
+
+impl Action for Check {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let machine = check(on, &Subject::of(on).await?).await?;
+            let output = Value::map([("has_machine", Value::Bool(machine.is_some()))]);
+            Ok(Done { output, changed: false })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let node = word(on.call, "node", "<node>");
+        vec![format!("check that no other controller is repairing {node:?}")]
+    }
+}
+
+const CHECK_VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    machine_check::VERBS[1],
+    Verbs { group: "upgrade.cattle.io", resource: "plans", name: None, verbs: &["list"] },
+];
 
 /// `kubernetes.pause_healers`.
 #[derive(Debug)]
@@ -49,10 +103,8 @@ pub(super) struct Pause(ActionSpec);
 
 impl Pause {
     pub(super) fn new() -> Self {
-        let despite = "Healers that would keep the run away and that you answer for: `karpenter`, whose own repair nothing pauses, where its gate NodeRepair is off; `cluster-api`, where it manages the node from another cluster; that one and `medik8s`, where a health check of theirs does not say that it keeps away, or has given up; `system-upgrade`, where a plan is stuck at the node.";
-        let despite = optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), despite);
         Self(ActionSpec {
-            args: vec![node(), uid(), despite],
+            args: vec![node(), uid(), despite_arg()],
             output: Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]),
             undo: Some("kubernetes.resume_healers"),
             verbs: VERBS,
@@ -141,10 +193,10 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
 }
 
-/// Pauses all there are; who they are, and then their health checks that cover the node.
-async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
+/// Fails on every obstacle that can be seen without changing anything. Returns the node's Cluster API Machine.
+async fn check(on: On<'_>, subject: &Subject) -> Result<Option<Subject>, Failure> {
     must_be_idle(subject)?;
-    let (run, despite) = (&on.call.run.to_string(), despite(on.call));
+    let despite = despite(on.call);
     if !despite.contains(&"system-upgrade")
         && let Some(plan) = upgrade::applied_to(subject).await?
     {
@@ -153,6 +205,25 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>
             subject.name()
         )));
     }
+    if !despite.contains(&"kured") {
+        kured::must_be_free(&subject.server, &holder(on.call.run)).await?;
+    }
+    if is_karpenters(subject) && !despite.contains(&"karpenter") {
+        return Err(refused(
+            "karpenter may repair the node, too, and nothing pauses that: where its gate NodeRepair is off, say so by `despite: [karpenter]`",
+        ));
+    }
+    Machine::of(on.cluster, subject).await?.within_reach(&despite)
+}
+
+fn is_karpenters(node: &Subject) -> bool {
+    node.object["metadata"]["labels"][POOL].is_string()
+}
+
+/// Pauses all there are; who they are, and then their health checks that cover the node.
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
+    let machine = check(on, subject).await?;
+    let (run, despite) = (&on.call.run.to_string(), despite(on.call));
     let mut paused = Vec::new();
     let kept = if lease::take(subject, hold).await? {
         paused.push("medik8s");
@@ -162,22 +233,18 @@ async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>
     } else {
         KeptBy::Request(&hold.holder)
     };
-    if kured::take(&subject.server, hold).await? {
-        paused.push("kured");
+    match kured::take(&subject.server, hold).await {
+        Ok(is_installed) => paused.extend(is_installed.then_some("kured")),
+        Err(failure) if failure.kind == ErrorKind::Conflict && despite.contains(&"kured") => {}
+        Err(failure) => return Err(failure),
     }
     let mut marks = vec![AUTOSCALER];
-    if subject.object["metadata"]["labels"][POOL].is_string() {
-        if !despite.contains(&"karpenter") {
-            return Err(refused(
-                "karpenter may repair the node, too, and nothing pauses that: where its gate NodeRepair is off, say so by `despite: [karpenter]`",
-            ));
-        }
+    if is_karpenters(subject) {
         marks.push(KARPENTER);
         paused.push("karpenter");
     }
     mark(subject, &marks, run).await?;
     paused.push("cluster-autoscaler");
-    let machine = Machine::of(on.cluster, subject).await?.within_reach(&despite)?;
     paused.extend(machine.as_ref().map(|_| "cluster-api"));
     let read = || async {
         let mut checks = node_check::ask(subject, kept).await?;

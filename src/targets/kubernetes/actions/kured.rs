@@ -1,6 +1,6 @@
 //! The lock of kured, which reboots nodes: who holds all of it is the only one to take a node away.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -8,11 +8,11 @@ use serde_json::{Value as Json, json};
 
 use super::{
     hold::Hold,
-    subject::{Subject, annotation, shown},
+    subject::{Subject, annotation, kubectl, shown},
 };
 use crate::{
     domain::rules::action::{ErrorKind, Failure},
-    targets::kubernetes::objects::Server,
+    targets::kubernetes::objects::{Server, name},
 };
 
 const GROUP: &str = "/apis/apps/v1";
@@ -25,7 +25,9 @@ struct Lock {
     holder: String,
     #[serde(default)]
     metadata: Json,
-    created: Timestamp,
+    /// Absent in a lock that an operator wrote to switch kured off.
+    #[serde(default)]
+    created: Option<Timestamp>,
     #[serde(rename = "TTL", default)]
     lasts: u64,
 }
@@ -40,8 +42,13 @@ struct Locks {
 
 impl Lock {
     fn is_in_force(&self, now: Timestamp) -> bool {
-        let age = now.duration_since(self.created).unsigned_abs();
-        self.lasts == 0 || age < Duration::from_nanos(self.lasts)
+        let age = self.created.map(|created| now.duration_since(created).unsigned_abs());
+        self.lasts == 0 || age.is_some_and(|age| age < Duration::from_nanos(self.lasts))
+    }
+
+    /// Whether an operator placed it to pause kured, as kured's documentation describes.
+    fn is_manual(&self) -> bool {
+        self.holder == "manual" || self.created.is_none()
     }
 }
 
@@ -69,51 +76,135 @@ fn words(set: &Json) -> impl Iterator<Item = &str> {
     words.flatten().flatten().filter_map(Json::as_str)
 }
 
+/// One of kured's settings, from its flag or else from its environment variable.
+fn setting<'s>(set: &'s Json, flag: &str, variable: &str) -> Option<&'s str> {
+    let from_flag =
+        words(set).flat_map(|word| word.split('=')).skip_while(|word| *word != flag).nth(1);
+    from_flag.or_else(|| {
+        let containers = set["spec"]["template"]["spec"]["containers"].as_array()?;
+        let mut env = containers.iter().filter_map(|one| one["env"].as_array()).flatten();
+        env.find(|one| one["name"] == variable)?["value"].as_str()
+    })
+}
+
 /// How many nodes it may reboot at once: then its lock has another form.
 fn slots(set: &Json) -> usize {
-    let mut said =
-        words(set).flat_map(|word| word.split('=')).skip_while(|word| *word != "--concurrency");
-    said.nth(1).and_then(|count| count.parse().ok()).unwrap_or(1)
+    let count = setting(set, "--concurrency", "KURED_CONCURRENCY");
+    count.and_then(|count| count.parse().ok()).unwrap_or(1)
 }
 
-/// Takes all of it for this run; whether there is any kured.
-pub(super) async fn take(server: &Server, hold: &Hold) -> Result<bool, Failure> {
-    let mut sets = sets(server).await?;
-    sets.retain(|set| is_kured(&set.object));
-    for Subject { path, object, .. } in &sets {
-        let take = |set: &Json| taken(set, hold).map(Some).map_err(|holder| busy(set, &holder));
-        server.change(path, object.clone(), take).await?;
-    }
-    Ok(!sets.is_empty())
+/// The annotation that holds the lock.
+fn lock_key(set: &Json) -> &str {
+    setting(set, "--lock-annotation", "KURED_LOCK_ANNOTATION").unwrap_or(LOCK)
 }
 
-fn busy(set: &Json, holder: &str) -> Failure {
-    let message =
-        format!("kured reboots a node: {holder} holds its lock, on {}", shown("DaemonSet", set));
-    Failure::new(ErrorKind::Conflict, message)
-}
-
-/// The set with the lock taken; the error names who has it.
-fn taken(set: &Json, hold: &Hold) -> Result<Json, String> {
-    let text = annotation(set, LOCK).unwrap_or_default();
-    let locks = match (serde_json::from_str::<Locks>(text), serde_json::from_str::<Lock>(text)) {
+/// The locks that have not expired. The error describes an annotation that is not a lock.
+fn locks_in_force(set: &Json, now: Timestamp) -> Result<Vec<Lock>, String> {
+    let text = annotation(set, lock_key(set)).unwrap_or_default();
+    let mut locks = match (serde_json::from_str::<Locks>(text), serde_json::from_str::<Lock>(text))
+    {
         (Ok(locks), _) => locks.locks,
         (_, Ok(lock)) => vec![lock],
         _ if text.is_empty() => Vec::new(),
         _ => return Err(format!("nobody can tell who ({text:?})")),
     };
-    let mut others = locks.into_iter().filter(|lock| lock.holder != hold.holder);
-    if let Some(other) = others.find(|lock| lock.is_in_force(hold.now)) {
-        return Err(other.holder);
+    locks.retain(|lock| lock.is_in_force(now));
+    Ok(locks)
+}
+
+/// Each kured DaemonSet, with the holders of its lock whose nodes no longer exist.
+async fn installations(server: &Server) -> Result<Vec<(Subject, BTreeSet<String>)>, Failure> {
+    let mut all = Vec::new();
+    for set in sets(server).await?.into_iter().filter(|set| is_kured(&set.object)) {
+        let mut deleted = BTreeSet::new();
+        for lock in locks_in_force(&set.object, Timestamp::now()).unwrap_or_default() {
+            // A quorate run's holder name is not a valid node name.
+            if lock.is_manual() || name(&lock.holder).is_err() {
+                continue;
+            }
+            match server.get(&format!("/api/v1/nodes/{}", lock.holder)).await {
+                Ok(_) => {}
+                Err(refusal) if refusal.is_absent() => drop(deleted.insert(lock.holder)),
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        all.push((set, deleted));
     }
+    Ok(all)
+}
+
+/// Describes a lock that a deleted node still holds, and how to remove it.
+pub(crate) async fn stale_lock(server: &Server) -> Option<String> {
+    installations(server).await.ok()?.into_iter().find_map(|(Subject { object, .. }, deleted)| {
+        let node = deleted.first()?;
+        let [namespace, name] =
+            ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
+        let removal = format!("{}-", lock_key(&object));
+        let command = kubectl(&["-n", namespace, "annotate", "daemonset", name, &removal]);
+        Some(format!(
+            "kured's lock is stale: the deleted node {node} holds it. Remove it with `{command}`"
+        ))
+    })
+}
+
+/// Fails if kured is rebooting a node, or another run holds its lock.
+pub(super) async fn must_be_free(server: &Server, holder: &str) -> Result<(), Failure> {
+    for (Subject { object, .. }, deleted) in installations(server).await? {
+        is_paused(&object, holder, Timestamp::now(), &deleted)
+            .map_err(|holder| busy(&object, &holder))?;
+    }
+    Ok(())
+}
+
+/// Takes all of it for this run; whether there is any kured.
+pub(super) async fn take(server: &Server, hold: &Hold) -> Result<bool, Failure> {
+    let all = installations(server).await?;
+    for (Subject { path, object, .. }, deleted) in &all {
+        let take = |set: &Json| match is_paused(set, &hold.holder, hold.now, deleted) {
+            Ok(is_paused) => Ok((!is_paused).then(|| lock_patch(set, hold))),
+            Err(holder) => Err(busy(set, &holder)),
+        };
+        server.change(path, object.clone(), take).await?;
+    }
+    Ok(!all.is_empty())
+}
+
+fn busy(set: &Json, holder: &str) -> Failure {
+    let message = format!(
+        "kured reboots a node: {holder} holds its lock, on {}. Wait, or ignore it with `despite: [kured]`",
+        shown("DaemonSet", set)
+    );
+    Failure::new(ErrorKind::Conflict, message)
+}
+
+/// Whether a lock that will not be released already stops kured. Such a lock is left in place. The error names a
+/// holder that is at work.
+fn is_paused(
+    set: &Json,
+    own: &str,
+    now: Timestamp,
+    deleted: &BTreeSet<String>,
+) -> Result<bool, String> {
+    let mut is_paused = false;
+    for lock in locks_in_force(set, now)?.into_iter().filter(|lock| lock.holder != own) {
+        if !lock.is_manual() && !deleted.contains(&lock.holder) {
+            return Err(lock.holder);
+        }
+        is_paused |= lock.lasts == 0 && (lock.is_manual() || slots(set) <= 1);
+    }
+    Ok(is_paused)
+}
+
+/// The patch that takes every slot of the lock.
+fn lock_patch(set: &Json, hold: &Hold) -> Json {
     let lasts = u64::try_from(hold.lasts.as_nanos()).unwrap_or(u64::MAX);
     let (holder, metadata) = (hold.holder.clone(), json!({"unschedulable": false}));
-    let own = Lock { holder, metadata, created: hold.now, lasts };
+    let own = Lock { holder, metadata, created: Some(hold.now), lasts };
     let lock = match slots(set) {
         0 | 1 => json!(own),
         max => json!(Locks { max, locks: vec![own; max] }),
     };
-    Ok(json!({"metadata": {"annotations": {LOCK: lock.to_string()}}}))
+    json!({"metadata": {"annotations": {lock_key(set): lock.to_string()}}})
 }
 
 /// Gives it back where it is this run's.
@@ -122,8 +213,10 @@ pub(super) async fn give_back(server: &Server, holder: &str) -> Result<bool, Fai
     for Subject { path, object, .. } in sets(server).await? {
         let own = format!("{holder:?}");
         let free = |set: &Json| {
-            let is_ours = annotation(set, LOCK).is_some_and(|text| text.contains(&own));
-            Ok(is_ours.then(|| json!({"metadata": {"annotations": {LOCK: null}}})))
+            // Version 0.1.0 always used the default annotation, and its run may still be open.
+            let is_ours = |key: &&str| annotation(set, key).is_some_and(|text| text.contains(&own));
+            let key = [lock_key(set), LOCK].into_iter().find(is_ours);
+            Ok(key.map(|key| json!({"metadata": {"annotations": {key: null}}})))
         };
         changed |= server.change(&path, object, free).await?;
     }
@@ -149,7 +242,10 @@ mod tests {
     fn check(lock: Option<&str>, args: &str, expect: Result<&str, &str>) {
         let now = "2026-01-02T03:04:05Z".parse().unwrap();
         let hold = Hold { holder: "quorate/r1".into(), now, lasts: Duration::from_secs(2) };
-        let taken = taken(&set(lock, args), &hold);
+        let set = set(lock, args);
+        let taken = is_paused(&set, &hold.holder, now, &BTreeSet::new());
+        let taken =
+            taken.map(|is_paused| if is_paused { set.clone() } else { lock_patch(&set, &hold) });
         let taken = taken.map(|patch| read(annotation(&patch, LOCK).unwrap()));
         assert_eq!(taken, expect.map(read).map_err(str::to_owned));
     }

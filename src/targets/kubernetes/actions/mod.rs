@@ -7,6 +7,7 @@ mod checks;
 mod cordon;
 mod delete;
 mod drain;
+mod drain_check;
 pub(super) mod gitops;
 mod healers;
 mod health_checks;
@@ -26,7 +27,7 @@ mod taint;
 mod upgrade;
 mod workload;
 
-pub(super) use self::machine_check::overdue;
+pub(super) use self::{kured::stale_lock as stale_kured_lock, machine_check::overdue};
 use crate::targets::action::Action;
 
 /// All of them.
@@ -36,6 +37,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(cordon::Uncordon::new()),
         Box::new(taint::Put::new()),
         Box::new(taint::TakeOff::new()),
+        Box::new(drain_check::CheckDrain::new()),
         Box::new(drain::Drain::new()),
         Box::new(rollout::Restart::new()),
         Box::new(rollout::Network::new()),
@@ -44,6 +46,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(delete::Delete::new()),
         Box::new(joining::Read::new()),
         Box::new(joining::Forget::new()),
+        Box::new(healers::Check::new()),
         Box::new(healers::Pause::new()),
         Box::new(healers::Resume::new()),
         Box::new(health_checks::Pause::new()),

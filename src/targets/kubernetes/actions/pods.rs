@@ -114,21 +114,22 @@ impl Pod {
             if daemon_sets.contains(&owner) {
                 return Fate::Stays;
             }
-            if !said(&UNMANAGED) {
-                return Fate::NeedsWord(UNMANAGED, "its daemon set is gone: nobody makes it again");
+            if !said(&UNMANAGED) && !self.is_ending() {
+                return Fate::NeedsWord(UNMANAGED, "its DaemonSet is gone, so it is not recreated");
             }
         }
         if self.metadata.annotations.contains_key(MIRROR) {
             return Fate::Stays;
         }
-        if self.is_finished() {
+        // A Terminating pod is already being deleted, so evicting it loses nothing more.
+        if self.is_finished() || self.is_ending() {
             return Fate::Goes;
         }
         if self.spec.volumes.iter().any(|volume| volume.empty_dir.is_some()) && !said(&EMPTYDIR) {
-            return Fate::NeedsWord(EMPTYDIR, "what it keeps on the node goes with it");
+            return Fate::NeedsWord(EMPTYDIR, "its emptyDir data is deleted");
         }
         if self.controller().is_none() && !said(&UNMANAGED) {
-            return Fate::NeedsWord(UNMANAGED, "nobody makes it again");
+            return Fate::NeedsWord(UNMANAGED, "it has no controller, so it is not recreated");
         }
         Fate::Goes
     }
@@ -199,5 +200,8 @@ mod tests {
         let finished = json!({"metadata": {"ownerReferences": []}, "status": {"phase": "Failed"},
             "spec": {"volumes": [{"emptyDir": {"medium": "Memory"}}]}});
         check(&finished, &[], &Fate::Goes);
+        let terminating = json!({"spec": {"volumes": [{"emptyDir": {}}]},
+            "metadata": {"ownerReferences": [], "deletionTimestamp": "2026-01-02T03:00:00Z"}});
+        check(&terminating, &[], &Fate::Goes);
     }
 }

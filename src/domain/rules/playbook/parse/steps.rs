@@ -342,7 +342,8 @@ impl Parser<'_, '_> {
             }
             "approve" => {
                 self.laws.approved |= always;
-                let output = Type::record([("reachable", Type::list(Type::Str))]);
+                let output =
+                    Type::record([("reachable", Type::list(Type::Str)), ("by_person", Type::Bool)]);
                 (self.approve(value, around), Some(Gives::new(output, [])))
             }
             _ => {
