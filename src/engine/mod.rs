@@ -41,8 +41,6 @@ mod tickets;
 
 use std::{sync::Arc, time::Duration};
 
-#[doc(hidden)]
-pub use crate::compat::engine::*;
 pub use self::{
     event::Reload,
     handle::Handle,
@@ -50,6 +48,8 @@ pub use self::{
     reload::ReloadError,
     shell::{Engine, Fatal},
 };
+#[doc(hidden)]
+pub use crate::compat::engine::*;
 use crate::domain::rules::{Rules, action::Catalogue};
 
 /// What an engine is started with; a reload brings another.

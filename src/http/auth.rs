@@ -11,9 +11,9 @@ use axum::{
     http::{HeaderMap, header, request::Parts},
 };
 
+use super::{error::Refusal, local::LocalToken, secret::Secret};
 #[doc(hidden)]
 pub use crate::compat::http::auth::*;
-use super::{error::Refusal, local::LocalToken, secret::Secret};
 use crate::domain::rules::response::Role;
 
 /// A token of the API.

@@ -73,10 +73,12 @@ pub(crate) async fn alerts_at(
     timeout: Duration,
 ) -> Result<Vec<AlertState>, Failure> {
     let is_plain = |(name, value): &(&str, &str)| {
-        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') && !value.contains(['"', '\\', '\n'])
+        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            && !value.contains(['"', '\\', '\n'])
     };
     let filters = matches.equalities().filter(is_plain);
-    let query: Vec<_> = filters.map(|(name, value)| ("filter", format!("{name}=\"{value}\""))).collect();
+    let query: Vec<_> =
+        filters.map(|(name, value)| ("filter", format!("{name}=\"{value}\""))).collect();
     get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, read).await
 }
 
@@ -86,7 +88,9 @@ pub(crate) async fn active_silences(
     timeout: Duration,
 ) -> Result<Vec<Matchers>, Failure> {
     let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/silences")).collect();
-    concatenate(join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, read_silences))).await)
+    concatenate(
+        join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, read_silences))).await,
+    )
 }
 
 /// Joins the lists of the instances that answered. Fails only if none did.
@@ -106,7 +110,8 @@ async fn get<T>(
 ) -> Result<T, Failure> {
     let what = format!("asking the Alertmanager {}", http::authority(url));
     let client = http::client_for(endpoint, timeout).await.map_err(|error| error.failure(&what))?;
-    let body = get_api(&client, endpoint, url, query).await.map_err(|error| error.failure(&what))?;
+    let body =
+        get_api(&client, endpoint, url, query).await.map_err(|error| error.failure(&what))?;
     parse(&body).map_err(|error| {
         Failure::new(ErrorKind::Other, format!("{what}: its answer cannot be read: {error}"))
     })

@@ -12,7 +12,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use reqwest::{ClientBuilder, Method, RequestBuilder, Url, header::{HeaderMap, RETRY_AFTER}, redirect};
+use reqwest::{
+    ClientBuilder, Method, RequestBuilder, Url,
+    header::{HeaderMap, RETRY_AFTER},
+    redirect,
+};
 
 use super::papers::{self, Papers};
 use crate::domain::{

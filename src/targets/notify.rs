@@ -262,7 +262,8 @@ impl Notification {
 
     fn change_event(&self, routing_key: &str) -> Json {
         let details = json!({"command": self.command});
-        let payload = json!({"summary": self.summary(), "source": self.cluster, "custom_details": details});
+        let payload =
+            json!({"summary": self.summary(), "source": self.cluster, "custom_details": details});
         json!({"routing_key": routing_key, "payload": payload})
     }
 

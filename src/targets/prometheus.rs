@@ -103,9 +103,12 @@ impl Series {
 
 /// A label in which two series with the same `instance` differ.
 fn ambiguity<'s>(series: &[&'s Series]) -> Option<&'s str> {
-    let names: BTreeSet<&str> = series.iter().flat_map(|one| one.metric.keys()).map(String::as_str).collect();
+    let names: BTreeSet<&str> =
+        series.iter().flat_map(|one| one.metric.keys()).map(String::as_str).collect();
     names.into_iter().filter(|name| !REPLICA_LABELS.contains(name)).find(|name| {
-        let differs = |a: &Series, b: &Series| a.label("instance") == b.label("instance") && a.label(name) != b.label(name);
+        let differs = |a: &Series, b: &Series| {
+            a.label("instance") == b.label("instance") && a.label(name) != b.label(name)
+        };
         series.iter().any(|a| series.iter().any(|b| differs(a, b)))
     })
 }
@@ -181,7 +184,8 @@ async fn ask(
 }
 
 fn instances(member: &Member) -> impl Iterator<Item = &str> {
-    let addresses = std::iter::once(&member.client).chain(&member.metrics).map(|url| authority(url));
+    let addresses =
+        std::iter::once(&member.client).chain(&member.metrics).map(|url| authority(url));
     member.instance.as_deref().into_iter().chain(addresses.filter(|_| member.instance.is_none()))
 }
 

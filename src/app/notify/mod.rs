@@ -20,7 +20,10 @@ use tokio::{
 
 use self::{memory::Memory, outbox::Outbox};
 use crate::{
-    config::Config, engine::Handle, http::ApiState, targets::notify::{Channel, DeliveryError},
+    config::Config,
+    engine::Handle,
+    http::ApiState,
+    targets::notify::{Channel, DeliveryError},
     telemetry::metrics::Metrics,
 };
 

@@ -123,7 +123,12 @@ impl Outbox {
 
     /// Records the result of a request: whether the notification was sent as active, or why it was not accepted.
     /// Returns its number of consecutive failures.
-    pub(super) fn answered(&mut self, key: &str, sent: &Result<bool, DeliveryError>, now: Instant) -> u32 {
+    pub(super) fn answered(
+        &mut self,
+        key: &str,
+        sent: &Result<bool, DeliveryError>,
+        now: Instant,
+    ) -> u32 {
         self.paused_until = self.spacing.map(|spacing| now + spacing);
         let Some(item) = self.items.get_mut(key) else { return 0 };
         item.is_under_way = false;

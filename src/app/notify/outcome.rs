@@ -18,7 +18,12 @@ const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
 /// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail.
 pub(super) fn of(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
     let is_recent = move |run: &Run| now.since(run.at) < ANNOUNCED_FOR;
-    let recent = cell.state.runs.values().rev().take_while(move |run| run.finished.is_none() || is_recent(run));
+    let recent = cell
+        .state
+        .runs
+        .values()
+        .rev()
+        .take_while(move |run| run.finished.is_none() || is_recent(run));
     let last_runs = cell.state.open_incidents().filter_map(|incident| incident.runs.last());
     let unresolved = last_runs.filter_map(|(id, ..)| cell.state.runs.get(id));
     let older = unresolved.filter(move |run| !is_recent(run)).filter_map(|run| announce(cell, run));
@@ -37,7 +42,8 @@ fn announce(cell: &Cell, run: &Run) -> Option<Notification> {
     if kind == FINISHED && run.plan.is_routine() {
         return None;
     }
-    let cause = failure.as_ref().map(|failure| format!(": {}", failure.message.trim_end_matches('.')));
+    let cause =
+        failure.as_ref().map(|failure| format!(": {}", failure.message.trim_end_matches('.')));
     let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
     Some(Notification {
         key: format!("quorate/{kind}/{}", run.id),

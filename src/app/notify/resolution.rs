@@ -17,7 +17,9 @@ pub(super) fn describe(state: &State, told: &Notification) -> Option<String> {
         return None;
     }
     let cell = state.cell(told.cluster.as_str()).filter(|cell| !cell.setup.is_retired);
-    let Some(cell) = cell else { return Some("The cluster is no longer in the configuration.".into()) };
+    let Some(cell) = cell else {
+        return Some("The cluster is no longer in the configuration.".into());
+    };
     // A key is `quorate/KIND/ID`, sometimes with further parts.
     let id = told.key.split('/').nth(2).unwrap_or_default();
     let run = RunId::parse(id).and_then(|id| cell.state.runs.get(&id));
@@ -30,17 +32,24 @@ pub(super) fn describe(state: &State, told: &Notification) -> Option<String> {
         ("failed", Some(run), _) => after_failure(&cell, run),
         (_, _, Some(incident)) => match (&incident.closed, &incident.standing) {
             (None, Some(standing)) if !incident.is_repairing() => {
-                format!("{} no longer needs an operator: {}", incident.subject.response, standing.text)
+                format!(
+                    "{} no longer needs an operator: {}",
+                    incident.subject.response, standing.text
+                )
             }
             (None, _) => format!("A repair by {} is in progress.", incident.subject.response),
             (Some(_), _) => format!("The incident of {} is closed.", incident.subject.response),
         },
-        ("loss", ..) => match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
-            Some(LossState::Acknowledged { by, reason, .. }) => {
-                format!("{by} acknowledged the possible data loss: {reason}")
+        ("loss", ..) => {
+            match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
+                Some(LossState::Acknowledged { by, reason, .. }) => {
+                    format!("{by} acknowledged the possible data loss: {reason}")
+                }
+                Some(LossState::Nothing | LossState::Possible) | None => {
+                    "The loss record is closed.".into()
+                }
             }
-            Some(LossState::Nothing | LossState::Possible) | None => "The loss record is closed.".into(),
-        },
+        }
         ("capability", ..) => {
             format!("The `{}` check passes again.", told.key.rsplit('/').next().unwrap_or_default())
         }
@@ -67,7 +76,9 @@ fn after_failure(cell: &Cell, run: &Run) -> String {
         Some(incident) if incident.closed.is_some() => {
             format!("The incident in which {playbook} failed is closed. {}", etcd_status(cell))
         }
-        Some(_) => format!("Another run has followed the failed run of {playbook}. {}", etcd_status(cell)),
+        Some(_) => {
+            format!("Another run has followed the failed run of {playbook}. {}", etcd_status(cell))
+        }
         None => format!("The failed run of {playbook} has no open incident. {}", etcd_status(cell)),
     }
 }
@@ -76,7 +87,11 @@ fn etcd_status(cell: &Cell) -> String {
     match cell.look().map(|look| &look.judgement) {
         Some(judgement) if !judgement.may_be_down() => "etcd has quorum.".into(),
         Some(judgement) => {
-            format!("etcd may still be down (verdict `{}`): run `quorate why {}`.", judgement.quorum, cell.name())
+            format!(
+                "etcd may still be down (verdict `{}`): run `quorate why {}`.",
+                judgement.quorum,
+                cell.name()
+            )
         }
         None => "etcd has not been probed yet.".into(),
     }

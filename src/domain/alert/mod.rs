@@ -18,8 +18,6 @@ mod row;
 #[cfg(test)]
 mod tests;
 
-#[doc(hidden)]
-pub use crate::compat::domain::alert::*;
 pub use self::{
     alerts::{Alerts, Fold},
     delivery::Delivery,
@@ -29,3 +27,5 @@ pub use self::{
     room::{ALERT_BYTES, Bounds, Counts, Full},
     row::RowError,
 };
+#[doc(hidden)]
+pub use crate::compat::domain::alert::*;

@@ -469,7 +469,8 @@ proptest! {
 #[test]
 fn second_sender_fires_after_the_first_resolved() {
     for other_start in [50, 150] {
-        let steps = vec![(fires(100), NEW), (fires(other_start), REPEAT), (resolves(100, 200), CHANGED)];
+        let steps =
+            vec![(fires(100), NEW), (fires(other_start), REPEAT), (resolves(100, 200), CHANGED)];
         check([steps, vec![(fires(other_start), CHANGED)]].concat(), false);
     }
 }

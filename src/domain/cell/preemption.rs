@@ -42,7 +42,8 @@ impl Cell {
         self.state.open_incidents().filter(|one| !one.is_repairing()).find(|incident| {
             self.response(incident.subject.response.as_str()).is_some_and(|response| {
                 self.repairs_quorum(response)
-                    && decision_beside(None, self, incident.id, response, now).1.action == Action::Run
+                    && decision_beside(None, self, incident.id, response, now).1.action
+                        == Action::Run
             })
         })
     }
@@ -60,8 +61,7 @@ impl Cell {
             return None;
         }
         let repair = self.ready_quorum_repair(now)?;
-        (run.incident.is_some() || run.started_at < repair.opened_at)
-            .then(|| goes_first(repair))
+        (run.incident.is_some() || run.started_at < repair.opened_at).then(|| goes_first(repair))
     }
 }
 

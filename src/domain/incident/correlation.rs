@@ -9,12 +9,12 @@ use std::{
     time::Duration,
 };
 
-#[doc(hidden)]
-pub use crate::compat::domain::incident::correlation::*;
 use super::{
     bounds::{SUBJECTS_MAX, is_bounded},
     ledger::Subject,
 };
+#[doc(hidden)]
+pub use crate::compat::domain::incident::correlation::*;
 use crate::domain::{
     alert::Alert,
     base::{

@@ -6,8 +6,6 @@
 
 use std::collections::BTreeSet;
 
-#[doc(hidden)]
-pub use crate::compat::domain::run::next::*;
 pub use super::todo::{At, Parking, Todo};
 use super::{
     event::{EntryKey, List, Outcome},
@@ -17,6 +15,8 @@ use super::{
     path::Path,
     state::{Run, Stage, StepRun, Unwind},
 };
+#[doc(hidden)]
+pub use crate::compat::domain::run::next::*;
 pub use crate::domain::rules::playbook::model::VERIFY_TIMEOUT;
 use crate::domain::rules::{action::Failure, playbook::model::StepKind};
 

@@ -31,14 +31,19 @@ impl AlertTable {
     /// The `alerts` check of `doctor`. An alert that Alertmanager only lists does not prove a route.
     pub(in crate::engine) fn route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
         let owner = self.roll().of(&cluster.name);
-        let has = |wanted: &dyn Fn(&Alert) -> bool| owner.is_some_and(|owner| self.any(owner, wanted));
+        let has =
+            |wanted: &dyn Fn(&Alert) -> bool| owner.is_some_and(|owner| self.any(owner, wanted));
         let is_fixed = |ignored: &Unlabelled| {
-            has(&|alert| alert.labels.get("alertname") == ignored.name && alert.changed_at > ignored.changed_at)
+            has(&|alert| {
+                alert.labels.get("alertname") == ignored.name
+                    && alert.changed_at > ignored.changed_at
+            })
         };
         let mut ignored = self.unlabelled(rules);
         ignored.retain(|one| !cluster.matches.allows(&one.label, "") && !is_fixed(one));
         let found = if !ignored.is_empty() {
-            let each = ignored.iter().map(|one| format!("{} has no `{}` label", one.name, one.label));
+            let each =
+                ignored.iter().map(|one| format!("{} has no `{}` label", one.name, one.label));
             Err(format!(
                 "alerts are ignored because they match no cluster: {}. Add the label to `external_labels` in \
                  Prometheus, or remove it from this cluster's `match`",
@@ -88,7 +93,9 @@ impl AlertTable {
     /// The alerts of an owner. The table is locked for one piece at a time.
     fn owned_by(&self, owner: OwnerId) -> impl Iterator<Item = std::sync::Arc<Alert>> {
         let first = self.piece(Some(owner), None);
-        std::iter::successors(Some(first), move |piece| Some(self.piece(Some(owner), Some(piece.last()?.id))))
-            .flatten()
+        std::iter::successors(Some(first), move |piece| {
+            Some(self.piece(Some(owner), Some(piece.last()?.id)))
+        })
+        .flatten()
     }
 }

@@ -22,8 +22,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::compat::http::views::*;
 pub use self::{
     ask::AskView,
     cluster::{Attested, ClusterView, Finding, LastSeen, MemberView, PauseView, ReadingView},
@@ -37,6 +35,8 @@ pub use self::{
     run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };
+#[doc(hidden)]
+pub use crate::compat::http::views::*;
 use crate::{
     domain::{
         alert::{Alert, labels::Labels},

@@ -19,7 +19,8 @@ use crate::{
     },
     targets::{
         action::{Action, Doing, On, arg, done, optional},
-        host::run::typed, http,
+        host::run::typed,
+        http,
     },
 };
 

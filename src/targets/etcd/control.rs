@@ -44,8 +44,10 @@ fn shown(target: &str) -> String {
 }
 
 fn control_targets(cluster: &Cluster) -> Vec<String> {
-    let apis =
-        [&cluster.prometheus, &cluster.alertmanager].into_iter().flatten().flat_map(|api| api.urls());
+    let apis = [&cluster.prometheus, &cluster.alertmanager]
+        .into_iter()
+        .flatten()
+        .flat_map(|api| api.urls());
     let own: BTreeSet<&str> =
         cluster.hosts.values().filter_map(|host| host.address.as_deref()).collect();
     let all = apis.chain(&cluster.control_targets);

@@ -43,8 +43,7 @@ use crate::{
             remote::{Question, ask, machine, would_connect},
             service,
         },
-        http,
-        prometheus,
+        http, prometheus,
     },
 };
 
@@ -396,7 +395,8 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
 async fn alerted(cluster: &Cluster) -> Vec<Finding> {
     let Some(api) = &cluster.alertmanager else { return Vec::new() };
     let each = api.urls().map(async |url| {
-        let found = alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
+        let found =
+            alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
         let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
         Finding::new(Capability::Alertmanager, url, found.map_err(|failure| failure.message))
     });

@@ -56,7 +56,9 @@ pub(crate) fn typed(argv: &[String]) -> String {
     let typed = argv.iter().map(|word| {
         if !word.is_empty() && word.chars().all(is_plain) {
             word.clone()
-        } else if let Some(quoted) = shlex::try_quote(word).ok().filter(|_| !word.contains(char::is_control)) {
+        } else if let Some(quoted) =
+            shlex::try_quote(word).ok().filter(|_| !word.contains(char::is_control))
+        {
             quoted.into_owned()
         } else {
             // shlex would pass control characters through to the terminal.

@@ -120,7 +120,9 @@ fn parse(bytes: Bytes) -> Option<Record> {
         walpb::ENTRY => {
             let entry = walpb::Entry::decode(data).ok()?;
             let last = Last { index: entry.index, term: entry.term };
-            Some(forced_removal(entry).map_or(Record::Entry(last), |id| Record::ThrownOut(last, id)))
+            Some(
+                forced_removal(entry).map_or(Record::Entry(last), |id| Record::ThrownOut(last, id)),
+            )
         }
         walpb::HARD_STATE => Some(Record::Commit(walpb::HardState::decode(data).ok()?.commit)),
         walpb::SNAPSHOT => {

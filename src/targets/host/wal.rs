@@ -103,8 +103,14 @@ mod tests {
             [0xb5, 0xc5, 0xf9, 0x8b, 0x86, 0x97, 1, 0, 14, 0, 0, 0, 0, 0, 0, 0x82],
         ]
         .concat();
-        assert_eq!(metadata_in(&log).unwrap().member.map(EtcdId), EtcdId::parse("2655385e771cb2eb"));
-        assert_eq!(metadata_in(&log).unwrap().cluster.map(EtcdId), EtcdId::parse("970c2fcc56acff62"));
+        assert_eq!(
+            metadata_in(&log).unwrap().member.map(EtcdId),
+            EtcdId::parse("2655385e771cb2eb")
+        );
+        assert_eq!(
+            metadata_in(&log).unwrap().cluster.map(EtcdId),
+            EtcdId::parse("970c2fcc56acff62")
+        );
         for end in 0..55 {
             assert!(metadata_in(&log[..end]).is_none(), "{end} bytes");
         }

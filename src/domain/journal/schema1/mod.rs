@@ -94,7 +94,8 @@ fn upgrade_plan(plan: &mut Map<String, Json>) -> Option<()> {
     add(plan, "verify", json!(playbook.verify))?;
     for value in plan.get_mut("params")?.as_object_mut()?.values_mut() {
         if let Some(text) = value.get("duration").and_then(Json::as_str) {
-            *value = json!({"duration": u64::try_from(parse_duration(text).ok()?.as_millis()).ok()?});
+            *value =
+                json!({"duration": u64::try_from(parse_duration(text).ok()?.as_millis()).ok()?});
         }
     }
     Some(())

@@ -1,6 +1,9 @@
 //! From events to [`Node`]s, with everything that is wrong on the way.
 
-use std::{collections::{BTreeMap, BTreeSet}, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use granit_parser::{Event, Parser, ScalarStyle, Span};
 
@@ -249,7 +252,8 @@ impl Builder<'_> {
 
     /// Resolves merge keys. The map's own keys win, then those of the earlier merged map.
     fn merged(&mut self, pairs: Vec<(Key, Node)>) -> Vec<(Key, Node)> {
-        let (merges, own): (Vec<_>, Vec<_>) = pairs.into_iter().partition(|(key, _)| key.name == MERGE);
+        let (merges, own): (Vec<_>, Vec<_>) =
+            pairs.into_iter().partition(|(key, _)| key.name == MERGE);
         let mut pairs = self.unique(own);
         if merges.is_empty() {
             return pairs;
@@ -261,7 +265,8 @@ impl Builder<'_> {
                 if let Kind::Map(more) = source.kind {
                     pairs.extend(more.into_iter().filter(|(key, _)| seen.insert(key.name.clone())));
                 } else {
-                    let message = format!("`<<` merges a map or a list of maps, not {}", source.noun());
+                    let message =
+                        format!("`<<` merges a map or a list of maps, not {}", source.noun());
                     self.problems.push((&codes::ALIAS, key.span.clone(), message, None));
                 }
             }

@@ -120,12 +120,16 @@ fn merge_keys_prefer_own_then_earlier_values() {
     let (documents, problems) = documents(text);
     assert!(problems.is_empty(), "{problems:?}");
     let merged = documents[0].root.get("m").unwrap();
-    assert_eq!(["b", "c", "d"].map(|key| merged.get(key).unwrap().as_str().unwrap()), ["own", "x", "y"]);
+    assert_eq!(
+        ["b", "c", "d"].map(|key| merged.get(key).unwrap().as_str().unwrap()),
+        ["own", "x", "y"]
+    );
 }
 
 #[test]
 fn alias_expansion_is_bounded() {
-    let level = |n: usize| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
+    let level =
+        |n: usize| format!("a{n}: &a{n} [{}]\n", vec![format!("*a{}", n - 1); 9].join(", "));
     let nested = (1..12).map(level).fold("a0: &a0 x\n".to_owned(), |text, line| text + &line);
     let long = format!("a: &a {}\nb: [*a, *a, *a]\n", "x".repeat(500_000));
     for text in [nested, long] {

@@ -122,9 +122,14 @@ impl Open {
     }
 
     /// Fails if the agent lacks one of these features.
-    pub(super) fn require(&self, features: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+    pub(super) fn require(
+        &self,
+        features: impl IntoIterator<Item = String>,
+    ) -> Result<(), Failure> {
         let mut features = features.into_iter();
-        let Some(missing) = features.find(|one| !self.features.contains(one)) else { return Ok(()) };
+        let Some(missing) = features.find(|one| !self.features.contains(one)) else {
+            return Ok(());
+        };
         let message = format!(
             "its agent, version {}, does not support `{missing}`. Upgrade quorate on that host to {}",
             self.version,
