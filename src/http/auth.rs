@@ -11,7 +11,7 @@ use axum::{
     http::{HeaderMap, header, request::Parts},
 };
 
-use super::{error::Refusal, local::LocalToken, secret::Secret};
+use super::{error::Refusal, local::LocalToken};
 #[doc(hidden)]
 pub use crate::compat::http::auth::*;
 use crate::domain::rules::response::Role;

@@ -191,7 +191,8 @@ fn instances(member: &Member) -> impl Iterator<Item = &str> {
 
 /// The `PromQL` selector of all members' series.
 fn selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
-    let configured = endpoint.selector.iter().flat_map(|matchers| matchers.written());
+    let configured =
+        endpoint.selector.iter().flat_map(crate::domain::alert::labels::Matchers::written);
     let configured = configured.map(|(name, value, is_pattern, is_negated)| {
         let operator = match (is_negated, is_pattern) {
             (false, false) => "=",
@@ -243,8 +244,9 @@ mod tests {
         let result = if question.contains("vector") {
             format!(r#"{{"value": [{now}, "{now}"]}}"#)
         } else if let Some((_, at)) = question.split_once("time=") {
-            let at: f64 = at.split_whitespace().next().unwrap().parse().unwrap();
-            format!(r#"{{"value": [{at}, "{}"]}}"#, if (now - at).abs() < 60.0 { 7 } else { 1 })
+            let at: f64 = at.split([' ', '&']).next().unwrap().parse().unwrap();
+            let revision = if (now - at).abs() < 60.0 { 7 } else { 1 };
+            format!(r#"{{"metric": {{"instance": "127.0.0.1:1"}}, "value": [{at}, "{revision}"]}}"#)
         } else {
             [up(1, 5.0), up(4, 100.0)].join(", ")
         };

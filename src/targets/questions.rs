@@ -57,7 +57,8 @@ pub(crate) fn supported() -> BTreeSet<String> {
         ($($request:ty),+) => { [$(<$request>::NAME.to_owned()),+] };
     }
     let catalogue = catalogue();
-    let is_on_host = |name: &str| registry().get(name).is_some_and(|action| action.is_on_host());
+    let is_on_host =
+        |name: &str| registry().get(name).is_some_and(super::action::Action::is_on_host);
     let actions = catalogue.values().filter(|spec| is_on_host(spec.name));
     actions.flat_map(features::of_action).chain(with_requests!(names)).collect()
 }

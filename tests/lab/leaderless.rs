@@ -226,7 +226,7 @@ fn names_that_lead_nowhere_are_told() {
 }
 
 fn mount(file: &Path, over: &Path) {
-    let mounted = Command::new("mount").arg("--bind").args([file, resolved]).status().unwrap();
+    let mounted = Command::new("mount").arg("--bind").args([file, over]).status().unwrap();
     assert!(mounted.success());
 }
 

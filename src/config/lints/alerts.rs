@@ -98,7 +98,7 @@ impl Alerts {
                     .is_none_or(|text| self.search_text(text, &|_| place(node)));
             }
         };
-        children.into_iter().fold(true, |all, child| self.search(child, place, is_whole) && all)
+        children.into_iter().filter(|child| !self.search(child, place, is_whole)).count() == 0
     }
 
     fn add(&mut self, group: &Node, rule: &Node, place: String, is_whole: bool) {

@@ -146,7 +146,7 @@ fn a_rule_that_cannot_be_followed_is_named() {
     let skipped = |text: &str| Alerts::read(&[("f".to_owned(), text.to_owned())]).skipped;
     let unread = skipped("groups: [{rules: [{alert: A, expr: 'sum('}, {alert: B, expr: up}]}]");
     assert!(unread.len() == 1 && unread[0].0 == "the expression of A at f:1", "{unread:?}");
-    assert_eq!(skipped("groups: [")[0].0, "some of f");
+    assert_eq!(skipped("groups: [")[0], ("f".to_owned(), "it is not valid YAML"));
 }
 
 const CONFIG: &str = r#"clusters:

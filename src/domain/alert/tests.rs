@@ -150,7 +150,7 @@ fn a_resolve_without_prior_firing_is_kept_quietly() {
 fn fire_resolve_fire_goes_on_firing_where_the_resolve_was_never_seen() {
     let alerts =
         check(vec![(fires(100), NEW), (fires(500), REPEAT), (resolves(500, 600), CHANGED)], false);
-    assert_eq!(alerts.get(1).unwrap().starts_at, Time(100));
+    assert_eq!(alerts.get(1).unwrap().starts_at, Time(500), "that of the sender that resolved it");
 }
 
 /// Pairs of Prometheus and Alertmanager disagree on the start: the earliest counts, without a write.
@@ -167,15 +167,15 @@ fn three_senders_may_interleave() {
             (fires(100), NEW),
             (fires(101), REPEAT),
             (resolves(100, 200), CHANGED),
-            (fires(101), OLD),
-            (fires(300), CHANGED),
+            (fires(101), CHANGED),
+            (fires(300), REPEAT),
             (resolves(101, 200), OLD),
             (fires(100), REPEAT),
             (fires(301), REPEAT),
             (resolves(300, 400), CHANGED),
             (resolves(301, 402), CHANGED),
             (resolves(300, 400), REPEAT),
-            (fires(402), OLD),
+            (fires(300), OLD),
         ],
         false,
     );
@@ -471,6 +471,6 @@ fn second_sender_fires_after_the_first_resolved() {
     for other_start in [50, 150] {
         let steps =
             vec![(fires(100), NEW), (fires(other_start), REPEAT), (resolves(100, 200), CHANGED)];
-        check([steps, vec![(fires(other_start), CHANGED)]].concat(), false);
+        check([steps, vec![(fires(other_start), CHANGED)]].concat(), true);
     }
 }

@@ -40,6 +40,7 @@ mod own;
 mod path;
 mod people;
 mod planes;
+mod preemption;
 mod reload;
 mod rest;
 mod routines;

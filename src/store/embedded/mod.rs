@@ -95,7 +95,7 @@ impl Embedded {
         let is_used = fs::metadata(&path).is_ok_and(|file| file.len() > 0);
         let lacks_mark = is_used && known.is_none();
         let opened = schema::open(&path, version, pages_max, known)?;
-        if lacks_mark {
+        if lacks_mark && !opened.predates_marks {
             tracing::warn!(file = %side.display(), last.seq = opened.seq,
                 "this file is missing or damaged, so nobody can tell whether the journal has lost its last \
                  entries; it counts as whole from now on. Where nobody deleted it on purpose, \

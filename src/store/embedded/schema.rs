@@ -41,6 +41,8 @@ pub(super) struct Opened {
     /// Whether commits stand in the log that a process before may not have copied back.
     pub(super) has_log: bool,
     pub(super) written_by: Option<String>,
+    /// Whether it has schema 1, which kept no mark file beside the database.
+    pub(super) predates_marks: bool,
 }
 
 /// Opens the file, making it first where there is none. `pages_max` bounds its size; `known` is what
@@ -70,6 +72,7 @@ pub(super) fn open(
             state: State::default(),
             has_log: true,
             written_by: None,
+            predates_marks: false,
         });
     }
     let number = |key| meta::<u32>(&conn, key).map_err(failed);
@@ -92,7 +95,7 @@ pub(super) fn open(
     }
     let pages = "PRAGMA wal_checkpoint(noop)";
     let pages: i64 = conn.query_row(pages, [], |row| row.get(1)).map_err(failed)?;
-    Ok(Opened { conn, seq, state, has_log: pages > 0, written_by })
+    Ok(Opened { conn, seq, state, has_log: pages > 0, written_by, predates_marks: found == 1 })
 }
 
 /// Whether everything is there that was known to be.

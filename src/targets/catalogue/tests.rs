@@ -135,8 +135,12 @@ fn every_row_is_complete() {
         assert!(!row.fences || row.quiesces, "{} fences what it does not quiesce", row.name);
         let asks = row.name.starts_with("kubernetes.");
         assert_eq!(asks, !row.verbs.is_empty(), "{}: what may it ask of the API?", row.name);
-        if row.name == "kubernetes.diff" {
-            assert_eq!(row.verbs, all["kubernetes.apply"].verbs, "a dry run needs the same rights");
+        let dry_runs = [
+            ("kubernetes.diff", "kubernetes.apply"),
+            ("kubernetes.check_drain", "kubernetes.drain"),
+        ];
+        if let Some((_, real)) = dry_runs.into_iter().find(|(name, _)| *name == row.name) {
+            assert_eq!(row.verbs, all[real].verbs, "a dry run needs the same rights");
             continue;
         }
         let writes = row.verbs.iter().flat_map(|rule| rule.verbs);

@@ -47,7 +47,7 @@ fn control_targets(cluster: &Cluster) -> Vec<String> {
     let apis = [&cluster.prometheus, &cluster.alertmanager]
         .into_iter()
         .flatten()
-        .flat_map(|api| api.urls());
+        .flat_map(crate::domain::inventory::Endpoint::urls);
     let own: BTreeSet<&str> =
         cluster.hosts.values().filter_map(|host| host.address.as_deref()).collect();
     let all = apis.chain(&cluster.control_targets);

@@ -41,7 +41,7 @@ use crate::{
             },
             remote::{Question, ask, elsewhere, machine},
         },
-        http::{self, LATE, Silence, Trust},
+        http::{self, LATE, Silence},
         knock,
         kubernetes::statefulset,
     },

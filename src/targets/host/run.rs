@@ -233,4 +233,10 @@ mod tests {
         let ran = run(&command, Bond::Read, Duration::from_secs(10)).await.unwrap();
         assert_eq!(ran.stdout.len(), KEPT);
     }
+
+    #[test]
+    fn displayed_command_is_quoted_for_a_shell() {
+        let argv = ["echo", "a>b", "<c", "d e", "--f=g"].map(str::to_owned);
+        assert_eq!(typed(&argv), "echo 'a>b' '<c' 'd e' --f=g");
+    }
 }

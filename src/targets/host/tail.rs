@@ -241,6 +241,9 @@ mod tests {
     #[test]
     fn an_entry_of_etcd_3_7_does_not_tell_its_type() {
         let record = [8, 2, 16, 0xdb, 0xf5, 0xf3, 0x8d, 15, 26, 4, 16, 2, 24, 4];
-        assert!(matches!(parse(&record), Some(Record::Entry(Last { index: 4, term: 2 }))));
+        assert!(matches!(
+            parse(record.to_vec().into()),
+            Some(Record::Entry(Last { index: 4, term: 2 }))
+        ));
     }
 }

@@ -1,7 +1,6 @@
 //! Clients of API servers: from a kubeconfig, or from what a pod is given.
 
 use std::{
-    error::Error,
     net::IpAddr,
     time::{Duration, Instant},
 };
@@ -34,6 +33,7 @@ use tower::{BoxError, Service, ServiceBuilder, ServiceExt as _};
 
 use super::{
     credentials::{self, Cache, Credential},
+    error_chain::chain,
     proxy::{Proxies, ProxyError},
 };
 use crate::{
@@ -116,20 +116,6 @@ pub(crate) fn check(way: &Kubernetes) -> Result<Option<String>, String> {
     let (config, proxies) = load(way)?;
     let proxy = proxies.select(&config.cluster_url).err().map(|error| error.to_string());
     Ok(credentials::unsupported(&config.auth_info).or(proxy))
-}
-
-/// An error with its causes; many say those themselves.
-pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        let more = inner.to_string();
-        if !text.contains(&more) {
-            text = format!("{text}: {more}");
-        }
-        source = inner.source();
-    }
-    text
 }
 
 impl Ways {

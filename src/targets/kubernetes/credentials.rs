@@ -17,7 +17,7 @@ use kube::{
 };
 use rustls::{ClientConfig, client::Resumption};
 
-use super::client::chain;
+use super::error_chain::chain;
 use crate::domain::inventory::Kubernetes;
 
 /// Minimum time between plugin runs while the API server rejects the credential.
@@ -76,6 +76,17 @@ fn explain(user: &AuthInfo, error: &kube::Error) -> String {
 /// Why the kubeconfig's user cannot authenticate from a server process, as far as is known without running anything.
 pub(super) fn unsupported(user: &AuthInfo) -> Option<String> {
     if let Some(provider) = &user.auth_provider {
+        let has = |prefix: &str| provider.config.keys().any(|key| key.starts_with(prefix));
+        if provider.name == "oidc" && has("idp-certificate-authority") {
+            let why = "`idp-certificate-authority` is ignored. Add the issuer's CA to the system's trust store";
+            return Some(why.to_owned());
+        }
+        if provider.name == "oidc" && !(has("client-secret") && has("refresh-token")) {
+            return Some(
+                "the OIDC token cannot be refreshed without `client-secret` and `refresh-token`"
+                    .to_owned(),
+            );
+        }
         let is_supported = provider.name == "oidc"
             || (provider.name == "gcp" && provider.config.contains_key("cmd-path"));
         return (!is_supported)

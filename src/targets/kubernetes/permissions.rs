@@ -41,7 +41,12 @@ fn is_ruled_out(verbs: &Verbs, spec: &ActionSpec, call: &ActionCall) -> bool {
 pub(crate) fn of_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Verbs> {
     let rungs = rules.responses.values().flat_map(|response| &response.ladder);
     let playbooks = rungs.filter_map(|rung| rules.playbooks.get(&rung.playbook));
-    let calls = playbooks.flat_map(|playbook| playbook.calls());
+    // A `StatefulSet` is repaired in its hosting cluster, whose role is checked separately.
+    let is_hosted = |call: &&ActionCall| call.action.as_str().starts_with("statefulset.");
+    let calls = playbooks
+        .map(|playbook| playbook.calls())
+        .filter(|calls| !calls.iter().any(is_hosted))
+        .flatten();
     let calls = calls.filter(|call| call.action.as_str().starts_with("kubernetes."));
     calls.flat_map(|call| of_call(call, catalogue)).collect()
 }

@@ -202,6 +202,7 @@ fn everything_happens(metrics: &Metrics) {
     metrics.config_loaded(Some(Time(1_700_000_000_123)));
     metrics.set_scrape(Box::new(|| Scrape {
         last_alert: Some(Time(1)),
+        alerts_missing_label: vec![("KubeNodeNotReady".into(), "cluster".into())],
         heartbeats: vec![(prod(), Time(1))],
         blocked: vec![(prod(), lost(), "permanence")],
         probes_failed: vec![(prod(), "m1".into(), "client", "timeout")],

@@ -21,7 +21,8 @@ impl Draft {
         }
         if run.past_return.is_none() {
             let why = "An earlier version of quorate started this run without today's safety checks. It is rolled \
-                       back, and a new run starts if the problem persists";
+                       back. That version recorded too little to prove that a member is gone, so run `quorate attest \
+                       CLUSTER MEMBER --gone` for each lost member. A new run then starts";
             self.cancel(run.id, why);
             return true;
         }

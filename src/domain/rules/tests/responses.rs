@@ -63,7 +63,7 @@ fn what_a_response_says_is_checked() {
     with("[cluster, node]", "[cluster, a-b]", &[("Q105", 5, 12), ("Q111", 12, 77)]);
     with("max_gap: 15s", "max_gap: 90s", &[("Q107", 9, 42)]);
     with("samples: 6", "samples: 1", &[("Q107", 9, 30)]);
-    with("  about: node\n", "", &[("Q102", 5, 3)]);
+    with("  about: node\n", "", &[("Q112", 3, 18)]);
     let unnamed = GOOD.replace("  subject: [cluster, node]\n", "").replace(".node", ".cluster");
     check(&unnamed, &[("Q102", 5, 3)]);
     with("about: node", "about: nodes", &[("Q104", 13, 10)]);

@@ -104,6 +104,12 @@ impl<'t> Sink<'t> {
     pub fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| (found.span.start, found.id));
         self.found.dedup();
+        // A value that is refused is not also used literally.
+        let errors = self.found.iter().filter(|found| found.severity == Severity::Error);
+        let refused: Vec<usize> = errors.map(|found| found.span.start).collect();
+        self.found.retain(|found| {
+            found.id != codes::NOT_EXPANDED.id || !refused.contains(&found.span.start)
+        });
         self.found
     }
 

@@ -242,6 +242,6 @@ mod tests {
         let words = ["/opt/drain", "--to", "a b", "it's", "$(id)", "x\nyes"];
         let shown = target(std::sync::Arc::new(cluster(Path::new("/x"))))
             .commands(&call("service", &words));
-        assert_eq!(shown, [r"/opt/drain --to 'a b' 'it'\''s' '$(id)' $'x\nyes' [on h1]"]);
+        assert_eq!(shown, [r#"/opt/drain --to 'a b' "it's" '$(id)' $'x\nyes' [on h1]"#]);
     }
 }

@@ -112,7 +112,7 @@ fn locks_in_force(set: &Json, now: Timestamp) -> Result<Vec<Lock>, String> {
     Ok(locks)
 }
 
-/// Each kured DaemonSet, with the holders of its lock whose nodes no longer exist.
+/// Each kured `DaemonSet`, with the holders of its lock whose nodes no longer exist.
 async fn installations(server: &Server) -> Result<Vec<(Subject, BTreeSet<String>)>, Failure> {
     let mut all = Vec::new();
     for set in sets(server).await?.into_iter().filter(|set| is_kured(&set.object)) {
