@@ -8,16 +8,17 @@ use std::{
 };
 
 use quorate::{
-    app::{App, Origin, Parts, Targets},
+    app::{App, Origin, Parts, Targets, VERSION},
     config::{self, Config, Sources},
     domain::{
+        base::time::Time,
         inventory::{Cluster, Mode},
         rules::{self, Rules},
     },
     engine::clock::Clock,
     http::local,
     sim::FakeTarget,
-    store::{MemoryStore, memory},
+    store::{MemoryStore, Store, memory, open_embedded},
     targets::{Target, catalogue::catalogue},
 };
 use reqwest::{Client, Method, RequestBuilder};
@@ -122,7 +123,7 @@ impl TestApp {
         let (rules, found) = rules::load(&quick_rules(), &catalogue);
         assert!(!rules::has_errors(&found), "{found:#?}");
         let clusters = vec![Arc::new(cluster)];
-        Self::begin(folder, None, (config, rules), clusters, patient).await
+        Self::begin(folder, None, (config, rules), clusters, patient, None).await
     }
 
     /// From files, which a reload reads again: `quorate.yaml`, `clusters.d/c1.yaml` and the shipped
@@ -146,7 +147,20 @@ impl TestApp {
         let valid = opened.valid.unwrap_or_else(|| panic!("{:#?}", opened.checked.found));
         let clusters = valid.0.clusters.clone();
         let patient = FakeTarget::new(["m1", "m2", "m3"]).named("c1").revision(100);
-        Self::begin(folder, Some(file), valid, clusters, patient).await
+        Self::begin(folder, Some(file), valid, clusters, patient, None).await
+    }
+
+    /// From the `quorate.yaml` in `folder` and the store that it names, with the clock set to `now`.
+    pub(crate) async fn on_disk(folder: TempDir, now: Time, patient: FakeTarget) -> Self {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let file = folder.path().join("quorate.yaml");
+        let opened = config::open(Some(&file), folder.path(), &catalogue());
+        let mut valid = opened.valid.unwrap_or_else(|| panic!("{:#?}", opened.checked.found));
+        valid.0.listen.set_port(0);
+        valid.0.shutdown_grace = Duration::from_secs(1);
+        let store = open_embedded(&valid.0.store, VERSION).unwrap();
+        let clusters = valid.0.clusters.clone();
+        Self::begin(folder, Some(file), valid, clusters, patient, Some((store, now))).await
     }
 
     async fn begin(
@@ -155,8 +169,10 @@ impl TestApp {
         (config, rules): (Config, Rules),
         clusters: Vec<Arc<Cluster>>,
         patient: FakeTarget,
+        on_disk: Option<(Arc<dyn Store>, Time)>,
     ) -> Self {
         let store = memory();
+        let (used, now) = on_disk.unwrap_or_else(|| (store.clone(), Clock::start().now()));
         let c1 = patient.clone();
         let targets = move |cluster: Arc<Cluster>| -> Arc<dyn Target> {
             if cluster.name.as_str() == "c1" {
@@ -167,12 +183,12 @@ impl TestApp {
         };
         let app = App::start(Parts {
             catalogue: catalogue(),
-            store: store.clone(),
+            store: used,
             clusters: clusters.into_iter().map(|c| (c.clone(), targets(c))).collect(),
             targets: Targets(Arc::new(targets)),
             sources: Sources::of(file.as_deref(), &config),
             origin: Origin { file, folder: folder.path().to_owned() },
-            clock: Clock::at(Clock::start().now()), // a test can put it forward
+            clock: Clock::at(now), // a test can put it forward
             config,
             rules,
         });

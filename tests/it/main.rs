@@ -16,6 +16,7 @@ mod explained;
 mod notices;
 mod pages;
 mod question;
+mod releases;
 mod reload;
 mod roles;
 mod schemas;

@@ -1,0 +1,59 @@
+//! Everything that an earlier release stored or offered still works. `tests/fixtures/releases/record` makes the
+//! fixtures.
+
+mod rust_35097a75;
+mod rust_f74fbeb2;
+mod stores;
+mod surface;
+
+use std::{fs, process::Command};
+
+use quorate::{
+    domain::base::time::Time,
+    sim::{FakeTarget, State},
+};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::app::{TestApp, repository};
+
+const RELEASES: [&str; 2] = ["35097a75", "f74fbeb2"];
+const STATES: [&str; 3] = ["at-rest", "awaiting-approval", "past-no-return"];
+
+/// One recorded state of a release, unpacked beside that release's configuration and rules.
+struct Fixture {
+    dir: TempDir,
+    /// When the old server was killed, and its last response for each API path.
+    recorded: Value,
+    state: &'static str,
+}
+
+impl Fixture {
+    fn unpack(release: &str, state: &'static str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = repository(&format!("tests/fixtures/releases/{release}.tar.gz"));
+        let tar = Command::new("tar")
+            .args(["--no-same-owner", "-xf"])
+            .arg(archive)
+            .current_dir(dir.path())
+            .status();
+        assert!(tar.unwrap().success());
+        for name in ["data", "quorate.yaml"] {
+            fs::rename(dir.path().join(state).join(name), dir.path().join(name)).unwrap();
+        }
+        let recorded = fs::read(dir.path().join(state).join("recorded.json")).unwrap();
+        Self { dir, recorded: serde_json::from_slice(&recorded).unwrap(), state }
+    }
+
+    /// Starts today's server at the recorded time, on a modelled cluster. Returns it and the recorded responses.
+    async fn serve(self) -> (TestApp, serde_json::Map<String, Value>) {
+        let cluster = FakeTarget::new(["m1", "m2", "m3"]).named("c1");
+        cluster.set("m3", State::Gone);
+        if self.state != "at-rest" {
+            cluster.set("m2", State::Gone);
+        }
+        let at: Time = self.recorded["at"].as_str().unwrap().parse().unwrap();
+        let views = self.recorded["views"].as_object().unwrap().clone();
+        (TestApp::on_disk(self.dir, at, cluster).await, views)
+    }
+}
