@@ -172,6 +172,14 @@ find_etcd() {
     done_step
 }
 
+# One test needs an etcd that is too old to rebuild.
+find_etcd_3_4() {
+    [ ! -d "$QUORATE_CACHE/etcd-bookworm" ] || return 0
+    step "etcd 3.4 of Debian bookworm, unpacked into $QUORATE_CACHE/etcd-bookworm" "5–15 s"
+    newer_suite=bookworm unpack_newer "$QUORATE_CACHE/etcd-bookworm" etcd-server
+    done_step
+}
+
 # unpack_newer DIR PACKAGE…: packages of the newer release, unpacked and not installed, through a throw-away apt
 # configuration. DIR appears only when it is complete.
 unpack_newer() {
@@ -318,7 +326,7 @@ find_etcd
 find_alertmanagers
 [ "$tests" = no ] || { find_cargo_deny && find_grafana_python && find_python_linters; }
 host_root=''
-[ "$hosts" = no ] || find_host_root
+[ "$hosts" = no ] || { find_host_root && find_etcd_3_4; }
 write_env
 exec 9>&-
 # Without the newer generation both names stand for one program: it is told once.

@@ -44,3 +44,99 @@ fn syntax_error_is_reported_alone() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(codes(dir.path(), "listen: 127.0.0.1:9912\nclusters:\n\t- name: prod\n"), ["Q001"]);
 }
+
+/// A configuration with one cluster, which has these extra lines.
+fn cluster_with(lines: &str) -> String {
+    format!(
+        "clusters:\n  - name: prod\n    alertmanager: {{url: 'http://127.0.0.2:9093'}}\n    {lines}\n    \
+         hosts: {{h1: &host {{transport: ssh, address: 10.0.0.1}}, h2: {{<<: *host, address: 10.0.0.2}}}}\n    \
+         etcd:\n      layout: hosts\n      data_dir: '/var/lib/${{member}}'\n      service: {{systemd: etcd.service}}\n      \
+         members: [{{name: m1, client: 'http://10.0.0.1:2379', peer: 'http://10.0.0.1:2380', host: h1}}]\n"
+    )
+}
+
+#[test]
+fn anchors_and_merge_keys_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), &cluster_with("")), [""; 0]);
+}
+
+#[test]
+fn shell_syntax_in_values_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    for value in ["${CLUSTER}", "$CLUSTER", "$(hostname)", "`hostname`", "~/prod"] {
+        let text = cluster_with(&format!("labels: {{team: '{value}'}}"));
+        assert_eq!(codes(dir.path(), &text), ["Q428"], "{value}");
+    }
+    assert_eq!(codes(dir.path(), "store: {embedded: {path: ~/state}}"), ["Q428"]);
+    assert_eq!(codes(dir.path(), &cluster_with("match: '{cluster=~\"^prod$\"}'")), [""; 0]);
+}
+
+#[test]
+fn malformed_routing_key_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::app::write_paper(&dir.path().join("key"));
+    let text = "listen: 127.0.0.1:9912\nnotify: {pagerduty: {routing_key_file: key}}";
+    assert_eq!(codes(dir.path(), text), ["Q427"]);
+    fs::write(dir.path().join("key"), "0123456789abcdef".repeat(2)).unwrap();
+    assert_eq!(codes(dir.path(), text), [""; 0]);
+}
+
+#[test]
+fn unsupported_kubeconfig_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::app::write_paper(&dir.path().join("kubeconfig"));
+    for (cluster, user, expected) in [
+        ("", "token: t, as: someone", &[][..]),
+        (", proxy-url: 'socks5://127.0.0.1:1'", "exec: {command: sh}", &[]),
+        (", proxy-url: 'https://127.0.0.1:1'", "token: t", &["Q429"]),
+        ("", "auth-provider: {name: azure}", &["Q429"]),
+        ("", "exec: {command: no-such-plugin}", &["Q429"]),
+        ("", "exec: {command: sh, interactiveMode: Always}", &["Q429"]),
+    ] {
+        let kubeconfig = format!(
+            "current-context: a\ncontexts: [{{name: a, context: {{cluster: a, user: a}}}}]\n\
+             clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:1'{cluster}}}}}]\n\
+             users: [{{name: a, user: {{{user}}}}}]\n"
+        );
+        fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();
+        assert_eq!(
+            codes(dir.path(), &cluster_with("kubernetes: {kubeconfig: kubeconfig}")),
+            expected,
+            "{user}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn alerting_rules_are_read_in_their_kubernetes_forms() {
+    let rule = serde_json::json!({"alert": "EtcdQuorumGone", "expr": "up == 0"});
+    let groups = serde_json::json!({"groups": [{"name": "etcd", "rules": [rule]}]});
+    let object = serde_json::json!({"kind": "PrometheusRule", "spec": groups});
+    let forms = [
+        serde_json::json!({"kind": "List", "items": [object]}),
+        serde_json::json!({"kind": "ConfigMap", "data": {"etcd.rules": serde_yaml::to_string(&groups).unwrap()}}),
+        serde_json::json!({"additionalPrometheusRulesMap": {"etcd": groups}}),
+    ];
+    for form in forms {
+        let dir = tempfile::tempdir().unwrap();
+        let response = include_str!("../fixtures/setups/minor-response.yaml");
+        let (rules, alerts) = (dir.path().join("rules.yaml"), dir.path().join("alerts"));
+        fs::write(
+            &rules,
+            response
+                .replace("NodeFilesystemAlmostOutOfSpace", "EtcdQuorumGone")
+                .replace("cluster, instance", "cluster")
+                .replace("${subject.instance}", "h1"),
+        )
+        .unwrap();
+        fs::create_dir(&alerts).unwrap();
+        fs::write(alerts.join("etcd.json"), form.to_string()).unwrap();
+        fs::write(alerts.join("chart.yaml"), "{{- if .Values.enabled }}\n\t[").unwrap();
+        let arguments = ["check", rules.to_str().unwrap(), "--alerts", alerts.to_str().unwrap()];
+        let checked = crate::app::said(&arguments, &[]).await;
+        let output = format!("{}{}", checked.stdout, checked.stderr);
+        assert!(checked.code == 0 && output.contains("chart.yaml"), "{output}");
+        assert!(!output.contains("etcd.json") && !output.contains("EtcdQuorumGone"), "{output}");
+    }
+}

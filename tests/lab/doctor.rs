@@ -60,6 +60,18 @@ pub(crate) fn await_bad(quorate: &Quorate, words: &[&str]) {
     });
 }
 
+/// Waits until `doctor` has a line for this check, and none that fails.
+#[track_caller]
+pub(crate) fn await_ok(quorate: &Quorate, check: &str) {
+    eventually(GENEROUS, &format!("the check {check} passes"), || {
+        let report = quorate.cli(&["doctor", CLUSTER]).stdout;
+        eprintln!("{report}");
+        let is_check = |line: &&str| line.split_whitespace().take(2).any(|word| word == check);
+        let lines: Vec<&str> = report.lines().filter(is_check).collect();
+        !lines.is_empty() && !lines.iter().any(|line| line.contains("BAD"))
+    });
+}
+
 /// Rows: E15, E16.
 #[test]
 #[ignore = "tier: full"]
@@ -104,7 +116,7 @@ fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
         let (clock, own) = (format!("FAKETIME={seconds}"), "FAKETIME_DONT_FAKE_MONOTONIC=1");
         json!({"command": ["/usr/bin/env", library, clock, own, PROGRAM, "agent"]})
     };
-    let hello = json!({"Hello": {"version": "0.0.1", "machine": "m", "boot": "b", "now": "2026-01-01T00:00:00.000Z"}});
+    let hello = json!({"Hello": {"version": "0.0.1", "protocol": 1, "machine": "m", "boot": "b", "now": "2026-01-01T00:00:00.000Z"}});
     let length = u32::try_from(hello.to_string().len()).unwrap().to_be_bytes();
     let said = etcd.dir().join("hello");
     std::fs::write(
@@ -119,7 +131,7 @@ fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
         .start();
     await_bad(&quorate, &["clock", "h1", "one time server"]);
     await_bad(&quorate, &["clock", "h2", "one time server"]);
-    await_bad(&quorate, &["h3", "is version \"0.0.1\"", "install the same on both"]);
+    await_bad(&quorate, &["h3", "uses protocol 1", "Install quorate"]);
 }
 
 /// Rows: E9, E23.

@@ -494,9 +494,9 @@ tests:
   - name: an ignored alert is named with its missing label
     interval: 1m
     input_series:
-      - {series: 'quorate_alerts_missing_label{alert="KubeNodeNotReady", label="cluster"}', values: '1x5'}
+      - {series: 'quorate_alerts_missing_label{cluster="ops", alert="KubeNodeNotReady", label="cluster"}', values: '1x5'}
     promql_expr_test:
-      - expr: count by (alert, label) (ALERTS{alertname="QuorateAlertsIgnored", alertstate="firing"})
+      - expr: count by (cluster, alert, label) (ALERTS{alertname="QuorateAlertsIgnored", alertstate="firing"})
         eval_time: 2m
         exp_samples:
-          - {labels: '{alert="KubeNodeNotReady", label="cluster"}', value: 1}
+          - {labels: '{cluster="ops", alert="KubeNodeNotReady", label="cluster"}', value: 1}

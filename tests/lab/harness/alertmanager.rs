@@ -2,12 +2,13 @@
 
 use std::{
     fs,
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 
 use serde_json::{Value, json};
 
-use super::{GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_port, http};
+use super::{Certs, GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_port, http};
 
 /// Which Alertmanager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub(crate) struct Wanted {
     group_by: Vec<String>,
     group_interval: String,
     repeat_interval: String,
+    inhibit_rules: Vec<Value>,
+    web_config: Option<PathBuf>,
 }
 
 impl Wanted {
@@ -54,6 +57,18 @@ impl Wanted {
         self
     }
 
+    /// Adds an inhibit rule.
+    pub(crate) fn inhibit(mut self, rule: Value) -> Self {
+        self.inhibit_rules.push(rule);
+        self
+    }
+
+    /// Requires mutual TLS.
+    pub(crate) fn tls(mut self, certs: &Certs) -> Self {
+        self.web_config = Some(certs.web_config());
+        self
+    }
+
     /// Starts it and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(self) -> Alertmanager {
@@ -67,6 +82,7 @@ impl Wanted {
                 "receiver": "quorate", "group_by": self.group_by, "group_wait": "0s",
                 "group_interval": self.group_interval, "repeat_interval": self.repeat_interval,
             },
+            "inhibit_rules": self.inhibit_rules,
             "receivers": [{
                 "name": "quorate",
                 "webhook_configs": [{"url": self.webhook, "http_config": http_config}],
@@ -79,7 +95,7 @@ impl Wanted {
             Generation::Newer => &tools.alertmanager_new,
         };
         let address = format!("127.0.0.1:{}", free_port());
-        let argv = vec![
+        let mut argv = vec![
             program.display().to_string(),
             "--config.file=alertmanager.yml".to_owned(),
             "--storage.path=data".to_owned(),
@@ -87,8 +103,13 @@ impl Wanted {
             "--cluster.listen-address=".to_owned(),
             format!("--web.listen-address={address}"),
         ];
+        argv.extend(
+            self.web_config.iter().map(|file| format!("--web.config.file={}", file.display())),
+        );
+        let scheme = if self.web_config.is_some() { "https" } else { "http" };
         let daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
-        let mut alertmanager = Alertmanager { daemon, url: format!("http://{address}"), _dir: dir };
+        let mut alertmanager =
+            Alertmanager { daemon, url: format!("{scheme}://{address}"), _dir: dir };
         alertmanager.start_again();
         alertmanager
     }
@@ -112,6 +133,8 @@ impl Alertmanager {
             group_by: vec!["cluster".to_owned(), "alertname".to_owned()],
             group_interval: "1s".to_owned(),
             repeat_interval: "1h".to_owned(),
+            inhibit_rules: Vec::new(),
+            web_config: None,
         }
     }
 

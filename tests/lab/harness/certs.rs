@@ -107,6 +107,17 @@ impl Certs {
         }
     }
 
+    /// Writes a `--web.config.file` with which Prometheus or Alertmanager requires a client certificate.
+    pub(crate) fn web_config(&self) -> PathBuf {
+        let config = serde_json::json!({"tls_server_config": {
+            "cert_file": self.file("server", "crt"), "key_file": self.file("server", "key"),
+            "client_auth_type": "RequireAndVerifyClientCert", "client_ca_file": self.ca(),
+        }});
+        let file = self.file("web", "yml");
+        fs::write(&file, config.to_string()).unwrap();
+        file
+    }
+
     /// etcd's flags for mutual TLS on the client and the peer port.
     pub(crate) fn etcd_args(&self) -> Vec<String> {
         Self::etcd_args_in(&self.dir)

@@ -62,6 +62,10 @@ pub(crate) fn send(request: RequestBuilder) -> Answer {
 
 /// Whether `url` answers 200 now.
 pub(crate) fn is_ready(url: &str) -> bool {
+    // This client has no certificate, so a TLS server counts as ready once it listens.
+    if let Some(rest) = url.strip_prefix("https://") {
+        return std::net::TcpStream::connect(rest.split('/').next().unwrap()).is_ok();
+    }
     get(url).code == 200
 }
 

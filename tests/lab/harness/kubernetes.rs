@@ -350,6 +350,19 @@ impl Kubernetes {
         assert_eq!(answer.code, 201, "{}", answer.text);
     }
 
+    /// A curl command for a path, under quorate's account.
+    pub(crate) fn curl_as_quorate(&self, path: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--insecure", "--noproxy", "*", "--oauth2-bearer", ACCOUNT.1]);
+        curl.arg(format!("{}{path}", self.url));
+        curl
+    }
+
+    /// Posts a request, such as a `TokenRequest`, and returns the response.
+    pub(crate) fn submit(&self, path: &str, request: &Value) -> Value {
+        self.ask(&reqwest::Method::POST, path, Some(request)).json()
+    }
+
     /// The code of the answer to an object that may be refused.
     pub(crate) fn offer(&self, path: &str, object: &Value) -> u16 {
         self.ask(&reqwest::Method::POST, path, Some(object)).code

@@ -1,12 +1,12 @@
 //! A real Prometheus: scrapes and evaluates every second.
 
-use std::fs;
+use std::{fs, path::PathBuf};
 
 use serde_json::{Value, json};
 
 use super::{
-    Alertmanager, Etcd, GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_port, http,
-    tools::repository,
+    Alertmanager, Certs, Etcd, GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_port,
+    http, tools::repository,
 };
 
 /// What Prometheus is to do; `start` runs it.
@@ -15,6 +15,8 @@ pub(crate) struct Wanted {
     scrapes: Vec<Value>,
     rules: Option<String>,
     alertmanagers: Vec<String>,
+    remote_reads: Vec<Value>,
+    web_config: Option<PathBuf>,
 }
 
 impl Wanted {
@@ -65,6 +67,18 @@ impl Wanted {
         self
     }
 
+    /// Also reads series from this URL.
+    pub(crate) fn remote_read(mut self, url: &str) -> Self {
+        self.remote_reads.push(json!({"url": url, "read_recent": true}));
+        self
+    }
+
+    /// Requires mutual TLS.
+    pub(crate) fn tls(mut self, certs: &Certs) -> Self {
+        self.web_config = Some(certs.web_config());
+        self
+    }
+
     /// Starts it and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(self) -> Prometheus {
@@ -79,10 +93,11 @@ impl Wanted {
             "rule_files": rules.into_iter().collect::<Vec<_>>(),
             "alerting": {"alertmanagers": [{"static_configs": [{"targets": targets}]}]},
             "scrape_configs": self.scrapes,
+            "remote_read": self.remote_reads,
         });
         fs::write(dir.join("prometheus.yml"), config.to_string()).unwrap();
         let address = format!("127.0.0.1:{}", free_port());
-        let argv = vec![
+        let mut argv = vec![
             Tools::find().prometheus.display().to_string(),
             "--config.file=prometheus.yml".to_owned(),
             "--storage.tsdb.path=data".to_owned(),
@@ -90,8 +105,12 @@ impl Wanted {
             "--rules.alert.resend-delay=5s".to_owned(),
             format!("--web.listen-address={address}"),
         ];
+        argv.extend(
+            self.web_config.iter().map(|file| format!("--web.config.file={}", file.display())),
+        );
+        let scheme = if self.web_config.is_some() { "https" } else { "http" };
         let daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
-        let mut prometheus = Prometheus { daemon, url: format!("http://{address}"), _dir: dir };
+        let mut prometheus = Prometheus { daemon, url: format!("{scheme}://{address}"), _dir: dir };
         prometheus.start_again();
         prometheus
     }
@@ -108,7 +127,13 @@ pub(crate) struct Prometheus {
 impl Prometheus {
     /// Begins with nothing to do.
     pub(crate) fn wanted() -> Wanted {
-        Wanted { scrapes: Vec::new(), rules: None, alertmanagers: Vec::new() }
+        Wanted {
+            scrapes: Vec::new(),
+            rules: None,
+            alertmanagers: Vec::new(),
+            remote_reads: Vec::new(),
+            web_config: None,
+        }
     }
 
     /// Base URL.

@@ -35,6 +35,7 @@ pub(crate) struct Setup {
     dir: TestDir,
     address: String,
     config: Value,
+    server: String,
     row: Arc<Row>,
 }
 
@@ -65,7 +66,9 @@ impl Setup {
                 "mode": "propose",
             }],
         });
-        let setup = Self { dir, address, config, row: etcd.row() };
+        // `tests/run install` tests an installed server.
+        let server = std::env::var("QUORATE_LAB_SERVER").unwrap_or_else(|_| PROGRAM.to_owned());
+        let setup = Self { dir, address, config, server, row: etcd.row() };
         if std::env::var_os(AGENTS).is_some() { setup.by_agents() } else { setup }
     }
 
@@ -115,6 +118,18 @@ impl Setup {
     pub(crate) fn auto(self, window: &str) -> Self {
         self.set("/clusters/0/mode", json!("auto"))
             .set("/clusters/0/loss_budget", json!({"window": window}))
+    }
+
+    /// Runs this program as the server.
+    pub(crate) fn served_by(mut self, program: &Path) -> Self {
+        self.server = program.display().to_string();
+        self
+    }
+
+    /// Adds a file of playbooks or responses.
+    pub(crate) fn with_rule_file(self, text: &str) -> Self {
+        fs::write(self.dir.join("rules/playbooks/extra.yaml"), text).unwrap();
+        self
     }
 
     /// Reads this Prometheus.
@@ -209,9 +224,7 @@ impl Setup {
     pub(crate) fn write(self) -> Quorate {
         let file = self.dir.join("quorate.yaml");
         fs::write(&file, serde_yaml::to_string(&self.config).unwrap()).unwrap();
-        // `tests/run install` tests an installed server.
-        let server = std::env::var("QUORATE_LAB_SERVER").unwrap_or_else(|_| PROGRAM.to_owned());
-        let argv = [server.as_str(), "serve", "--config", file.to_str().unwrap()];
+        let argv = [self.server.as_str(), "serve", "--config", file.to_str().unwrap()];
         let argv = argv.iter().map(ToString::to_string).collect();
         let daemon = Daemon::new(argv, self.dir.path(), &self.dir.join("log"));
         let told = self.config["clusters"][0]["name"].as_str().map(str::to_owned);

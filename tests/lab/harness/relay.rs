@@ -10,6 +10,7 @@ use axum::{
     body::Bytes,
     extract::State,
     http::{Method, StatusCode},
+    response::IntoResponse,
 };
 use reqwest::header::CONTENT_TYPE;
 use serde_json::Value;
@@ -65,7 +66,7 @@ impl Relay {
         format!("http://{}/", self.address)
     }
 
-    /// Answers this from now on, and passes nothing on.
+    /// Answers this from now on, and passes nothing on. A 429 comes with `Retry-After: 30`.
     pub(crate) fn answer(&self, code: u16) {
         *self.inner.mode.lock().unwrap() = Mode::Answer(code);
     }
@@ -81,7 +82,11 @@ impl Relay {
     }
 }
 
-async fn receive(State(inner): State<Arc<Inner>>, method: Method, bytes: Bytes) -> StatusCode {
+async fn receive(
+    State(inner): State<Arc<Inner>>,
+    method: Method,
+    bytes: Bytes,
+) -> impl IntoResponse {
     let mode = inner.mode.lock().unwrap().clone();
     let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
     let code = match mode {
@@ -93,5 +98,6 @@ async fn receive(State(inner): State<Arc<Inner>>, method: Method, bytes: Bytes) 
         }
     };
     inner.seen.lock().unwrap().push(Relayed { body, code });
-    StatusCode::from_u16(code).unwrap()
+    let retry_after = (code == 429).then_some([("retry-after", "30")]);
+    (StatusCode::from_u16(code).unwrap(), retry_after, format!("the relay says {code}"))
 }

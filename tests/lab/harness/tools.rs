@@ -43,6 +43,11 @@ impl Tools {
         &ROOT
     }
 
+    /// etcd 3.4, which `install.sh --hosts` unpacks.
+    pub(crate) fn etcd_3_4() -> PathBuf {
+        cache().join("etcd-bookworm/usr/bin/etcd")
+    }
+
     /// The folder of `kube-apiserver` and those that go with it.
     pub(crate) fn kubernetes() -> PathBuf {
         known("KUBERNETES")

@@ -4,6 +4,7 @@ use std::{
     fmt::Write as _,
     fs,
     net::{IpAddr, Ipv4Addr},
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
 };
 
@@ -23,12 +24,13 @@ pub(crate) struct Layout<'h> {
     hosts: Option<&'h Hosts>,
     units: Option<(Unit, &'h Machines<'h>)>,
     args: Vec<String>,
+    program: Option<PathBuf>,
 }
 
 impl<'h> Layout<'h> {
     /// So many members, `m1` and on, on free ports of loopback and without TLS.
     pub(crate) fn of(members: u8) -> Self {
-        Self { members, tls: None, hosts: None, units: None, args: Vec::new() }
+        Self { members, tls: None, hosts: None, units: None, args: Vec::new(), program: None }
     }
 
     /// Mutual TLS on client and peer ports.
@@ -55,6 +57,12 @@ impl<'h> Layout<'h> {
         self.on(machines.hosts())
     }
 
+    /// Runs this etcd instead of the installed one.
+    pub(crate) fn program(mut self, path: &Path) -> Self {
+        self.program = Some(path.to_owned());
+        self
+    }
+
     /// A flag for every member.
     pub(crate) fn arg(mut self, flag: &str) -> Self {
         self.args.push(flag.to_owned());
@@ -77,7 +85,8 @@ impl<'h> Layout<'h> {
         });
         let mut args = self.args;
         args.extend(certs.iter().flat_map(Certs::etcd_args));
-        fs::write(dir.join("members.env"), members_env(&members, &args)).unwrap();
+        let program = self.program.as_ref().unwrap_or(&Tools::find().etcd);
+        fs::write(dir.join("members.env"), members_env(program, &members, &args)).unwrap();
         let (password, written) = (OnceLock::new(), Written::default());
         let etcd = Etcd { dir, members, args, certs, password, written, row, units };
         etcd.start_all();
@@ -140,9 +149,9 @@ fn unstarted(dir: TestDir, members: Vec<Member>, certs: Option<Certs>) -> Etcd {
     Etcd { dir, members, args: Vec::new(), certs, password, written, row, units: None }
 }
 
-fn members_env(members: &[Member], args: &[String]) -> String {
+fn members_env(program: &Path, members: &[Member], args: &[String]) -> String {
     let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-    let etcd = Tools::find().etcd.display();
+    let etcd = program.display();
     let mut text = format!("etcd={etcd}\ntoken=lab\nmembers=({})\n", names.join(" "));
     for member in members {
         let Member { name, client, peer, metrics, data, prefix, .. } = member;

@@ -1,0 +1,72 @@
+//! `auth-provider: oidc`, with an issuer that hands out a token which the API server accepts.
+
+use std::{net::Ipv4Addr, sync::Arc};
+
+use axum::{
+    Json, Router,
+    routing::{get, post},
+};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use serde_json::json;
+use tokio::{
+    io::copy_bidirectional,
+    net::{TcpListener, TcpStream},
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::{Api, await_api};
+use crate::harness::{Certs, GENEROUS, Kubernetes, eventually_some, use_ring, wait_for};
+
+/// A JWT whose claims are `{"exp":1}`.
+const EXPIRED: &str = "e30.eyJleHAiOjF9.e30";
+
+/// Serves the discovery document and the token endpoint over TLS. Returns the issuer's URL.
+async fn issuer(certs: &Certs, id_token: String) -> String {
+    let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let back = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, inner) =
+        (format!("https://{}", front.local_addr().unwrap()), back.local_addr().unwrap());
+    let (discovery, token) =
+        (json!({"token_endpoint": format!("{url}/token")}), json!({"id_token": id_token}));
+    let routes = Router::new()
+        .route("/.well-known/openid-configuration", get(move || async { Json(discovery) }))
+        .route("/token", post(move || async { Json(token) }));
+    tokio::spawn(axum::serve(back, routes).into_future());
+    let chain = vec![CertificateDer::from_pem_file(certs.file("server", "crt")).unwrap()];
+    let key = PrivateKeyDer::from_pem_file(certs.file("server", "key")).unwrap();
+    let tls = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    let acceptor = TlsAcceptor::from(Arc::new(tls.unwrap()));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = front.accept().await {
+            let client = acceptor.accept(client);
+            tokio::spawn(async move {
+                copy_bidirectional(&mut client.await?, &mut TcpStream::connect(inner).await?).await
+            });
+        }
+    });
+    url
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn expired_oidc_token_is_refreshed() {
+    use_ring();
+    let mut api = Api::start();
+    let accounts = "/api/v1/namespaces/quorate/serviceaccounts";
+    api.kubernetes.make("/api/v1/namespaces", &json!({"metadata": {"name": "quorate"}}));
+    api.kubernetes.make(accounts, &json!({"metadata": {"name": "quorate"}}));
+    api.kubernetes.allow(&Kubernetes::role_for(&["node-drain"]));
+    let token = eventually_some(GENEROUS, "a token is issued", || {
+        let reply =
+            api.kubernetes.submit(&format!("{accounts}/quorate/token"), &json!({"spec": {}}));
+        reply["status"]["token"].as_str().map(str::to_owned)
+    });
+    let certs =
+        Certs::write(&api.kubernetes.dir().join("issuer"), &[Ipv4Addr::LOCALHOST.into()], None);
+    let config = json!({
+        "idp-issuer-url": wait_for(issuer(&certs, token)), "client-id": "quorate", "client-secret": "secret",
+        "id-token": EXPIRED, "refresh-token": "refresh",
+    });
+    *api.user() = json!({"auth-provider": {"name": "oidc", "config": config}});
+    await_api(&api.start_with(&[("SSL_CERT_FILE", certs.ca().to_str().unwrap())]), "up");
+}
