@@ -172,6 +172,16 @@ spec:
               {{ $labels.cluster }}, {{ $labels.channel }}. `quorate why {{ $labels.cluster }}` says what is the matter, and
               quorate's log why the channel refuses.
 
+        - alert: QuorateAlertsIgnored
+          expr: quorate_alerts_missing_label > 0
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratealertsignored
+            summary: quorate ignores an alert because it matches no cluster.
+            description: >-
+              {{ $labels.alert }} has no `{{ $labels.label }}` label, so it starts no repair. Add the label to
+              `external_labels` in Prometheus, or remove it from the cluster's `match`.
+
         - alert: QuorateEscalated
           expr: quorate_incidents_escalated > 0
           labels: {severity: critical}
