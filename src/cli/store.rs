@@ -249,7 +249,9 @@ impl<'s> Report<'s> {
         match row {
             Err(hole) => self.wrong(out, &format!("an observed row: {hole}"), way_out),
             Ok(row) => {
-                if let Err(error) = serde_json::from_str::<Observed>(&row.body) {
+                if let Err(error) = serde_json::from_str::<Observed>(&row.body)
+                    && crate::domain::journal::schema1::observed(&row.body).is_none()
+                {
                     let text = format!("observed row of {}: {error}", row.cluster);
                     self.wrong(out, &text, way_out);
                 }

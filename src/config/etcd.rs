@@ -81,7 +81,7 @@ pub(super) fn read(
     let (tools_at, backups_at) = (fields.get("tools"), fields.get("backups"));
     let rate = fields.get("write_rate_max").and_then(|node| int(node, &RATE, sink));
     if let Some(node) = fields.get("scratch_ports") {
-        let message = "copies of a member's data listen on no port: they are asked over a socket";
+        let message = "`scratch_ports` has no effect";
         sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, "leave the key out");
     }
     let allow = fields.get("allow").and_then(|node| list(node, sink)).unwrap_or_default();

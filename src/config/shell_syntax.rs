@@ -45,8 +45,7 @@ fn walk(node: &Node, is_per_member: bool, sink: &mut Sink<'_>) {
             if let Some(text) = found.find(|text| !(is_per_member && *text == "${member}")) {
                 let message =
                     format!("{text} is not expanded; the value is used exactly as written");
-                let help =
-                    "write the value out, or render the file first, for example with envsubst";
+                let help = "write the value out, or render the file first, for example with `envsubst '$NAME'`, which leaves ${member} alone";
                 sink.add_help(&codes::NOT_EXPANDED, &node.span, message, help);
             }
         }

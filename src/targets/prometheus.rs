@@ -74,9 +74,11 @@ pub(crate) async fn up(
             return (member.name.clone(), Err(Silence { cause: Cause::Unsupported, detail }));
         }
         let wanted = instances(member).collect::<Vec<_>>().join(" or ");
+        let selector =
+            if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
         let detail = format!(
-            "Prometheus has no such target (instance {wanted}). If it is scraped under another address, set the \
-             member's `instance`"
+            "Prometheus has no such target (instance {wanted}). {selector}If it is scraped under another address, \
+             set the member's `instance`"
         );
         let mut answer = Err(Silence { cause: Cause::Vanished, detail });
         for one in ours() {

@@ -15,6 +15,9 @@ use crate::{
 /// How long an outcome is offered to the channels. A failure stays active for longer while its incident waits.
 const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
 
+/// How long a failure is offered even if its incident has closed since.
+const ANNOUNCED_AT_LEAST: Duration = Duration::from_mins(1);
+
 /// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail.
 pub(super) fn of(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
     let is_recent = move |run: &Run| now.since(run.at) < ANNOUNCED_FOR;
@@ -27,7 +30,14 @@ pub(super) fn of(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
     let last_runs = cell.state.open_incidents().filter_map(|incident| incident.runs.last());
     let unresolved = last_runs.filter_map(|(id, ..)| cell.state.runs.get(id));
     let older = unresolved.filter(move |run| !is_recent(run)).filter_map(|run| announce(cell, run));
-    recent.filter_map(|run| announce(cell, run)).chain(older.filter(|one| !one.is_event()))
+    let is_settled = move |run: &Run| {
+        let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
+        now.since(run.at) >= ANNOUNCED_AT_LEAST && incident.is_some_and(|one| one.closed.is_some())
+    };
+    let recent = recent.filter_map(move |run| {
+        announce(cell, run).filter(|one| one.is_event() || !is_settled(run))
+    });
+    recent.chain(older.filter(|one| !one.is_event()))
 }
 
 fn announce(cell: &Cell, run: &Run) -> Option<Notification> {

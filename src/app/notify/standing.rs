@@ -107,14 +107,19 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
     let ask = run.is_asking().then(|| RunView::whole(cell, run, now))?.ask?;
     let survivor = ask.survivor.map(|member| format!("Survivor: {member}."));
     let why = ask.why.map(|why| format!("{}.", why.trim_end_matches('.')));
+    // Without a survivor, the subject and the warnings are what the operator has to judge.
+    let gist =
+        run.ask.as_ref().and_then(|(_, ask)| ask.gist.as_ref()).filter(|_| survivor.is_none());
+    let details = gist.into_iter().flat_map(|gist| gist.subject.iter().chain(&gist.warnings));
+    let details = details.map(|line| format!("{}.", line.trim_end_matches('.')));
     let said = why
         .into_iter()
+        .chain(details)
         .chain(survivor)
         .chain(ask.loss.map(|loss| format!("Loss: {}.", loss.text.trim_end_matches('.'))));
     let said =
         said.chain([format!("Read `quorate runs {id}` first; it expires at {}.", ask.until)]);
-    let text =
-        format!("{playbook} asks whether it may go on. {}", said.collect::<Vec<_>>().join(" "));
+    let text = format!("{playbook} needs approval. {}", said.collect::<Vec<_>>().join(" "));
     let command = format!("quorate approve {id} --digest {} --reason …", ask.digest);
     Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
 }

@@ -51,16 +51,30 @@ impl AlertTable {
             ))
         } else if has(&|alert| alert.delivered || alert.ends_at.is_some()) {
             Ok("have arrived".to_owned())
+        } else if let Some(label) = self.label_missing_for(cluster) {
+            Err(format!(
+                "alerts arrive, but without the `{label}` label. Add it to `external_labels` in Prometheus, or \
+                 remove it from this cluster's `match`"
+            ))
         } else {
             let labels =
                 cluster.matches.equalities().map(|(name, value)| format!(" {name}={value}"));
             let labels: String = labels.collect();
             Err(format!(
-                "none has arrived as far as the store reaches back: route them to /api/v1/webhook here (`webhook_configs` of the \
-                 Alertmanager), then try it: amtool alert add etcdRouteTest{labels}"
+                "no alerts received yet. Route them to /api/v1/webhook (`webhook_configs` in Alertmanager), then test \
+                 the route: amtool alert add etcdRouteTest{labels}"
             ))
         };
         Finding::new(Capability::Alerts, &cluster.name, found)
+    }
+
+    /// A label that the cluster requires and that some alert without a cluster lacks, such as the heartbeat.
+    fn label_missing_for(&self, cluster: &Cluster) -> Option<String> {
+        let owners = self.owners();
+        self.owned_by(OwnerId::NONE).take(INSPECTED_MAX).find_map(|alert| {
+            let mut missing = owners.missing_labels(&alert.labels).into_iter();
+            missing.find(|label| !cluster.matches.allows(label, "")).map(str::to_owned)
+        })
     }
 
     /// The known alerts that are ignored for lack of a label.

@@ -21,8 +21,9 @@ impl Draft {
         }
         if run.past_return.is_none() {
             let why = "An earlier version of quorate started this run without today's safety checks. It is rolled \
-                       back. That version recorded too little to prove that a member is gone, so run `quorate attest \
-                       CLUSTER MEMBER --gone` for each lost member. A new run then starts";
+                       back. That version recorded too little to prove that a member is gone, so power off \
+                       each lost member and run `quorate attest CLUSTER MEMBER --gone --despite-data`. A new run then \
+                       starts";
             self.cancel(run.id, why);
             return true;
         }
