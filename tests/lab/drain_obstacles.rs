@@ -86,11 +86,12 @@ fn drain_waits_for_a_throttling_api_server() {
         kubernetes.get(&schema)["status"]["conditions"][0]["status"] == "False"
     });
 
-    // An upload that never ends occupies it.
-    let mut upload = kubernetes.curl_as_quorate(&format!("{PODS}/none/eviction"));
-    let upload = upload.args(["-X", "POST", "-H", "content-type: application/json", "-T", "-"]);
-    let mut upload = upload.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    // An upload that never ends occupies it. An upload can itself be rejected, so several may be needed.
+    let mut uploads = Vec::new();
     eventually(GENEROUS, "requests are throttled", || {
+        let mut upload = kubernetes.curl_as_quorate(&format!("{PODS}/none/eviction"));
+        upload.args(["-X", "POST", "-H", "content-type: application/json", "-T", "-"]);
+        uploads.push(upload.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap());
         let reply = kubernetes.curl_as_quorate(PODS).output().unwrap().stdout;
         String::from_utf8_lossy(&reply).contains("Too many requests")
     });
@@ -102,8 +103,10 @@ fn drain_waits_for_a_throttling_api_server() {
             |line: &&str| line.contains("fieldSelector") && line.contains("\"code\":429");
         audit.lines().filter(is_throttled).count() >= 2
     });
-    upload.kill().unwrap();
-    upload.wait().unwrap();
+    for mut upload in uploads {
+        upload.kill().unwrap();
+        upload.wait().unwrap();
+    }
     kubernetes.delete(&schema);
     await_run(&quorate, &["succeeded"]);
 }
@@ -131,7 +134,7 @@ fn only_a_kured_that_reboots_a_node_blocks_a_repair() {
     };
     let drain_and_keep = |value: &str, playbook: &[&str]| {
         lock(value);
-        order(&quorate, playbook);
+        order(&quorate, &[playbook, &["--override", "cooldown"]].concat());
         await_run(&quorate, &["succeeded"]);
         assert_eq!(kubernetes.get(&path)["metadata"]["annotations"][KEY], value);
         kubernetes.patch("/api/v1/nodes/n1", &json!({"spec": {"unschedulable": null}}));

@@ -128,6 +128,8 @@ fn alert_without_the_cluster_label_is_reported() {
     let setup = Setup::of(&etcd, CLUSTER);
     let alertmanager = Alertmanager::posting_to(&setup.webhook()).start();
     let quorate = setup.start();
+    alertmanager.fire(&json!({"alertname": "QuorateHeartbeat"}));
+    await_bad(&quorate, &["alerts", "without the `cluster` label"]);
     let labels = fs::read(repository("tests/fixtures/setups/no-cluster-label.json")).unwrap();
     alertmanager.fire(&serde_json::from_slice(&labels).unwrap());
     try_route(&quorate);

@@ -325,8 +325,10 @@ fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
 
     let bare = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
     let pods = "/api/v1/namespaces/default/pods";
+    // It arrives after the request, so the approval does not cover it.
+    let run = propose(&quorate, &drain);
     kubernetes.make(pods, &json!({"metadata": {"name": "bare"}, "spec": bare}));
-    order(&quorate, &drain);
+    approve(&quorate, &run);
     let run = await_run(&quorate, &["failed"]);
     assert!(run["outcome"] == "undone" && !run.to_string().contains("Nothing takes"), "{run:#}");
     kubernetes.delete(&format!("{pods}/bare?gracePeriodSeconds=0"));

@@ -106,7 +106,15 @@ fn upgrade_while_awaiting_approval_ends_in_a_rebuild() {
                 runs(&quorate)[0]["state"] == "cancelled"
             });
             for member in ["m2", "m3"] {
-                let attest = ["attest", CLUSTER, member, "--gone", "--reason", "its disk is lost"];
+                let attest = [
+                    "attest",
+                    CLUSTER,
+                    member,
+                    "--gone",
+                    "--despite-data",
+                    "--reason",
+                    "its disk is lost",
+                ];
                 eventually(GENEROUS, "it is attested", || quorate.cli(&attest).code == 0);
             }
         }

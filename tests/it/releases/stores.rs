@@ -2,6 +2,8 @@
 
 use std::{
     fs,
+    io::{BufRead as _, BufReader, Write as _},
+    net::TcpStream,
     process::{Command, Stdio},
     time::Duration,
 };
@@ -80,30 +82,46 @@ async fn open_run_of_f74fbeb2_is_resumed() {
     }
 }
 
-/// The kills come after longer and longer delays, so that some fall into the migration.
+/// The first write migrates schema 1. The kills come at increasing delays after the request that causes it.
 #[tokio::test]
-async fn first_start_survives_kill_9() {
-    for release in RELEASES {
-        let fixture = Fixture::unpack(release, "at-rest");
+async fn migration_survives_kill_9() {
+    for delay in [0, 2, 5, 15, 100].map(Duration::from_millis) {
+        let fixture = Fixture::unpack("35097a75", "at-rest");
         let file = fixture.dir.path().join("bare.yaml");
         fs::write(&file, "listen: 127.0.0.1:0\nstore: {embedded: {path: data}}\nrules: []\n")
             .unwrap();
-        for delay in (0..12).map(|step| Duration::from_millis(5 * step * step)) {
-            let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"));
-            let mut server = server
-                .args(["serve", "--config"])
-                .arg(&file)
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap();
-            tokio::time::sleep(delay).await;
-            assert_eq!(server.try_wait().unwrap(), None, "{release} does not start");
-            server.kill().unwrap();
-            server.wait().unwrap();
-        }
+        let mut server = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let mut server =
+            server.args(["serve", "--config"]).arg(&file).stderr(Stdio::piped()).spawn().unwrap();
+        let mut log = BufReader::new(server.stderr.take().unwrap()).lines().map(Result::unwrap);
+        let ready = log.find_map(|line| {
+            Some(line.split_once("ready listen=")?.1.split(' ').next()?.to_owned())
+        });
+        let mut client = TcpStream::connect(ready.expect("the server starts")).unwrap();
+        let body = r#"[{"labels":{"alertname":"a"}}]"#;
+        let head =
+            "POST /api/v2/alerts HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json";
+        client
+            .write_all(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes())
+            .unwrap();
+        tokio::time::sleep(delay).await;
+        server.kill().unwrap();
+        server.wait().unwrap();
+
         let (app, recorded) = fixture.serve().await;
         assert_history_kept(&app, &recorded).await;
         app.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn store_check_accepts_old_stores() {
+    for (release, state) in RELEASES.iter().flat_map(|release| STATES.map(|state| (release, state)))
+    {
+        let fixture = Fixture::unpack(release, state);
+        let checked =
+            said(&["store", "check", fixture.dir.path().join("data").to_str().unwrap()], &[]).await;
+        assert_eq!(checked.code, 0, "{release} {state}: {checked:?}");
     }
 }
 
