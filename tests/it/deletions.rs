@@ -105,6 +105,11 @@ impl Place<'_> {
             }
             "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
             "Q101" => self.key.name == "metric" && is_at_head,
+            // It is inferred, with a warning at the response's name.
+            "Q112" => {
+                self.key.name == "about"
+                    && found.message.contains(&format!("`{}`", self.value.as_str().unwrap()))
+            }
             // where it is used, by its name
             "Q111" | "Q401" => self.names().iter().any(is_named),
             "Q501" => ["cluster", "nodes", "control_planes"].contains(&self.key.name.as_str()),

@@ -148,6 +148,8 @@ fn infer_about(head: &Head<'_>, sink: &mut Sink<'_>) -> About {
         About::Node
     } else if confirm.contains("api.") && !confirm.contains("etcd.") {
         About::Api
+    } else if confirm.contains("nodes") && !confirm.contains("etcd.") {
+        About::Network
     } else {
         About::Etcd
     };
