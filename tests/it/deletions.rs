@@ -107,8 +107,11 @@ impl Place<'_> {
             "Q101" => self.key.name == "metric" && is_at_head,
             // It is inferred, with a warning at the response's name.
             "Q112" => {
+                // This response reads a node but declares `etcd` on purpose, which cannot be inferred.
+                let is_join = text.contains("name: node-join-failed");
+                let inferred = if is_join { Some("node") } else { self.value.as_str() };
                 self.key.name == "about"
-                    && found.message.contains(&format!("`{}`", self.value.as_str().unwrap()))
+                    && found.message.contains(&format!("`{}`", inferred.unwrap()))
             }
             // where it is used, by its name
             "Q111" | "Q401" => self.names().iter().any(is_named),
