@@ -13,7 +13,7 @@ use crate::{
     roles::approve,
     story::{
         CLUSTER, GRACE, alert, assert_rebuilt, automatic, await_revision, await_run, await_seen,
-        cli, runs,
+        cli, lose_quorum, runs,
     },
 };
 
@@ -63,10 +63,7 @@ fn rebuild_works_without_root_when_backups_belong_to_group_root() {
     shell(&quorate.path(""), "chown -R 65534:65534 .");
     quorate.daemon().wrapped_in(&AS_NOBODY);
     quorate.start();
-    await_seen(&quorate, revision);
-    etcd.destroy("m2");
-    etcd.destroy("m3");
-    alert(&quorate);
+    lose_quorum(&etcd, &quorate, revision);
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
 

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     harness::{Alertmanager, GENEROUS, Layout, Quorate, Relay, Setup, eventually, eventually_some},
     roles::approve,
-    story::{CLUSTER, GRACE, REPAIR, alert, await_run, await_seen, failing, runs, soon_again},
+    story::{CLUSTER, GRACE, REPAIR, await_run, failing, lose_quorum, runs, soon_again},
 };
 
 /// A URL at which nothing listens.
@@ -61,10 +61,7 @@ fn failed_and_successful_rebuilds_are_announced() {
         json!([mask, crate::harness::Etcd::service_script(), etcd.dir(), "mask", "${member}"]);
     let quorate =
         with_slack(setup, &slack).set("/clusters/0/etcd/service/command/mask", argv).start();
-    await_seen(&quorate, etcd.put_many("m1", "k", 10));
-    etcd.destroy("m2");
-    etcd.destroy("m3");
-    alert(&quorate);
+    lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 10));
     let first = await_run(&quorate, &["awaiting_approval"]);
     await_message(&slack, &["[ask]"]);
     approve(&quorate, &first);

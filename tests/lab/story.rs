@@ -394,3 +394,12 @@ pub(crate) fn await_reached(hold: &Path) {
 pub(crate) fn soon_again(text: &str) -> String {
     text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 5s")
 }
+
+/// Waits until quorate has seen `revision`, then destroys `m2` and `m3` and sends the alert.
+#[track_caller]
+pub(crate) fn lose_quorum(etcd: &Etcd, quorate: &Quorate, revision: i64) {
+    await_seen(quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(quorate);
+}

@@ -14,8 +14,8 @@ use crate::{
         Etcd, GENEROUS, Layout, PROGRAM, Quorate, Setup, eventually, eventually_some, repository,
     },
     story::{
-        CLUSTER, GRACE, REPAIR, alert, assert_rebuilt, automatic, await_reached, await_run,
-        await_seen, cli, held_at, runs,
+        CLUSTER, GRACE, REPAIR, assert_rebuilt, automatic, await_reached, await_run, cli, held_at,
+        lose_quorum, runs,
     },
 };
 
@@ -52,13 +52,6 @@ fn upgrade(quorate: &mut Quorate) {
     quorate.start();
 }
 
-fn lose_quorum(etcd: &Etcd, quorate: &Quorate) {
-    await_seen(quorate, etcd.put_many("m1", "k", 100));
-    etcd.destroy("m2");
-    etcd.destroy("m3");
-    alert(quorate);
-}
-
 #[track_caller]
 fn approve_next_request(quorate: &Quorate) {
     let run = eventually_some(REPAIR, "a run asks for approval", || {
@@ -72,7 +65,7 @@ fn approve_next_request(quorate: &Quorate) {
 fn assert_old_rules_rebuild(release: &str) {
     let etcd = Layout::of(3).start();
     let quorate = setup(&etcd, release, Path::new(PROGRAM)).start();
-    lose_quorum(&etcd, &quorate);
+    lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
     approve_next_request(&quorate);
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
@@ -98,7 +91,7 @@ fn upgrade_while_awaiting_approval_ends_in_a_rebuild() {
         let mut quorate = setup(&etcd, release, &program_of(release))
             .edit_rules("responses", crate::story::soon_again)
             .start();
-        lose_quorum(&etcd, &quorate);
+        lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
         await_run(&quorate, &["awaiting_approval"]);
         upgrade(&mut quorate);
         if release == FIRST {
@@ -132,7 +125,7 @@ fn upgrade_past_the_point_of_no_return_ends_in_a_rebuild() {
         let (setup, hold) =
             held_at(setup(&etcd, release, &program_of(release)), &etcd, "start", "m2");
         let mut quorate = setup.start();
-        lose_quorum(&etcd, &quorate);
+        lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
         approve_next_request(&quorate);
         await_reached(&hold);
         quorate.kill9();
@@ -162,7 +155,7 @@ fn rebuild_works_while_only_some_agents_are_upgraded() {
         );
     }
     let quorate = setup.start();
-    lose_quorum(&etcd, &quorate);
+    lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);
 }
