@@ -1,11 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# A node is emptied: no new pods, and those that run there leave it, each as its disruption budget allows.
-#
-#   check - ASK - pause other healers - cordon - drain
-#
-# It stays cordoned at the end: somebody works on it next. Whoever is done uncordons it. A drain that fails is taken
-# back, and a cordon of somebody else's stays whatever happens. Pods whose kubelet nobody hears from never end by
-# themselves: `stuck` names them, and nothing forces them.
+# Cordons a node and evicts its pods within their disruption budgets. The node stays cordoned until you uncordon it.
+# A failed drain removes its own cordon, but never another operator's. Pods on an unresponsive kubelet are listed in
+# `stuck` and are not force-deleted.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -31,9 +27,7 @@ spec:
     - name: covered             # an approval covers the pods that it listed; mode `auto` has no approval
       expect:
         that: 'size(steps.pods.output.at_risk) == 0 || steps.ask.output.by_person'
-        message: >-
-          ${steps.pods.output.warning} Nothing was evicted, because nobody approved that. Set the parameter
-          `allow` to [emptydir] or [unmanaged], or use mode `propose`.
+        message: "Approval needed, so nothing was evicted. ${steps.pods.output.warning} Use mode `propose`, or set `allow`."
     - name: healers             # refused where another one is at work on the node, or cannot be kept from it
       kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]

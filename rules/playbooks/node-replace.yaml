@@ -1,12 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# A node does not come back. Its pods leave it, and its machine is replaced: by Cluster API, or by a request to
-# whatever makes machines here.
-#
-#   check - ASK - pause other healers - cordon - drain - [out of service] ======= point of no return: delete the machine, or ask for another one
-#
-# With `hook` a request is put there, with the node's name and uid, and the node's machine is not deleted by quorate.
-# Where the node is silent and keeps pods, its volumes are taken from it only where somebody says in `off` how its machine
-# was seen to be off, and nothing answers there. Otherwise they wait until the machine is gone.
+# Drains a failed node, then deletes its Cluster API Machine (the point of no return). With `hook`, it posts the node's
+# name and UID to that URL instead. Volumes of stuck pods are detached early only if `off` attests that the machine is
+# powered off and the machine does not answer. Otherwise they stay attached until the machine is gone.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -32,7 +27,7 @@ spec:
     - name: can
       expect:
         that: 'has(params.hook) || steps.controllers.output.has_machine'
-        message: "No machine of Cluster API was found for ${params.node}, and no `hook` is named. Nothing was evicted."
+        message: "${params.node} has no Cluster API Machine, and `hook` is not set. Nothing was evicted."
     - name: pods
       kubernetes.check_drain: {node: "${params.node}", allow: "${params.allow}"}
     - name: warn                # notes are shown in the approval request
@@ -43,9 +38,7 @@ spec:
     - name: covered             # an approval covers the pods that it listed; mode `auto` has no approval
       expect:
         that: 'size(steps.pods.output.at_risk) == 0 || steps.ask.output.by_person'
-        message: >-
-          ${steps.pods.output.warning} Nothing was evicted, because nobody approved that. Set the parameter
-          `allow` to [emptydir] or [unmanaged], or use mode `propose`.
+        message: "Approval needed, so nothing was evicted. ${steps.pods.output.warning} Use mode `propose`, or set `allow`."
     - name: still_needed        # the question may have stood for hours
       expect:
         that: '!nodes[params.node].ready'

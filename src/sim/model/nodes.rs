@@ -133,7 +133,7 @@ pub(super) fn network(world: &World, call: &Call) -> Result<Done, Failure> {
 pub(super) fn check_healers(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let run = call.run.to_string();
     if node(world, call)?.paused_by.as_ref().is_some_and(|by| *by != run) {
-        return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
+        return Err(refused(ErrorKind::Conflict, "another controller is repairing the node"));
     }
     Ok(done([("has_machine", Value::Bool(true))], false))
 }
@@ -142,7 +142,7 @@ pub(super) fn pause_healers(world: &mut World, call: &Call) -> Result<Done, Fail
     let run = call.run.to_string();
     let by = node(world, call)?.paused_by.get_or_insert_with(|| run.clone());
     if *by != run {
-        return Err(refused(ErrorKind::Conflict, "another healer is at work on it"));
+        return Err(refused(ErrorKind::Conflict, "another controller is repairing the node"));
     }
     let paused = Value::list(vec![Value::str("medik8s"), Value::str("cluster-api")]);
     Ok(done([("paused", paused), ("until", Value::Time(call.started_at.0))], true))

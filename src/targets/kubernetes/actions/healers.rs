@@ -210,7 +210,7 @@ async fn check(on: On<'_>, subject: &Subject) -> Result<Option<Subject>, Failure
     }
     if is_karpenters(subject) && !despite.contains(&"karpenter") {
         return Err(refused(
-            "karpenter may repair the node, too, and nothing pauses that: where its gate NodeRepair is off, say so by `despite: [karpenter]`",
+            "karpenter may also repair this node and cannot be paused. If its NodeRepair feature gate is off, set `despite: [karpenter]`",
         ));
     }
     Machine::of(on.cluster, subject).await?.within_reach(&despite)
@@ -220,7 +220,7 @@ fn is_karpenters(node: &Subject) -> bool {
     node.object["metadata"]["labels"][POOL].is_string()
 }
 
-/// Pauses all there are; who they are, and then their health checks that cover the node.
+/// Pauses every remediation controller. Returns their names, then those of the health checks that cover the node.
 async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
     let machine = check(on, subject).await?;
     let (run, despite) = (&on.call.run.to_string(), despite(on.call));

@@ -87,7 +87,7 @@ fn setting<'s>(set: &'s Json, flag: &str, variable: &str) -> Option<&'s str> {
     })
 }
 
-/// How many nodes it may reboot at once: then its lock has another form.
+/// How many nodes kured may reboot at once. Above one, the lock is a list.
 fn slots(set: &Json) -> usize {
     let count = setting(set, "--concurrency", "KURED_CONCURRENCY");
     count.and_then(|count| count.parse().ok()).unwrap_or(1)
@@ -106,7 +106,7 @@ fn locks_in_force(set: &Json, now: Timestamp) -> Result<Vec<Lock>, String> {
         (Ok(locks), _) => locks.locks,
         (_, Ok(lock)) => vec![lock],
         _ if text.is_empty() => Vec::new(),
-        _ => return Err(format!("nobody can tell who ({text:?})")),
+        _ => return Err(format!("an unknown holder ({text:?})")),
     };
     locks.retain(|lock| lock.is_in_force(now));
     Ok(locks)
@@ -156,7 +156,7 @@ pub(super) async fn must_be_free(server: &Server, holder: &str) -> Result<(), Fa
     Ok(())
 }
 
-/// Takes all of it for this run; whether there is any kured.
+/// Takes every slot of the lock for this run. Returns whether kured is installed.
 pub(super) async fn take(server: &Server, hold: &Hold) -> Result<bool, Failure> {
     let all = installations(server).await?;
     for (Subject { path, object, .. }, deleted) in &all {
@@ -171,7 +171,7 @@ pub(super) async fn take(server: &Server, hold: &Hold) -> Result<bool, Failure> 
 
 fn busy(set: &Json, holder: &str) -> Failure {
     let message = format!(
-        "kured reboots a node: {holder} holds its lock, on {}. Wait, or ignore it with `despite: [kured]`",
+        "kured is rebooting a node: {holder} holds its lock, on {}. Wait, or ignore it with `despite: [kured]`",
         shown("DaemonSet", set)
     );
     Failure::new(ErrorKind::Conflict, message)
@@ -281,7 +281,7 @@ mod tests {
         check(Some(&of("n1", before, 0)), "", Err("n1"));
         check(Some(&of("n1", now, 60_000_000_000)), "", Err("n1"));
         check(Some(&of("n1", before, 60_000_000_000)), "", Ok(OURS));
-        check(Some("what?"), "", Err("nobody can tell who (\"what?\")"));
+        check(Some("what?"), "", Err("an unknown holder (\"what?\")"));
         let all = format!(r#"{{"locks":[{OURS},{OURS}],"maxOwners":2}}"#);
         check(None, "--concurrency=2", Ok(&all));
         let one = format!(r#"{{"maxOwners":2,"locks":[{}]}}"#, of("n2", before, 0));
