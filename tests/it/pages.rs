@@ -99,7 +99,8 @@ fn every_link_between_pages_leads_somewhere() {
             let file =
                 if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
             let has = |anchor: &str| {
-                let heads = read(&file).1.to_lowercase().replace(' ', "-");
+                // GitHub drops punctuation from a heading's anchor.
+                let heads = read(&file).1.to_lowercase().replace(' ', "-").replace(['.', ','], "");
                 heads.lines().any(|line| {
                     line.starts_with('#') && line.trim_start_matches(['#', '-']) == anchor
                 })
