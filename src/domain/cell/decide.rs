@@ -328,7 +328,7 @@ fn latency(
 /// A playbook that cannot be fixed to this cluster is as good as none: it is counted, and told.
 fn no_plan(rung: &Rung, wrong: &str) -> Decision {
     let text = format!(
-        "playbook {} cannot be planned for this incident: {wrong}; correct `with` of the ladder",
+        "playbook {} cannot be planned for this incident: {wrong}; correct the playbook, or `with` of the ladder",
         rung.playbook
     );
     Decision { action: Action::Escalate, reason: Some(Reason::NoPlaybook), text }

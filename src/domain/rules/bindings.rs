@@ -155,15 +155,19 @@ pub fn etcd_value(judgement: &Judgement, survivor: Option<&str>, loss: Option<&L
     fields.push(("given_up", Value::list(given_up.collect())));
     fields.extend(survivor.map(|name| ("survivor", Value::str(name))));
     if let Some(loss) = loss {
-        let mut bounds = vec![("lower", int(loss.lower))];
-        bounds.extend(loss.upper.most().map(|upper| ("upper", int(upper))));
-        bounds.extend(loss.window.span().map(|span| {
+        let window = loss.window.span().map(|span| {
             let span = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
             ("window", Value::Duration(span))
-        }));
-        fields.push(("loss", Value::map(bounds)));
+        });
+        fields.push(("loss", Value::map(loss_bounds(loss).chain(window))));
     }
     Value::map(fields)
+}
+
+/// The fields `lower` and, if it is known, `upper`.
+pub(crate) fn loss_bounds(loss: &Loss) -> impl Iterator<Item = (&'static str, Value)> {
+    let upper = loss.upper.most().map(|upper| ("upper", int(upper)));
+    [("lower", int(loss.lower))].into_iter().chain(upper)
 }
 
 fn int(n: u64) -> Value {

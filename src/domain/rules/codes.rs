@@ -63,11 +63,11 @@ codes! {
     LOSS_NOT_RECORDED "Q213" Warning "A playbook destroys data but does not choose a survivor or record the loss.";
     NO_MEMBER_PARAM "Q214" Warning "A playbook destroys a member but no parameter names one.";
     CALL_CIRCLE "Q215" Error "Playbooks that call each other in a circle.";
-    DESTROYS_LESS "Q216" Error "A playbook says that it destroys less than an action or a playbook that it calls.";
-    FENCE_WITHOUT_UNDO "Q217" Error "A member is stopped or moved before the point of no return, and nothing takes it back.";
-    NO_IRREVERSIBLE "Q218" Error "A playbook destroys data without a point of no return.";
-    VERIFY_MISSING "Q219" Error "A playbook destroys something and does not verify its end.";
-    SHOWS_TOO_LITTLE "Q220" Error "The loss of data is approved without seeing evidence, loss and commands.";
+    DESTROYS_LESS "Q216" Warning "A playbook declares that it destroys less than an action or playbook that it calls. It is not run.";
+    FENCE_WITHOUT_UNDO "Q217" Warning "A playbook stops or moves a member before the point of no return, without an `undo`. It is not run.";
+    NO_IRREVERSIBLE "Q218" Warning "A playbook destroys data without a point of no return. It is not run.";
+    VERIFY_MISSING "Q219" Warning "A playbook destroys something and has no `verify`.";
+    SHOWS_TOO_LITTLE "Q220" Warning "An approval of data loss omits the evidence, the loss or the commands. All three are shown anyway.";
     NOT_IN_PARALLEL "Q221" Error "A question inside a parallel loop.";
     UNUSED_PARAM "Q222" Warning "A parameter that no step reads.";
     NEVER_EXPIRED "Q223" Warning "A silence that no finalizer expires: it outlasts its run.";
@@ -82,7 +82,7 @@ codes! {
     BAD_WITH "Q304" Error "`with` does not fit the playbook's parameters.";
     QUARANTINE_ALONE "Q305" Warning "A quarantine without `inhibits` blocks nothing.";
     UNASKED_DESTROYS "Q306" Error "A rung may run unasked, and its playbook destroys something.";
-    INHIBITS_CIRCLE "Q307" Error "Responses that inhibit each other in a circle: none of them would ever act.";
+    INHIBITS_CIRCLE "Q307" Warning "Responses inhibit each other in a circle. None of them acts while all have an open incident.";
     DEAD_RUNG "Q308" Warning "A rung whose condition is never true.";
     DEAD_SIGNAL "Q309" Warning "A signal that no rule of the given Prometheus files can produce.";
     LATE_SIGNAL "Q310" Warning "An alert that waits for longer than its response remembers the others.";

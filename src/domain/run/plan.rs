@@ -98,14 +98,18 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Fixes a playbook for a cluster, whose nodes are as they were last seen. The errors are for people, one
-    /// per wrong parameter.
+    /// Fixes a playbook for a cluster, whose nodes are as they were last seen. The errors are for people: one
+    /// per wrong parameter, or why the playbook is unsafe to run.
     pub fn new(
         playbook: &Playbook,
         given: BTreeMap<String, Value>,
         inventory: &Cluster,
         nodes: Option<&Nodes>,
     ) -> Result<Self, Vec<String>> {
+        if let Some(why) = &playbook.outline.refusal {
+            let name = &playbook.name;
+            return Err(vec![format!("{name} is unsafe: {why}. `quorate check` shows the line")]);
+        }
         let mut plan = Self {
             playbook: playbook.name.clone(),
             cluster: inventory.name.clone(),

@@ -34,6 +34,7 @@ mod network;
 mod node_runs;
 mod nodes;
 mod notices;
+mod old_playbooks;
 mod others;
 mod outcomes;
 mod own;

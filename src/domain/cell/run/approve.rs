@@ -48,6 +48,7 @@ const APPROVAL_TIMEOUT: Duration = Duration::from_mins(15);
 impl Draft {
     /// `approve`: passes once a person, or in mode `auto` the guards, said yes.
     pub(super) fn approve_step(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Moved {
+        let show = if run.plan.destroys == Destroys::Data { &Show::ALL } else { show };
         match self.consent(run, at, show) {
             Consent::Given { digest, mut reachable } => {
                 let ask = run.ask.iter().filter(|(step, _)| *step == at.path);
@@ -78,7 +79,7 @@ impl Draft {
         if !asks_before(run, at, call, self.denial(run).is_some()) {
             return Ok(());
         }
-        match self.consent(run, at, &[Show::Evidence, Show::Loss, Show::Commands]) {
+        match self.consent(run, at, &Show::ALL) {
             Consent::Given { .. } => Ok(()),
             Consent::Asked => Err(true),
             Consent::Later => Err(false),

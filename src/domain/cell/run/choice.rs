@@ -1,6 +1,6 @@
 //! What actions are told beside their arguments, and the choice of a survivor.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::Draft;
 use crate::domain::{
@@ -8,10 +8,14 @@ use crate::domain::{
     etcd::{evidence::Observed, observation::Observation},
     journal::record::FollowUpKind,
     rules::{
-        action::{Call, Changes},
+        action::{Call, Changes, Done},
+        bindings::loss_bounds,
         expr::Value,
         output::Choice,
-        playbook::model::{ActionCall, StepKind},
+        playbook::{
+            model::{ActionCall, StepKind},
+            traits::ActionTraits,
+        },
     },
     run::state::{Run, StepRun},
 };
@@ -117,6 +121,20 @@ impl Draft {
         let seen = || self.looks().filter_map(|look| look.judgement.members.get(name));
         seen().any(|member| member.replaced.is_some())
             || (row.has_strayed(name) && seen().all(|member| member.data.is_none()))
+    }
+
+    /// Adds `loss` and `last_seen` to the output of an action that chose a survivor. Only the cell knows them.
+    pub(super) fn with_expected_loss(&self, traits: &ActionTraits, mut done: Done) -> Done {
+        let loss = self.loss_of(traits.choice(&done.output).as_ref());
+        if let (Some(loss), Value::Map(fields)) = (loss, &mut done.output) {
+            let read = self.cell.known().observed.and_then(|observed| observed.reads.last());
+            let at = read.map(|(at, _)| ("at", Value::Time(at.0)));
+            let last_seen = [("revision", Value::Int(loss.last_seen))].into_iter().chain(at);
+            let added =
+                [("loss", Value::map(loss_bounds(&loss))), ("last_seen", Value::map(last_seen))];
+            Arc::make_mut(fields).extend(added.map(|(name, value)| (name.into(), value)));
+        }
+        done
     }
 
     /// What was chosen in this run.

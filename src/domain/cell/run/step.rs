@@ -282,6 +282,7 @@ impl Draft {
                 if failure.still_running && self.is_told_later(run, place, &failure) => {}
             (Place::Step(step), Ok(done)) => {
                 if let Some((traits, call)) = self.stored_call(run, place) {
+                    let done = self.with_expected_loss(&traits, done);
                     let event = step_done(step.clone(), &traits, &call, &done);
                     self.record(run, event);
                 }

@@ -152,6 +152,8 @@ pub struct Outline {
     pub calls: usize,
     /// Steps in all.
     pub steps: usize,
+    /// Why it is unsafe to run, if it or a playbook that it calls is.
+    pub refusal: Option<String>,
 }
 
 /// One step.
@@ -322,6 +324,11 @@ pub enum Show {
     Loss,
     /// All commands that follow.
     Commands,
+}
+
+impl Show {
+    /// Everything that an approval request can show.
+    pub(crate) const ALL: [Self; 3] = [Self::Evidence, Self::Loss, Self::Commands];
 }
 
 /// What a step does.

@@ -77,7 +77,7 @@ pub fn playbook(
     let mut parser =
         Parser { catalogue, callees, sink, destroys: kind, laws, called, calls_unread: false };
     let steps = steps.map(|node| parser.list(node, &mut scope, Around::default()));
-    let Parser { laws, called, calls_unread, .. } = parser;
+    let Parser { mut laws, called, calls_unread, .. } = parser;
     // without steps, what it lacks and what `verify` names would only say so again
     let steps = steps?;
     laws.check(destroys.as_ref(), &params, verify.is_some(), sink);
@@ -109,6 +109,7 @@ pub fn playbook(
             loops: laws.loops,
             calls: laws.calls,
             steps: laws.steps,
+            refusal: laws.refusal,
         },
     })
 }

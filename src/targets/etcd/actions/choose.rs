@@ -118,6 +118,9 @@ fn output() -> Type {
         ("better_backup", Type::Str),
         ("replaced", Type::Bool),
         ("notes", Type::list(Type::Str)),
+        // The executor adds these two.
+        ("loss", Type::record([("lower", Type::Int), ("upper", Type::Int)])),
+        ("last_seen", Type::record([("revision", Type::Int), ("at", Type::Time)])),
     ])
 }
 

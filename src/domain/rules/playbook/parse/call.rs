@@ -177,7 +177,10 @@ impl Parser<'_, '_> {
                 callee.destroys.label()
             );
             let help = format!("write `destroys: {}` in its spec", callee.destroys.label());
-            self.sink.add_help(&codes::DESTROYS_LESS, span, message, help);
+            self.laws.refuse(&codes::DESTROYS_LESS, span, (&message, &help), self.sink);
+        }
+        if let Some(why) = &outline.refusal {
+            self.laws.refusal.get_or_insert_with(|| format!("in {}, {why}", callee.name));
         }
         if outline.irreversible {
             self.irreversible(span, around);

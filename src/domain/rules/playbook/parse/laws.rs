@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use crate::domain::rules::{
-    codes,
+    codes::{self, Code},
     playbook::{
         model::{Destroys, Show},
         params::Param,
@@ -35,12 +35,26 @@ pub(super) struct Laws {
     pub(super) calls: usize,
     /// Steps in all, those of called playbooks too.
     pub(super) steps: usize,
+    /// The first reason why the playbook is unsafe to run.
+    pub(super) refusal: Option<String>,
 }
 
 impl Laws {
+    /// Warns that the playbook is unsafe. It still loads, so that it cannot stop a server, but it is never run.
+    pub(super) fn refuse(
+        &mut self,
+        code: &'static Code,
+        span: &Range<usize>,
+        (problem, help): (&str, &str),
+        sink: &mut Sink<'_>,
+    ) {
+        sink.add_help(code, span, format!("this playbook will not be run: {problem}"), help);
+        self.refusal.get_or_insert_with(|| format!("{problem} ({})", code.id));
+    }
+
     /// Tells what the playbook as a whole lacks.
     pub(super) fn check(
-        &self,
+        &mut self,
         destroys: Option<&(Destroys, Range<usize>)>,
         params: &[Param],
         has_verify: bool,
@@ -60,7 +74,7 @@ impl Laws {
             return;
         };
         if *kind != Destroys::Nothing && !has_verify {
-            let message = "a playbook that destroys something must have `verify`";
+            let message = "a playbook that destroys something should have `verify`";
             let help = "say what must be true at the end; a run that only ran proves nothing";
             sink.add_help(&codes::VERIFY_MISSING, span, message, help);
         }
@@ -71,7 +85,7 @@ impl Laws {
         }
     }
 
-    fn data(&self, span: &Range<usize>, sink: &mut Sink<'_>) {
+    fn data(&mut self, span: &Range<usize>, sink: &mut Sink<'_>) {
         if !(self.has_gap || self.chose_survivor && self.recorded_loss) {
             let message = "data is destroyed without etcd.choose_survivor and record: {loss: …}";
             let help = "without them nobody can tell afterwards what was lost";
@@ -80,12 +94,11 @@ impl Laws {
         if self.irreversible.is_empty() && !self.has_gap {
             let message = "data is destroyed, but no step is the point of no return";
             let help = "mark the step after which nothing can be taken back `irreversible: true`";
-            sink.add_help(&codes::NO_IRREVERSIBLE, span, message, help);
+            self.refuse(&codes::NO_IRREVERSIBLE, span, (message, help), sink);
         }
         for (span, show) in &self.questions {
-            if ![Show::Evidence, Show::Loss, Show::Commands].iter().all(|kind| show.contains(kind))
-            {
-                let message = "who approves the loss of data must see all that it rests on";
+            if !Show::ALL.iter().all(|kind| show.contains(kind)) {
+                let message = "an approval of data loss always shows evidence, loss and commands";
                 let help = "write `show: [evidence, loss, commands]`";
                 sink.add_help(&codes::SHOWS_TOO_LITTLE, span, message, help);
             }

@@ -223,9 +223,9 @@ impl Parser<'_, '_> {
         let fences = spec.fences && !self.laws.has_gap;
         if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
             let message =
-                format!("{} takes down what may serve, and a failure would leave it so", spec.name);
+                format!("{} has no undo, so a failure would leave the member down", spec.name);
             let help = "add `undo`, or move it behind the point of no return";
-            self.sink.add_help(&codes::FENCE_WITHOUT_UNDO, &key.span, message, help);
+            self.laws.refuse(&codes::FENCE_WITHOUT_UNDO, &key.span, (&message, help), self.sink);
         }
         let member = value.get("member").and_then(Node::as_str);
         if let Some((undo, entries)) = beside.undo.filter(|_| fences)
@@ -266,9 +266,9 @@ impl Parser<'_, '_> {
     fn may_build(&mut self, key: &Key, spec: &ActionSpec) {
         if spec.builds && self.destroys != Destroys::Data {
             let message =
-                format!("{} builds a cluster that lacks what was written since", spec.name);
+                format!("{} can lose data, which the playbook does not declare", spec.name);
             let help = "write `destroys: data` in the spec";
-            self.sink.add_help(&codes::DESTROYS_LESS, &key.span, message, help);
+            self.laws.refuse(&codes::DESTROYS_LESS, &key.span, (&message, help), self.sink);
         }
     }
 
