@@ -28,21 +28,19 @@ use self::{
     reload::{InForce, Reach, Reloader},
     settings::{api_settings, declare, engine_settings, log_access, log_rules},
 };
-use crate::{
-    config::{Config, Sources, builtin},
-    domain::{
-        inventory::Cluster,
-        rules::{Rules, action::Catalogue},
-    },
-    engine::{Engine, Fatal, Handle, clock::Clock},
-    http::{
-        self, ApiState,
-        reload::{Asking, WAITING_MAX},
-    },
-    store::{Store, embedded_exists, open_embedded},
-    targets::{Target, catalogue::catalogue, cluster::targets},
-    telemetry::metrics::Metrics,
+use crate::config::{Config, Sources, builtin};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::{Rules, action::Catalogue},
 };
+use quorate_engine::{Engine, Fatal, Handle, clock::Clock};
+use quorate_http::{
+    ApiState,
+    reload::{Asking, WAITING_MAX},
+};
+use quorate_store::{Store, embedded_exists, open_embedded};
+use quorate_targets::{Target, catalogue::catalogue, cluster::targets};
+use quorate_telemetry::metrics::Metrics;
 
 /// This program's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -152,8 +150,9 @@ impl App {
         let (reload, asked) = mpsc::channel(WAITING_MAX);
         let (counted, ticking, asking) = (metrics.clone(), clock.clone(), reload.clone());
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
-        let router = http::router(api.clone());
-        let serving = tokio::spawn(http::serve(listener, api.clone(), router, intake.clone()));
+        let router = quorate_http::router(api.clone());
+        let serving =
+            tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));
         let (port, (channels, named)) =
             (address.port(), watch::channel(notify::Settings::of(&config)));
         let folder = config.store.clone();

@@ -98,23 +98,18 @@
 //!   performed in `engine/effects.rs`) or the shell (`engine/shell.rs`). The simulation performs
 //!   effects itself, in `sim/lives/effects.rs`.
 //! - *How is a new verdict reached?* One row in the table of [`domain::etcd::verdict`], with a test.
-pub mod agent;
 pub mod app;
 pub mod cli;
-mod compat;
 pub mod config;
-pub mod domain;
-pub mod engine;
-pub mod http;
-pub mod sim;
-pub mod store;
-pub mod targets;
-pub mod telemetry;
+mod facade;
 pub mod trial;
 
-#[cfg(test)]
-#[path = "../tests/support/seed.rs"]
-mod test_seed;
+pub use quorate_sim as sim;
+pub use quorate_store as store;
+pub use quorate_targets::agent;
+pub use quorate_telemetry as telemetry;
+
+pub use self::facade::{domain, engine, http, targets};
 
 /// Ten thousand clusters and a million alerts are many small blocks that live long and are made on many
 /// threads: glibc's allocator takes a fifth more memory for them, and half as much time again for a look.

@@ -1,6 +1,6 @@
 //! Checks on the source itself: layers, module docs, test names.
 //!
-//! Properties that no compiler lint covers in a single crate. A failure prints every offence, so
+//! Properties that neither the crate boundaries nor a lint cover. A failure prints every offence, so
 //! one run is enough to fix them all. Needles are joined from halves: this file is checked too.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
@@ -11,44 +11,14 @@ use std::{
     process::Command,
 };
 
-/// Each top-level module and the modules it may name, lowest layer first.
-///
-/// Invariant: a module lists only modules above itself in this table.
+/// Layers inside a crate: a path below `src`, and the modules or crates that it must not use.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("domain", &[]),
-    ("telemetry", &["domain"]),
-    ("store", &["domain"]),
-    ("targets", &["domain"]),
-    ("agent", &["domain", "targets"]),
-    ("sim", &["domain", "targets"]),
-    // Only its tests use the model.
-    ("engine", &["domain", "telemetry", "store", "targets", "sim"]),
-    ("http", &["domain", "telemetry", "engine"]),
-    ("trial", &["domain", "telemetry", "store", "targets", "sim", "engine"]),
-    ("config", &["domain", "telemetry", "store", "targets", "engine", "http"]),
-    ("app", &["domain", "telemetry", "store", "targets", "engine", "http", "config"]),
-    (
-        "cli",
-        &[
-            "domain",
-            "telemetry",
-            "store",
-            "targets",
-            "engine",
-            "http",
-            "config",
-            "app",
-            "agent",
-            "trial",
-        ],
-    ),
+    ("targets", &["agent"]),
+    ("trial", &["config", "app", "cli", "quorate_http"]),
+    ("config", &["trial", "app", "cli", "quorate_sim"]),
+    ("app", &["trial", "cli", "quorate_sim"]),
+    ("cli", &["quorate_sim"]),
 ];
-
-/// Tests that ask what people are shown of what they did: a folder, and what it may use besides.
-const SHOWN: &[(&str, &str)] = &[("engine/tests", "http")];
-
-/// The roots of the library and the program, and the former public paths. They are in no layer.
-const ROOTS: &[&str] = &["lib", "compat", "main", "main_agent"];
 
 /// What no Rust file may hold, and what to do instead.
 const BANNED: &[(&str, &str)] = &[
@@ -64,34 +34,16 @@ const MACHINE_PATHS: &[&str] =
     &[concat!("/wo", "rk/"), concat!("/tmp/ba", "sh_jobs"), concat!("/ro", "ot/")];
 
 #[test]
-fn layers_only_point_down() {
-    for (index, (module, allowed)) in LAYERS.iter().enumerate() {
-        for target in *allowed {
-            let below = LAYERS[..index].iter().any(|(name, _)| name == target);
-            assert!(below, "{module} lists {target}, which is not below it");
-        }
-    }
-}
-
-#[test]
-fn the_layers_of_the_source_hold() {
+fn layers_inside_crates_hold() {
     let source = root().join("src");
     let mut offences = Vec::new();
     for path in rust_files(&source) {
-        let relative = path.strip_prefix(&source).unwrap();
-        let module = relative.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
-        if !ROOTS.contains(&module) && !LAYERS.iter().any(|(name, _)| *name == module) {
-            offences.push(format!("{}: {module} is in no layer", relative.display()));
-        }
-        let is_shown = |target: &str| {
-            SHOWN.iter().any(|(tests, above)| relative.starts_with(tests) && *above == target)
+        let module = path.strip_prefix(&source).unwrap().with_extension("");
+        let Some((_, banned)) = LAYERS.iter().find(|(layer, _)| module.starts_with(layer)) else {
+            continue;
         };
-        if module == "compat" {
-            continue; // it re-exports items of every layer
-        }
-        let text = fs::read_to_string(&path).unwrap();
-        for target in upward_uses(module, &text).into_iter().filter(|target| !is_shown(target)) {
-            offences.push(format!("{}: {module} must not use {target}", relative.display()));
+        for used in banned_uses(&fs::read_to_string(&path).unwrap(), banned) {
+            offences.push(format!("{} must not use {used}", module.display()));
         }
     }
     assert!(offences.is_empty(), "\n{}", offences.join("\n"));
@@ -225,33 +177,24 @@ fn alerts_and_dashboards_ask_for_metrics_that_exist() {
 
 #[test]
 fn an_upward_use_is_caught() {
-    assert_eq!(upward_uses("domain", "use crate::store::Store;"), ["store"]);
-    assert_eq!(upward_uses("engine", "use crate::{domain::run, http};"), ["http"]);
-    assert_eq!(
-        upward_uses("domain", "use crate::{\n    domain::{a, b::{c, d}},\n    targets::X,\n};"),
-        ["targets"]
-    );
-    assert!(upward_uses("engine", "use crate::domain::run;").is_empty());
-    assert!(upward_uses("store", "use crate::{domain::{engine, http}, store::x};").is_empty());
+    let used = |text| banned_uses(text, &["app", "quorate_sim"]);
+    assert_eq!(used("use crate::app::App;"), ["app"]);
+    assert_eq!(used("use crate::{\n    config::{a, b::{c, d}},\n    app::X,\n};"), ["app"]);
+    assert_eq!(used("use quorate_sim::FakeTarget;"), ["quorate_sim"]);
+    assert!(used("use crate::{config::{app, x}, application};").is_empty());
 }
 
-/// Names the modules that `text`, part of `module`, uses against the table.
-fn upward_uses<'t>(module: &str, text: &'t str) -> Vec<&'t str> {
-    // An unlisted module may use nothing, so that adding one means adding it to the table.
-    let listed = LAYERS.iter().find(|(name, _)| *name == module);
-    let allowed = listed.map_or(&[][..], |(_, allowed)| allowed);
-    let mut found = Vec::new();
-    for (at, key) in text.match_indices("crate::") {
-        for head in heads(&text[at + key.len()..]) {
-            let end = head.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(head.len());
-            let target = &head[..end];
-            let known = LAYERS.iter().any(|(name, _)| *name == target);
-            if known && target != module && !allowed.contains(&target) {
-                found.push(target);
-            }
-        }
-    }
-    found
+/// Which of these top-level modules and crates a source text uses.
+fn banned_uses<'b>(text: &str, banned: &[&'b str]) -> Vec<&'b str> {
+    let paths = text.split("crate::").skip(1).flat_map(heads);
+    let modules: Vec<_> = paths
+        .filter_map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next())
+        .collect();
+    let is_used = |name: &&str| {
+        modules.contains(name)
+            || (name.starts_with("quorate_") && text.contains(&format!("{name}::")))
+    };
+    banned.iter().copied().filter(is_used).collect()
 }
 
 /// The paths that follow `crate::`: one, or each outermost part of a braced group.

@@ -22,21 +22,19 @@ use super::{
     notify,
     settings::{Targets, api_settings, declare, engine_settings},
 };
-use crate::{
-    config::{self, Change, Checked, Config, Kind, Reloaded, Sources},
-    domain::{
-        base::{id::ClusterName, time::Time},
-        inventory::Cluster,
-        rules::{Rules, action::Catalogue, diagnostic::Severity},
-    },
-    engine::{self, Handle, chain, clock::Clock},
-    http::{
-        self, ApiState,
-        reload::{Asked, Outcome},
-    },
-    targets::{Target, expiry},
-    telemetry::metrics::Metrics,
+use crate::config::{self, Change, Checked, Config, Kind, Reloaded, Sources};
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    inventory::Cluster,
+    rules::{Rules, action::Catalogue, diagnostic::Severity},
 };
+use quorate_engine::{Handle, chain, clock::Clock};
+use quorate_http::{
+    ApiState,
+    reload::{Asked, Outcome},
+};
+use quorate_targets::{Target, expiry};
+use quorate_telemetry::metrics::Metrics;
 
 /// Between two looks at the files. A change counts once two looks in a row find the same: a file that
 /// is half written may be valid, and lack clusters. So it is in force after 5 to 10 s; a look costs a
@@ -97,10 +95,10 @@ pub(super) struct Reloader {
 /// What was read and may be put in force.
 struct Ready {
     config: Config,
-    settings: engine::Settings,
+    settings: quorate_engine::Settings,
     /// Where they are other ones now.
     sources: Option<Sources>,
-    api: http::Settings,
+    api: quorate_http::Settings,
     lines: Vec<String>,
     warnings: Vec<String>,
     /// Clusters whose entry is new or different.
@@ -222,7 +220,7 @@ impl Reloader {
         }
         let clusters = self.clusters(&config, &changed);
         let rules = settings.rules.clone();
-        let reload = engine::Reload { settings, clusters: clusters.clone() };
+        let reload = quorate_engine::Reload { settings, clusters: clusters.clone() };
         let taken = self.reach.handle.reload(reload).await;
         taken.map_err(|error| refused(chain(&error)))?;
         self.reach.api.replace_settings(api);

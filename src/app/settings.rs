@@ -4,25 +4,22 @@ use std::{fmt, sync::Arc};
 
 use rustix::process::{Resource, getrlimit};
 
-use crate::{
-    config::{self, Config, Token as TokenFile, WebhookAuth},
-    domain::{
-        base::id::ClusterName,
-        inventory::{Cluster, Member},
-        rules::{Rules, action::Catalogue},
-    },
-    engine::Settings,
-    http::{
-        self,
-        auth::{Access, Token},
-        local::LocalToken,
-        secret::Secret,
-        sender::Sender,
-        tls::Tls,
-    },
-    targets::Target,
-    telemetry::metrics::Metrics,
+use crate::config::{self, Config, Token as TokenFile, WebhookAuth};
+use quorate_domain::{
+    base::id::ClusterName,
+    inventory::{Cluster, Member},
+    rules::{Rules, action::Catalogue},
 };
+use quorate_engine::Settings;
+use quorate_http::{
+    auth::{Access, Token},
+    local::LocalToken,
+    secret::Secret,
+    sender::Sender,
+    tls::Tls,
+};
+use quorate_targets::Target;
+use quorate_telemetry::metrics::Metrics;
 
 /// Makes the systems of a cluster.
 #[derive(Clone)]
@@ -71,7 +68,7 @@ pub(super) fn engine_settings(
     }
 }
 
-pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<http::Settings> {
+pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<quorate_http::Settings> {
     let sender = match &config.webhook.auth {
         WebhookAuth::None => Sender::Anybody,
         WebhookAuth::Bearer(file) => Sender::Bearer(Secret::open(file)?),
@@ -81,10 +78,10 @@ pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<http::S
     };
     let access = access(config, port)?;
     warn_of_shared(&sender, &access);
-    Ok(http::Settings {
+    Ok(quorate_http::Settings {
         tls: config.tls.clone().map(Tls::open).transpose()?.map(Arc::new),
         sender,
-        audit: config.store.join(http::audit::FILE),
+        audit: config.store.join(quorate_http::audit::FILE),
         webhook_is_local: config.listen.ip().is_loopback(),
         webhook_body_max: config.webhook.max_body,
         webhook_bodies_max: config.webhook.bodies_max,

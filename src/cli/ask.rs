@@ -16,10 +16,8 @@ use super::{
     out::{Out, clean, complain},
     story,
 };
-use crate::{
-    domain::incident::reason::Reason,
-    http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView},
-};
+use quorate_domain::incident::reason::Reason;
+use quorate_http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView};
 
 /// Between two questions of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);

@@ -11,7 +11,7 @@ use super::{
     lists::{NONE, or_none, time},
     out::{Out, complain, table},
 };
-use crate::http::audit::{Entry, FILE};
+use quorate_http::audit::{Entry, FILE};
 
 pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
     let is_folder = audit.path.is_dir();

@@ -12,11 +12,9 @@ use super::{
     out::{Out, complain},
     render::diagnostics::{Format, diagnostics, summary},
 };
-use crate::{
-    config::{self, Checked},
-    domain::rules::{diagnostic::Severity, yaml::FILE_BYTES_MAX},
-    targets::catalogue::catalogue,
-};
+use crate::config::{self, Checked};
+use quorate_domain::rules::{diagnostic::Severity, yaml::FILE_BYTES_MAX};
+use quorate_targets::catalogue::catalogue;
 
 pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
     let checked = read(check)?;

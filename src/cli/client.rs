@@ -6,7 +6,7 @@ use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url, head
 use serde_json::Value as Json;
 
 use super::{Failed, contexts::Context};
-use crate::http::{LOOK_WITHIN, local, views::ErrorBody};
+use quorate_http::{LOOK_WITHIN, local, views::ErrorBody};
 
 /// A server answers within 9 s or not at all.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -42,7 +42,7 @@ impl Asker {
                 // while it is exchanged, the server's own file has two
                 Some(
                     text.lines()
-                        .rfind(|line| crate::http::secret::is_secret(line))
+                        .rfind(|line| quorate_http::secret::is_secret(line))
                         .unwrap_or_default()
                         .trim()
                         .to_owned(),
@@ -134,7 +134,7 @@ impl Asker {
         });
         answer.map_err(|error| {
             let is_there = !error.is_connect() && !error.is_timeout();
-            let why = crate::engine::chain(&error.without_url());
+            let why = quorate_engine::chain(&error.without_url());
             let advice = if why.contains("certificate") {
                 "Give --ca-file with the authority of its certificate, and a name that the certificate has."
             } else if is_there && self.base.scheme() == "http" {

@@ -8,18 +8,16 @@ use super::{
     render::keys::{self, Entry},
     schema::grammar,
 };
-use crate::{
-    domain::{
-        incident::decision::Reason,
-        rules::{
-            action::{ActionSpec, OnResume},
-            codes,
-            expr::{Type, near},
-            glossary,
-        },
+use quorate_domain::{
+    incident::decision::Reason,
+    rules::{
+        action::{ActionSpec, OnResume},
+        codes,
+        expr::{Type, near},
+        glossary,
     },
-    targets::{catalogue::catalogue, notify},
 };
+use quorate_targets::{catalogue::catalogue, notify};
 
 const HEAD: &str = "# Rules reference
 

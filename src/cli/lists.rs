@@ -1,12 +1,10 @@
 //! Lists as tables.
 
 use super::out::table;
-use crate::{
-    domain::base::time::{Time, format_duration},
-    http::{
-        HEARTBEAT,
-        views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
-    },
+use quorate_domain::base::time::{Time, format_duration};
+use quorate_http::{
+    HEARTBEAT,
+    views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
 };
 
 /// What stands for nothing.

@@ -21,17 +21,17 @@ use super::{
 use crate::{
     app::{self, Origin},
     config::{self, Config, Opened},
-    domain::{
-        inventory::Kubernetes,
-        rules::{
-            Rules,
-            action::{ErrorKind, Failure},
-            diagnostic::Diagnostic,
-        },
-    },
-    targets::{self, catalogue::catalogue},
-    telemetry::log,
 };
+use quorate_domain::{
+    inventory::Kubernetes,
+    rules::{
+        Rules,
+        action::{ErrorKind, Failure},
+        diagnostic::Diagnostic,
+    },
+};
+use quorate_targets::catalogue::catalogue;
+use quorate_telemetry::log;
 
 /// Ourselves, also when the file was replaced since we started.
 const OURSELVES: &str = "/proc/self/exe";
@@ -53,15 +53,15 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     app::raise_open_files();
     let file = configuration(serve.config.as_deref()).map(Path::to_owned);
     let (config, rules) = valid(config::open(file.as_deref(), Path::new("."), &catalogue()))?;
-    targets::bind_children_by(OURSELVES.into());
+    quorate_targets::bind_children_by(OURSELVES.into());
     let origin = Origin { file, folder: ".".into() };
     app::serve(origin, config, rules).map_err(|error| Failed::No(format!("{error:#}")))
 }
 
 /// Answers what another quorate asks of this host, until that one is gone.
 pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
-    targets::remote::push::must_not_be_narrowed(Path::new(LIMITS)).map_err(Failed::No)?;
-    targets::bind_children_by(OURSELVES.into());
+    quorate_targets::remote::push::must_not_be_narrowed(Path::new(LIMITS)).map_err(Failed::No)?;
+    quorate_targets::bind_children_by(OURSELVES.into());
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
@@ -78,7 +78,7 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
             Some(_) | None => Ok(limits),
         }
     });
-    let served = runtime.block_on(crate::agent::serve(allowed, BufReader::new(from), to));
+    let served = runtime.block_on(quorate_targets::agent::serve(allowed, BufReader::new(from), to));
     // a read of standard input may still be under way, and a disk may hang
     runtime.shutdown_background();
     served.map_err(|error| Failed::No(format!("the connection broke: {error}")))
@@ -112,11 +112,11 @@ pub(super) fn valid(opened: Opened) -> Result<(Config, Rules), Failed> {
 /// What is started in the place of a child of the server's.
 pub(super) fn child(child: &Child) -> ExitCode {
     match (child.end_with, child.stay) {
-        (Some(parent), _) if child.all => targets::child::end_all_with(parent, &child.argv),
-        (Some(parent), _) => targets::child::end_with(parent, child.alone, &child.argv),
+        (Some(parent), _) if child.all => quorate_targets::child::end_all_with(parent, &child.argv),
+        (Some(parent), _) => quorate_targets::child::end_with(parent, child.alone, &child.argv),
         (None, seconds) => {
             let limit = Duration::from_secs(seconds.unwrap_or_default());
-            targets::child::stay(limit, &child.argv)
+            quorate_targets::child::stay(limit, &child.argv)
         }
     }
 }
@@ -125,14 +125,14 @@ pub(super) fn child(child: &Child) -> ExitCode {
 pub(super) fn pod(
     Pod { namespace, node, volume_of, kubeconfig, context }: Pod,
 ) -> Result<(), Failed> {
-    let of_node = targets::AgentInPod::OfNode(node.as_deref().unwrap_or_default());
-    let meant = volume_of.as_deref().map_or(of_node, targets::AgentInPod::OnVolumeOf);
+    let of_node = quorate_targets::AgentInPod::OfNode(node.as_deref().unwrap_or_default());
+    let meant = volume_of.as_deref().map_or(of_node, quorate_targets::AgentInPod::OnVolumeOf);
     let way =
         kubeconfig.map_or(Kubernetes::InCluster, |file| Kubernetes::Kubeconfig { file, context });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
     let (from, to) = pipes()?;
-    let ended = runtime.block_on(targets::relay_to_pod(way, (&namespace, meant), from, to));
+    let ended = runtime.block_on(quorate_targets::relay_to_pod(way, (&namespace, meant), from, to));
     runtime.shutdown_background(); // a read of the standard input may never end
     ended.map_err(|failure| Failed::No(failure.message))
 }

@@ -8,7 +8,7 @@ use std::{
     io::{self, IsTerminal, Write},
 };
 
-use crate::telemetry::log::is_harmful;
+use quorate_telemetry::log::is_harmful;
 
 /// Where the answer goes.
 pub(crate) struct Out {

@@ -9,15 +9,13 @@ use std::{
 };
 
 use super::{Failed, args::Rbac, out::Out};
-use crate::{
-    config,
-    domain::rules::{
-        Rules,
-        action::{Catalogue, Verbs},
-        has_errors, load,
-    },
-    targets::{KUBERNETES_ALWAYS, catalogue::catalogue, permissions},
+use crate::config;
+use quorate_domain::rules::{
+    Rules,
+    action::{Catalogue, Verbs},
+    has_errors, load,
 };
+use quorate_targets::{KUBERNETES_ALWAYS, catalogue::catalogue, permissions};
 
 /// Prints the role.
 pub(super) fn rbac(rbac: &Rbac, out: &mut Out) -> Result<(), Failed> {

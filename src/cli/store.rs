@@ -14,20 +14,18 @@ use super::{
     Failed,
     out::{Out, clean, complain},
 };
-use crate::{
-    domain::{
-        alert::Alert,
-        base::time::Time,
-        etcd::evidence::Observed,
-        journal::{
-            record::{DecodeError, Record},
-            snapshot::Snapshot,
-        },
+use quorate_domain::{
+    alert::Alert,
+    base::time::Time,
+    etcd::evidence::Observed,
+    journal::{
+        record::{DecodeError, Record},
+        snapshot::Snapshot,
     },
-    engine::chain,
-    store::{
-        AlertRow, Entry, Inspection, ObservedRow, StoreError, StreamHead, StreamName, inspect,
-    },
+};
+use quorate_engine::chain;
+use quorate_store::{
+    AlertRow, Entry, Inspection, ObservedRow, StoreError, StreamHead, StreamName, inspect,
 };
 
 /// Kinds that hold nothing but a person's order. Without one of them the fold is what it would be
@@ -250,7 +248,7 @@ impl<'s> Report<'s> {
             Err(hole) => self.wrong(out, &format!("an observed row: {hole}"), way_out),
             Ok(row) => {
                 if let Err(error) = serde_json::from_str::<Observed>(&row.body)
-                    && crate::domain::journal::schema1::observed(&row.body).is_none()
+                    && quorate_domain::journal::schema1::observed(&row.body).is_none()
                 {
                     let text = format!("observed row of {}: {error}", row.cluster);
                     self.wrong(out, &text, way_out);

@@ -9,16 +9,14 @@ use super::{
     field::host_path,
     files::{document, read, unreadable},
 };
-use crate::{
-    domain::rules::{
-        diagnostic::{Diagnostic, Severity},
-        yaml::{
-            Node,
-            read::{Fields, Sink, list, texts},
-        },
+use quorate_domain::rules::{
+    diagnostic::{Diagnostic, Severity},
+    yaml::{
+        Node,
+        read::{Fields, Sink, list, texts},
     },
-    targets::Limits,
 };
+use quorate_targets::Limits;
 
 /// Reads a host's limits; `None` where it has no such file.
 pub fn agent(path: &Path) -> Result<Option<Limits>, Vec<Diagnostic>> {

@@ -5,13 +5,10 @@ use std::{fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path};
 use include_dir::{Dir, include_dir};
 
 use super::{Config, files};
-use crate::{
-    domain::rules::{
-        Rules, codes,
-        diagnostic::Diagnostic,
-        yaml::{documents, read::Sink},
-    },
-    store,
+use quorate_domain::rules::{
+    Rules, codes,
+    diagnostic::Diagnostic,
+    yaml::{documents, read::Sink},
 };
 
 static RULES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/rules");
@@ -50,7 +47,7 @@ pub(super) fn apply_default(config: &mut Config, folder: &Path) {
 }
 
 pub(super) fn predates_builtin_rules(store: &Path) -> bool {
-    store::embedded_exists(store) && !store.join(STORE_MARKER).exists()
+    quorate_store::embedded_exists(store) && !store.join(STORE_MARKER).exists()
 }
 
 /// Lets the built-in rules apply by default to a store that was just created.

@@ -13,7 +13,7 @@ use super::{
     Loaded, builtin, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
     rules_files, schedule,
 };
-use crate::domain::{
+use quorate_domain::{
     inventory::Cluster,
     rules::{
         self, Rules,

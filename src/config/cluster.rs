@@ -9,7 +9,7 @@ use super::{
     kubernetes, maintenance, schedule, services,
     shared::Shared,
 };
-use crate::domain::{
+use quorate_domain::{
     alert::labels::Matchers,
     base::id::{ClusterName, HostName},
     inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},

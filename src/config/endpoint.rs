@@ -6,7 +6,7 @@ use super::{
     listener,
     shared::Shared,
 };
-use crate::domain::{
+use quorate_domain::{
     alert::labels::Matchers,
     inventory::{Credentials, Endpoint},
     rules::{

@@ -14,7 +14,7 @@ use super::{
     stateful_set,
     whereabouts::lie,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::{HostName, MemberName},
     inventory::{Auth, Backups, Etcd, Host, Member, Service, Tls, Tools, Transport},
     rules::{

@@ -5,7 +5,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use crate::domain::{
+use quorate_domain::{
     base::id::is_name,
     rules::{
         codes,

@@ -5,14 +5,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{
-    domain::rules::{
-        codes,
-        diagnostic::Diagnostic,
-        yaml::{FILE_BYTES_MAX, Node, documents, read::Sink},
-    },
-    http::secret::read_regular,
+use quorate_domain::rules::{
+    codes,
+    diagnostic::Diagnostic,
+    yaml::{FILE_BYTES_MAX, Node, documents, read::Sink},
 };
+use quorate_http::secret::read_regular;
 
 /// Reads the `*.yaml` and `*.yml` files of folders (one level and below) and single files, by name.
 ///

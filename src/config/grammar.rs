@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::{Config, builtin, load, notify::PAGER_DUTY};
-use crate::domain::rules::{
+use quorate_domain::rules::{
     form::{Form, Grammar, Key, format_size, key, need, one_of},
     response::Role,
 };

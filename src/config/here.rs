@@ -13,18 +13,16 @@ use std::{
 };
 
 use super::{field::host_of, names::Names};
-use crate::{
-    domain::{
-        base::time::Time,
-        etcd::certificate::Certificate,
-        inventory::Member,
-        rules::{
-            codes,
-            yaml::{Node, read::Sink},
-        },
+use quorate_domain::{
+    base::time::Time,
+    etcd::certificate::Certificate,
+    inventory::Member,
+    rules::{
+        codes,
+        yaml::{Node, read::Sink},
     },
-    targets::expiry,
 };
+use quorate_targets::expiry;
 
 /// Warns of a member that stands elsewhere although its host is this machine: the only transport is
 /// local.

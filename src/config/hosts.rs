@@ -9,7 +9,7 @@ use super::{
     field::{Folder, name},
     services,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::HostName,
     inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport},
     rules::{
@@ -260,7 +260,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::domain::rules::yaml::read::Sink;
+    use quorate_domain::rules::yaml::read::Sink;
 
     /// The transports of `hosts:` with this `ssh:`, and what is wrong.
     fn read_all(hosts: &str, ssh: &str) -> (Vec<Transport>, Vec<String>) {

@@ -26,7 +26,7 @@ use super::{
     names::Names,
     shared::Shared,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::ClusterName,
     inventory::Cluster,
     rules::{

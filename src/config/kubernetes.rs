@@ -4,18 +4,15 @@ use super::{
     field::Folder,
     services::{self, Services},
 };
-use crate::{
-    domain::{
-        inventory::Kubernetes,
-        rules::{
-            codes,
-            yaml::{
-                Node,
-                read::{Fields, Sink, boolean, count, head, text},
-            },
+use quorate_domain::{
+    inventory::Kubernetes,
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, boolean, count, head, text},
         },
     },
-    targets,
 };
 
 /// The values of `api_port`.
@@ -69,7 +66,7 @@ fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opti
     };
     let Some(file) = file.filter(|_| is_there(&way)) else { return Some(way) };
     let span = &context.unwrap_or(file).span;
-    match targets::inspect_kubeconfig(&way) {
+    match quorate_targets::inspect_kubeconfig(&way) {
         Ok(None) => {}
         Ok(Some(why)) => {
             let message = format!("quorate cannot use this kubeconfig here: {why}");

@@ -2,19 +2,17 @@
 
 use std::{collections::BTreeSet, path::Path};
 
-use crate::{
-    domain::rules::{
-        Rules,
-        action::Changes,
-        bindings::is_never,
-        codes,
-        diagnostic::Diagnostic,
-        playbook::model::{ActionCall, Destroys, Playbook, Step, StepKind, calls},
-        response::Response,
-        yaml::{Node, documents, read::Sink},
-    },
-    targets::catalogue::catalogue,
+use quorate_domain::rules::{
+    Rules,
+    action::Changes,
+    bindings::is_never,
+    codes,
+    diagnostic::Diagnostic,
+    playbook::model::{ActionCall, Destroys, Playbook, Step, StepKind, calls},
+    response::Response,
+    yaml::{Node, documents, read::Sink},
 };
+use quorate_targets::catalogue::catalogue;
 
 mod alerts;
 mod credentials;

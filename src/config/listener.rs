@@ -6,16 +6,14 @@ use super::{
     WebhookAuth,
     field::{Folder, only},
 };
-use crate::{
-    domain::rules::{
-        codes,
-        yaml::{
-            Node,
-            read::{Fields, Sink, head, text, word},
-        },
+use quorate_domain::rules::{
+    codes,
+    yaml::{
+        Node,
+        read::{Fields, Sink, head, text, word},
     },
-    http::tls::Files,
 };
+use quorate_http::tls::Files;
 
 pub(super) fn tls(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Files> {
     let mut fields = Fields::of(node, sink)?;

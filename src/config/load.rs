@@ -13,7 +13,7 @@ use super::{
     notify,
     shared::Shared,
 };
-use crate::domain::{
+use quorate_domain::{
     base::time::DURATION_MAX,
     rules::{
         codes,

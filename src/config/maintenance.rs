@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 
 use jiff::tz::TimeZone;
 
-use crate::domain::{
+use quorate_domain::{
     base::time::Time,
     maintenance::{DAY, Interval, Window},
     rules::{
@@ -168,7 +168,8 @@ fn zone(node: &Node, sink: &mut Sink<'_>) -> Option<TimeZone> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{config::files, domain::maintenance::until};
+    use crate::config::files;
+    use quorate_domain::maintenance::until;
 
     fn parsed(text: &str) -> (Vec<Window>, Vec<(&'static str, usize)>) {
         let mut sink = Sink::new("windows.yaml", text);

@@ -12,12 +12,10 @@ use std::{
 };
 
 #[doc(hidden)]
-pub use crate::compat::config::*;
-use crate::{
-    domain::{inventory::Cluster, rules::response::Role},
-    http::tls,
-    targets::notify::{Channel, DEFAULT_RUNBOOK_URL},
-};
+pub use self::Poll as Watch;
+use quorate_domain::{inventory::Cluster, rules::response::Role};
+use quorate_http::tls;
+use quorate_targets::notify::{Channel, DEFAULT_RUNBOOK_URL};
 
 mod agent;
 pub(crate) mod builtin;

@@ -1,16 +1,14 @@
 //! `notify`: where people are called.
 
 use super::field::{Folder, only, url};
-use crate::{
-    domain::rules::{
-        codes,
-        yaml::{
-            Node,
-            read::{Fields, Sink, boolean, text},
-        },
+use quorate_domain::rules::{
+    codes,
+    yaml::{
+        Node,
+        read::{Fields, Sink, boolean, text},
     },
-    targets::notify::Channel,
 };
+use quorate_targets::notify::Channel;
 
 pub(super) const PAGER_DUTY: &str = "https://events.pagerduty.com";
 

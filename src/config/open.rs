@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use super::{
-    Checked, Config, Loaded, builtin, files, load, load::load_without_secrets, pace, rules_files,
-    schedule,
+    Checked, Config, Loaded, builtin, files,
+    load::{load, load_without_secrets},
+    pace, rules_files, schedule,
 };
-use crate::domain::rules::{self, Rules, action::Catalogue, has_errors};
+use quorate_domain::rules::{self, Rules, action::Catalogue, has_errors};
 
 /// Configuration and rules that were read together.
 #[derive(Debug)]

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::domain::{
+use quorate_domain::{
     base::time::format_duration,
     rules::{
         Rules, codes,

@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, fmt, path::Path};
 
 use super::{Checked, Config, Poll, Token, Webhook, WebhookAuth, open};
-use crate::domain::{
+use quorate_domain::{
     base::time::format_duration,
     inventory::Cluster,
     rules::{Rules, action::Catalogue, diagnostic::Diagnostic},

@@ -2,7 +2,7 @@
 
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
-use crate::domain::{
+use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     inventory::Cluster,
     rules::{

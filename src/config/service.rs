@@ -4,7 +4,7 @@ use super::{
     field::{filled, host_path},
     stateful_set,
 };
-use crate::domain::{
+use quorate_domain::{
     inventory::{ArgsBy, Commands, Service, Unit},
     rules::{
         codes,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use super::{field::host_path, service::unit};
-use crate::domain::{
+use quorate_domain::{
     base::id::HostName,
     host::{API_SERVER, KUBELET, RUNTIME},
     inventory::{Host, HostService, Member, Service},

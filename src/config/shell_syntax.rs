@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use crate::domain::rules::{
+use quorate_domain::rules::{
     codes,
     yaml::{Kind, Node, read::Sink},
 };

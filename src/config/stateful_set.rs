@@ -1,6 +1,6 @@
 //! Members that are the pods of a stateful set: which one.
 
-use crate::domain::{
+use quorate_domain::{
     inventory::{Member, Service, StatefulSet},
     rules::{
         codes,

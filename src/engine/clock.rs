@@ -16,7 +16,7 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 /// A difference that is told: below it lies what a synchronised clock corrects by itself.
 pub(super) const TOLERATED: Duration = Duration::from_secs(5);

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::state::State;
-pub use crate::domain::cell::order::{Order, OrderError, Reply};
-use crate::domain::{
+pub use quorate_domain::cell::order::{Order, OrderError, Reply};
+use quorate_domain::{
     base::id::ClusterName,
     cell::{
         Cell,

@@ -12,14 +12,12 @@ use super::{
     shell::Engine,
     slot::Slot,
 };
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        cell::{Cell, input::Input},
-        journal::snapshot::{Snapshot, SnapshotError},
-    },
-    store::{Fence, Store, StreamName},
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    cell::{Cell, input::Input},
+    journal::snapshot::{Snapshot, SnapshotError},
 };
+use quorate_store::{Fence, Store, StreamName};
 
 /// Entries that are not worth a snapshot at a sweep: with 10,000 clusters, half a second of a start.
 const FEW: u64 = 16;

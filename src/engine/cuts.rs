@@ -8,7 +8,7 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-use crate::domain::cell::effect::CallKey;
+use quorate_domain::cell::effect::CallKey;
 
 /// The calls that act.
 #[derive(Clone, Debug, Default)]

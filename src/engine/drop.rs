@@ -6,7 +6,8 @@
 use std::mem;
 
 use super::{event::Event, shell::Engine};
-use crate::{domain::base::id::ClusterName, store::StreamName};
+use quorate_domain::base::id::ClusterName;
+use quorate_store::StreamName;
 
 /// Entries dropped in one go, so that the store's writer is never held up for long.
 const CHUNK: usize = 1_000;

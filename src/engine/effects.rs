@@ -23,28 +23,26 @@ use super::{
     lanes::{Lanes, Last},
     leash::Leash,
 };
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, MemberName, RunId},
-            time::format_duration,
-        },
-        cell::{
-            Cell,
-            effect::{Effect, LookWanted, Pace},
-            input::{Input, Looked, RunLooked},
-        },
-        etcd::capability::Finding,
-        inventory::Mode,
-        journal::{kept::Aside, record::FollowUp},
-        rules::{
-            action::{ActionSpec, Call, Verbs},
-            expr::Value,
-        },
+use quorate_domain::{
+    base::{
+        id::{ClusterName, MemberName, RunId},
+        time::format_duration,
     },
-    targets::{Deadline, Depth, Target, permissions},
-    telemetry::metrics::Metrics,
+    cell::{
+        Cell,
+        effect::{Effect, LookWanted, Pace},
+        input::{Input, Looked, RunLooked},
+    },
+    etcd::capability::Finding,
+    inventory::Mode,
+    journal::{kept::Aside, record::FollowUp},
+    rules::{
+        action::{ActionSpec, Call, Verbs},
+        expr::Value,
+    },
 };
+use quorate_targets::{Deadline, Depth, Target, permissions};
+use quorate_telemetry::metrics::Metrics;
 
 /// Beside four probes that each take their whole time: what a look may take before it counts as
 /// hung.

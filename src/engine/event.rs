@@ -5,18 +5,16 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::{Settings, commands::CommandError, recover::Recovered};
-use crate::{
-    domain::{
-        base::id::ClusterName,
-        cell::{
-            input::Input,
-            order::{Order, Reply},
-        },
-        inventory::Cluster,
-        journal::snapshot::Rested,
+use quorate_domain::{
+    base::id::ClusterName,
+    cell::{
+        input::Input,
+        order::{Order, Reply},
     },
-    targets::Target,
+    inventory::Cluster,
+    journal::snapshot::Rested,
 };
+use quorate_targets::Target;
 
 /// What a reload brings.
 #[derive(Debug)]

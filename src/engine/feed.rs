@@ -13,7 +13,7 @@ use std::{
 use tokio::sync::watch;
 
 use super::alerts::Handed;
-use crate::domain::{
+use quorate_domain::{
     base::{id::ClusterName, time::Time},
     incident::IncidentEvent,
     journal::record::Record,

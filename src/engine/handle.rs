@@ -11,10 +11,8 @@ use super::{
     event::Event,
     state::State,
 };
-use crate::{
-    domain::{alert::Incoming, base::id::ClusterName},
-    store::Store,
-};
+use quorate_domain::{alert::Incoming, base::id::ClusterName};
+use quorate_store::Store;
 
 /// Events that may wait for the loop: more than all effects and people together can have under way;
 /// a full queue means that the loop hangs, and senders wait.

@@ -24,10 +24,8 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{
-    store::{Batch, Committed, Pending, Store, StoreError},
-    telemetry::metrics::Metrics,
-};
+use quorate_store::{Batch, Committed, Pending, Store, StoreError};
+use quorate_telemetry::metrics::Metrics;
 
 #[cfg(test)]
 mod tests;

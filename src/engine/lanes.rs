@@ -19,7 +19,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use crate::targets::lasting;
+use quorate_targets::lasting;
 
 /// A system that answers at all has done so by then.
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);

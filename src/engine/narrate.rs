@@ -5,36 +5,34 @@
 use std::{sync::Arc, time::Duration};
 
 use super::slot::UNWRITTEN;
-use crate::{
-    domain::{
-        api_server::{evidence::Evidence as Servers, verdict as servers},
-        base::{
-            id::{ClusterName, RunId},
-            time::Time,
-        },
-        cell::{Cell, effect::Note},
-        etcd::{
-            evidence::Evidence,
-            loss::Loss,
-            reading::{Cause, Reading, Vantage},
-        },
-        incident::{
-            IncidentEvent, IncidentRecord,
-            bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
-            decision::Reason,
-        },
-        journal::{
-            kept::{KeptChanged, KeptEvent},
-            record::Record,
-        },
-        node::{evidence::Evidence as Nodes, verdict as node},
-        run::{
-            event::{List, RunEvent, RunRecord},
-            state::Stage,
-        },
+use quorate_domain::{
+    api_server::{evidence::Evidence as Servers, verdict as servers},
+    base::{
+        id::{ClusterName, RunId},
+        time::Time,
     },
-    telemetry::metrics::Metrics,
+    cell::{Cell, effect::Note},
+    etcd::{
+        evidence::Evidence,
+        loss::Loss,
+        reading::{Cause, Reading, Vantage},
+    },
+    incident::{
+        IncidentEvent, IncidentRecord,
+        bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
+        decision::Reason,
+    },
+    journal::{
+        kept::{KeptChanged, KeptEvent},
+        record::Record,
+    },
+    node::{evidence::Evidence as Nodes, verdict as node},
+    run::{
+        event::{List, RunEvent, RunRecord},
+        state::Stage,
+    },
 };
+use quorate_telemetry::metrics::Metrics;
 
 /// What a person does about a member of the cluster from before a rebuild.
 const OLD_IS_BACK: &str = "an old member is back with its old data; stop it, then move that data aside and \

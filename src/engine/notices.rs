@@ -5,25 +5,23 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{effects::Performer, leash::Leash};
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, NodeName},
-            time::Time,
-        },
-        cell::{Cell, input::Input},
-        incident::{IncidentEvent, IncidentRecord},
-        journal::record::Record,
-        rules::playbook::model::Destroys,
-        run::{
-            event::{Outcome, RunEvent, RunRecord},
-            state::Run,
-        },
+use quorate_domain::{
+    base::{
+        id::{ClusterName, NodeName},
+        time::Time,
     },
-    targets::{
-        Target,
-        notice::{About, Notice, Recovery},
+    cell::{Cell, input::Input},
+    incident::{IncidentEvent, IncidentRecord},
+    journal::record::Record,
+    rules::playbook::model::Destroys,
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        state::Run,
     },
+};
+use quorate_targets::{
+    Target,
+    notice::{About, Notice, Recovery},
 };
 
 /// An API server that was repaired takes them again within this, or nobody needs them any more.

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use super::Handle;
-use crate::{
-    domain::{
-        base::id::{IncidentId, RunId},
-        cell::Cell,
-        incident::{Incident, IncidentRecord},
-        journal::record::Record,
-        run::{apply::apply, event::RunRecord, state::Run},
-    },
-    store::{Entry, StoreError, StreamName},
+use quorate_domain::{
+    base::id::{IncidentId, RunId},
+    cell::Cell,
+    incident::{Incident, IncidentRecord},
+    journal::record::Record,
+    run::{apply::apply, event::RunRecord, state::Run},
 };
+use quorate_store::{Entry, StoreError, StreamName};
 
 impl Handle {
     /// The same cell with an incident and its runs, and a run, as whole as they once were. What was

@@ -18,19 +18,17 @@ use super::{
     leash::Leash,
     slot::Slot,
 };
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        cell::{Cell, Commands, Setup},
-        etcd::evidence::Observed,
-        incident::owners::Owners,
-        inventory::Cluster,
-        journal::schema1,
-        rules::action::Call,
-    },
-    store::{Fence, QUEUED_MAX, Store, StoreError, StreamHead, StreamName},
-    targets::Target,
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    cell::{Cell, Commands, Setup},
+    etcd::evidence::Observed,
+    incident::owners::Owners,
+    inventory::Cluster,
+    journal::schema1,
+    rules::action::Call,
 };
+use quorate_store::{Fence, QUEUED_MAX, Store, StoreError, StreamHead, StreamName};
+use quorate_targets::Target;
 
 /// Claims under way at once: half of what may wait for the disk.
 const CLAIMS_MAX: usize = QUEUED_MAX / 2;
@@ -202,7 +200,7 @@ fn retired(
     clock: &Clock,
 ) -> Recovered {
     let cluster = Arc::new(Cluster::retired(name.clone()));
-    let target = crate::targets::cluster::target(cluster.clone());
+    let target = quorate_targets::cluster::target(cluster.clone());
     let setup = Setup { is_retired: true, ..setup(settings, cluster, &target) };
     Recovered::new(setup, target, folded, observed, clock)
 }
@@ -255,7 +253,7 @@ fn rand_seed() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory;
+    use quorate_store::memory;
 
     /// Once no start succeeded with more clusters than the store's line is long.
     #[tokio::test]

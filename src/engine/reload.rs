@@ -12,14 +12,12 @@ use super::{
     recover::{self, Recovered},
     shell::Engine,
 };
-use crate::{
-    domain::{
-        base::id::ClusterName,
-        cell::{Setup, input::Input},
-        incident::owners::Owners,
-    },
-    store::Batch,
+use quorate_domain::{
+    base::id::ClusterName,
+    cell::{Setup, input::Input},
+    incident::owners::Owners,
 };
+use quorate_store::Batch;
 
 /// Why a reload was not taken over.
 #[derive(Debug, thiserror::Error)]

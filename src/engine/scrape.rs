@@ -3,22 +3,20 @@
 use std::collections::BTreeMap;
 
 use super::state::State;
-use crate::{
-    domain::{
-        base::time::Time,
-        cell::Cell,
-        etcd::{
-            capability::Capability,
-            loss::{LossRecord, LossState},
-            reading::Cause,
-            warnings::Concern,
-        },
-        journal::record::FollowUpKind,
-        node::verdict::Judgement,
-        run::event::Outcome,
+use quorate_domain::{
+    base::time::Time,
+    cell::Cell,
+    etcd::{
+        capability::Capability,
+        loss::{LossRecord, LossState},
+        reading::Cause,
+        warnings::Concern,
     },
-    telemetry::metrics::Scrape,
+    journal::record::FollowUpKind,
+    node::verdict::Judgement,
+    run::event::Outcome,
 };
+use quorate_telemetry::metrics::Scrape;
 
 impl State {
     /// What there is right now.
@@ -203,7 +201,7 @@ fn bounds<'a>(losses: impl Iterator<Item = &'a LossRecord>) -> Option<(u64, Opti
 #[cfg(test)]
 mod tests {
     use super::bounds;
-    use crate::domain::{
+    use quorate_domain::{
         etcd::loss::{Unbound, Upper},
         journal::record::{Record, VERSION},
     };

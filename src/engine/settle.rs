@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{chain, journal::CommitError};
-use crate::store::{Committed, Store, StoreError, StreamName};
+use quorate_store::{Committed, Store, StoreError, StreamName};
 
 /// Before it is read again.
 const AGAIN_AFTER: Duration = Duration::from_secs(1);

@@ -28,16 +28,14 @@ use super::{
     state::State,
     tickets::Tickets,
 };
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        cell::{Cell, effect::Effect, input::Input},
-        inventory::Cluster,
-    },
-    store::{Append, Batch, Committed, NewEntry, ObservedRow, Store, StreamName},
-    targets::Target,
-    telemetry::metrics::Metrics,
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    cell::{Cell, effect::Effect, input::Input},
+    inventory::Cluster,
 };
+use quorate_store::{Append, Batch, Committed, NewEntry, ObservedRow, Store, StreamName};
+use quorate_targets::Target;
+use quorate_telemetry::metrics::Metrics;
 
 /// How often what is over is dropped.
 const SWEEP_EVERY: Duration = Duration::from_hours(1);

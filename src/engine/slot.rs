@@ -9,18 +9,16 @@ use super::{
     leash::Leash,
     settle::Unsettled,
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        cell::{
-            Cell, Step,
-            input::{Input, Looked},
-        },
-        etcd::{evidence::MemberEvidence, reading::Cause},
+use quorate_domain::{
+    base::time::Time,
+    cell::{
+        Cell, Step,
+        input::{Input, Looked},
     },
-    store::{Fence, StoreError, StreamName},
-    targets::Target,
+    etcd::{evidence::MemberEvidence, reading::Cause},
 };
+use quorate_store::{Fence, StoreError, StreamName};
+use quorate_targets::Target;
 
 /// Inputs that one step takes: more wait for the next one, so that no cluster holds up the others.
 const INPUTS_MAX: usize = 256;

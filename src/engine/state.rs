@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{Settings, alerts::table::AlertTable, clock::Clock, feed::Feed, journal::Journal};
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, LossId, RunId},
         time::Time,

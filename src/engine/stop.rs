@@ -10,7 +10,7 @@ use super::{
     shell::{Engine, Fatal},
     slot::Slot,
 };
-use crate::domain::{base::id::ClusterName, cell::input::Input};
+use quorate_domain::{base::id::ClusterName, cell::input::Input};
 
 /// Between two looks at what is left to do.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

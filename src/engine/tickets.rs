@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 use super::commands::CommandError;
-use crate::domain::{
+use quorate_domain::{
     base::id::ClusterName,
     cell::order::{Reply, Ticket},
 };

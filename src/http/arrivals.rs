@@ -6,14 +6,12 @@ use std::{
 };
 
 use super::error::shown;
-use crate::{
-    domain::{
-        alert::Incoming,
-        base::{id::ClusterName, time::Time},
-        incident::owners::Owner,
-    },
-    engine::state::State,
+use quorate_domain::{
+    alert::Incoming,
+    base::{id::ClusterName, time::Time},
+    incident::owners::Owner,
 };
+use quorate_engine::state::State;
 
 /// Fires always, and is routed here every five minutes. Another's `Watchdog` may repeat twice a day.
 pub const HEARTBEAT: &str = "QuorateHeartbeat";

@@ -16,7 +16,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 /// Its file in the folder of the store.
 pub const FILE: &str = "audit.jsonl";

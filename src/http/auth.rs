@@ -11,10 +11,8 @@ use axum::{
     http::{HeaderMap, header, request::Parts},
 };
 
-use super::{error::Refusal, local::LocalToken};
-#[doc(hidden)]
-pub use crate::compat::http::auth::*;
-use crate::domain::rules::response::Role;
+use super::{error::Refusal, local::LocalToken, secret::Secret};
+use quorate_domain::rules::response::Role;
 
 /// A token of the API.
 #[derive(Debug)]

@@ -8,10 +8,8 @@ use axum::{
 };
 
 use super::{ApiState, LOOK_WITHIN, auth::Caller, error::Refusal, views::DoctorView};
-use crate::{
-    domain::{base::id::ClusterName, cell::order::Order},
-    engine::state::State as Engine,
-};
+use quorate_domain::{base::id::ClusterName, cell::order::Order};
+use quorate_engine::state::State as Engine;
 
 pub(super) async fn doctor(
     State(state): State<Arc<ApiState>>,

@@ -12,13 +12,11 @@ use axum::{
 };
 
 use super::views::{ErrorBody, ErrorView};
-use crate::{
-    domain::base::id::RunId,
-    engine::{
-        chain,
-        commands::{CommandError, OrderError},
-        handle::ObserveError,
-    },
+use quorate_domain::base::id::RunId;
+use quorate_engine::{
+    chain,
+    commands::{CommandError, OrderError},
+    handle::ObserveError,
 };
 
 /// Longest message of an answer or a log line, in characters. Texts of ours are far shorter; what

@@ -17,21 +17,19 @@ use super::{
     error::Refusal,
     views::{AlertView, ClusterView, IncidentView, LossView, Page, RunView},
 };
-use crate::{
-    domain::{
-        base::id::{ClusterName, IncidentId, LossId, RunId},
-        cell::Cell,
-        etcd::loss::LossRecord,
-        incident::Incident,
-        rules::vocabulary::QUORUM_VERDICTS,
-        run::state::Run,
-    },
-    engine::{
-        alerts::table::{Belongs, Filter},
-        state::State as Engine,
-    },
-    telemetry::metrics::lists::{INCIDENT_OUTCOMES, PHASES, RUN_STATES},
+use quorate_domain::{
+    base::id::{ClusterName, IncidentId, LossId, RunId},
+    cell::Cell,
+    etcd::loss::LossRecord,
+    incident::Incident,
+    rules::vocabulary::QUORUM_VERDICTS,
+    run::state::Run,
 };
+use quorate_engine::{
+    alerts::table::{Belongs, Filter},
+    state::State as Engine,
+};
+use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, PHASES, RUN_STATES};
 
 const LIMIT_DEFAULT: usize = 100;
 

@@ -9,7 +9,7 @@ use axum::{
 };
 
 use super::{ApiState, error::Refusal};
-use crate::telemetry::metrics::{CLASSIC, OPEN_METRICS};
+use quorate_telemetry::metrics::{CLASSIC, OPEN_METRICS};
 
 /// An engine that takes longer is not ready; probes have a limit of a second by custom.
 const READY_WITHIN: Duration = Duration::from_millis(900);

@@ -22,18 +22,16 @@ use serde::{Deserialize, de::DeserializeOwned};
 use super::{
     API_BODY_MAX, ApiState, auth::Caller, error::Refusal, views::Done, witness::Statement,
 };
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, LossId, MemberName, RunId},
-            time::{Time, parse_duration},
-        },
-        cell::order::Terms,
-        journal::record::Attribution,
-        rules::response::Role,
+use quorate_domain::{
+    base::{
+        id::{ClusterName, LossId, MemberName, RunId},
+        time::{Time, parse_duration},
     },
-    engine::{commands, state::State as Engine},
+    cell::order::Terms,
+    journal::record::Attribution,
+    rules::response::Role,
 };
+use quorate_engine::{commands, state::State as Engine};
 
 /// Longest reason, in characters.
 const REASON_MAX: usize = 2000;

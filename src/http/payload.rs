@@ -14,7 +14,7 @@ use serde::de::{Error as _, IgnoredAny};
 pub(super) use self::raw::ALERTS_MAX;
 use self::raw::{BodyVisitor, List, ListVisitor, Raw, RawAlert, Scalar, Wrong, whole};
 use super::error::{Refusal, shown};
-use crate::domain::{alert::Incoming, base::time::Time};
+use quorate_domain::{alert::Incoming, base::time::Time};
 
 /// Alertmanager's version of the format, which is Mimir's and Cortex's, too.
 const VERSION: &str = "4";

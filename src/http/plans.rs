@@ -19,15 +19,13 @@ use super::{
     places::Class,
     views::{Done, Explanation, PlanView},
 };
-use crate::{
-    domain::{
-        base::id::ClusterName,
-        cell::order::ByHand,
-        incident::decision::Reason,
-        rules::{expr::Value, response::Role},
-    },
-    engine::{commands, state::State as Engine},
+use quorate_domain::{
+    base::id::ClusterName,
+    cell::order::ByHand,
+    incident::decision::Reason,
+    rules::{expr::Value, response::Role},
 };
+use quorate_engine::{commands, state::State as Engine};
 
 /// A look ends by itself: its probes take `watch.timeout` at most, a minute, and the tools are asked
 /// behind them. What is known by then is shown.

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use super::state::{Asked, Asking, Outcome};
 use super::{ANSWER_WITHIN, ApiState, auth::Caller, error::Refusal};
-use crate::domain::rules::response::Role;
+use quorate_domain::rules::response::Role;
 
 /// Reloads that may wait: each reads everything, so the first that comes after a change is enough.
 pub const WAITING_MAX: usize = 8;

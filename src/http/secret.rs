@@ -119,7 +119,7 @@ impl Secret {
         if stamp != kept.stamp || kept.lines.is_empty() {
             let read = read(&self.path);
             if let Some(error) = read.as_ref().err().filter(|_| stamp != kept.stamp) {
-                tracing::warn!(error = crate::engine::chain(error), "nobody is let in by it");
+                tracing::warn!(error = quorate_engine::chain(error), "nobody is let in by it");
             }
             *kept = Kept { stamp, lines: read.unwrap_or_default() };
         }

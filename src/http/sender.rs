@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, header};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{auth::bearer, error::Refusal, secret::Secret};
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 /// Grafana's name for it: HMAC-SHA256 of `TIMESTAMP:BODY`, as hex.
 const SIGNATURE: &str = "X-Grafana-Alerting-Signature";

@@ -23,17 +23,15 @@ use super::{
     serve::{Client, Entrance},
     tls::Tls,
 };
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, IncidentId, RunId},
-            time::Time,
-        },
-        cell::Cell,
+use quorate_domain::{
+    base::{
+        id::{ClusterName, IncidentId, RunId},
+        time::Time,
     },
-    engine::{Handle, chain, clock::Clock, state::State as Engine},
-    telemetry::metrics::{Metrics, Scrape},
+    cell::Cell,
 };
+use quorate_engine::{Handle, chain, clock::Clock, state::State as Engine};
+use quorate_telemetry::metrics::{Metrics, Scrape};
 
 /// What is different after a reload, a line each, or what is wrong.
 pub type Outcome = Result<Vec<String>, String>;

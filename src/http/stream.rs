@@ -22,10 +22,8 @@ use futures::{
 use serde::Serialize;
 
 use super::{ApiState, auth::Caller, places::Place, seats::Working};
-use crate::{
-    domain::base::id::ClusterName,
-    engine::feed::{Follower, Next, Told},
-};
+use quorate_domain::base::id::ClusterName;
+use quorate_engine::feed::{Follower, Next, Told};
 
 /// A comment when nothing else was said for so long: proxies close what is silent for a minute, and
 /// a reader that is gone is only seen when something is written.

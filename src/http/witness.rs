@@ -22,7 +22,7 @@ use super::{
     error::{Message, Refusal, shown, told},
     serve::Client,
 };
-use crate::domain::rules::response::Role;
+use quorate_domain::rules::response::Role;
 
 /// Most bytes that are read of an order whose sender may not come in, and for how long.
 const REFUSED_MAX: usize = 16 * 1024;

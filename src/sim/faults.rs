@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// What the model is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::services::{Services, address, node_on};
-use crate::domain::{
+use quorate_domain::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     base::{id::NodeName, time::Time},
     etcd::reading::{Cause, Reading},

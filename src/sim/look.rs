@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::world::{Data, FORK, Machine, Running, UNMOUNTED, VERSION, World};
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{EtcdId, HostName, MemberName},
         small::SmallMap,

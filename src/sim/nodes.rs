@@ -7,14 +7,12 @@ use super::{
     kubernetes::{Kubelet, look},
     services::node_on,
 };
-use crate::{
-    domain::{
-        api_server::evidence::Evidence as Servers,
-        base::{id::NodeName, time::Time},
-        node::evidence::Evidence as Nodes,
-    },
-    targets::notice::About,
+use quorate_domain::{
+    api_server::evidence::Evidence as Servers,
+    base::{id::NodeName, time::Time},
+    node::evidence::Evidence as Nodes,
 };
+use quorate_targets::notice::About;
 
 /// Ends with whoever follows.
 struct Following(FakeTarget);

@@ -7,7 +7,7 @@ use super::{
     services::{Plane, address, node_on},
     world::World,
 };
-use crate::domain::{
+use quorate_domain::{
     base::{id::HostName, time::Time},
     etcd::reading::{Cause, Reading},
     host::{

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::{
+use quorate_domain::{
     api_server::evidence::{Readiness, Server},
     base::{
         id::{HostName, NodeName},

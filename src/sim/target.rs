@@ -11,29 +11,27 @@ use super::{
     look, model, work,
     world::{Pending, subject},
 };
-use crate::{
-    domain::{
-        api_server::evidence::Evidence as Servers,
-        base::{
-            id::{HostName, RunId},
-            time::Time,
-        },
-        etcd::evidence::Evidence,
-        host::evidence::Hosts,
-        journal::kept::Aside,
-        node::evidence::Evidence as Nodes,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+use quorate_domain::{
+    api_server::evidence::Evidence as Servers,
+    base::{
+        id::{HostName, RunId},
+        time::Time,
     },
-    targets::{
-        AlertState, BRIEF, Deadline, Depth, Target, Toolsets,
-        action::locks,
-        catalogue::catalogue,
-        effect::{self, under_way},
-        notice::Notice,
+    etcd::evidence::Evidence,
+    host::evidence::Hosts,
+    journal::kept::Aside,
+    node::evidence::Evidence as Nodes,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
+};
+use quorate_targets::{
+    AlertState, BRIEF, Deadline, Depth, Target, Toolsets,
+    action::locks,
+    catalogue::catalogue,
+    effect::{self, under_way},
+    notice::Notice,
 };
 
 /// How long what an earlier call has at work is waited for.

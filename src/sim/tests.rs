@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{
-    domain::{
-        base::{id::RunId, time::Time},
-        rules::{
-            action::{Call, Done, Failure, Probed},
-            expr::Value,
-        },
+use quorate_domain::{
+    base::{id::RunId, time::Time},
+    rules::{
+        action::{Call, Done, Failure, Probed},
+        expr::Value,
     },
-    targets::{Deadline, Depth, Target as _, catalogue::catalogue},
 };
+use quorate_targets::{Deadline, Depth, Target as _, catalogue::catalogue};
 
 fn mk_call(action: &str, args: &[(&str, Value)]) -> Call {
     let args: BTreeMap<String, Value> =

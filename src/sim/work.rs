@@ -6,7 +6,7 @@ use super::{
     model,
     world::{World, subject},
 };
-use crate::domain::rules::action::{Call, Done, Failure};
+use quorate_domain::rules::action::{Call, Done, Failure};
 
 /// Carries a call out, and notes the effect if it had one.
 pub(super) fn carry_out(world: &mut World, call: &Call) -> Result<Done, Failure> {

@@ -8,20 +8,18 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{faults::Faults, kubernetes::Kubernetes};
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, EtcdId, MemberName, RunId},
-            time::Time,
-        },
-        etcd::claim::Claim,
-        rules::{
-            action::{Call, Done, Failure},
-            scenario::state::{Filled, State},
-        },
+use quorate_domain::{
+    base::{
+        id::{ClusterName, EtcdId, MemberName, RunId},
+        time::Time,
     },
-    targets::{AlertState, effect::UnderWay, notice::Notice},
+    etcd::claim::Claim,
+    rules::{
+        action::{Call, Done, Failure},
+        scenario::state::{Filled, State},
+    },
 };
+use quorate_targets::{AlertState, effect::UnderWay, notice::Notice};
 
 /// The version of every member, and of the tools unless a test says otherwise.
 pub(super) const VERSION: &str = "3.5.16";

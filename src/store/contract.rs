@@ -10,7 +10,7 @@ use super::{
     AlertRow, Append, Batch, Entry, Fence, NewEntry, ObservedRow, Pending, Store, StoreError,
     StreamName, chunks::CHUNK, memory, open_embedded_bounded,
 };
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 type Break = Box<dyn Fn(&dyn Store) -> Pending>;
 

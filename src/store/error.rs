@@ -3,7 +3,7 @@
 use std::{error::Error, path::PathBuf, sync::Arc};
 
 use super::{Fence, StreamName};
-use crate::domain::journal::record::EncodeError;
+use quorate_domain::journal::record::EncodeError;
 
 /// What lies under a failure: an I/O or `SQLite` error, shared by all batches that it took down.
 pub type Cause = Arc<dyn Error + Send + Sync>;
@@ -37,7 +37,7 @@ pub enum StoreError {
     /// The batch is not durable: nothing of it is there. All later ones fail too until
     /// [`Store::heal`].
     ///
-    /// [`Store::heal`]: crate::store::Store::heal
+    /// [`Store::heal`]: crate::Store::heal
     #[error("the store could not make it durable")]
     Failed {
         /// The first failure since the last heal.
@@ -46,7 +46,7 @@ pub enum StoreError {
     /// The batch may be durable, whole, or not at all: what depends on it must be read back first.
     /// All later ones fail until [`Store::heal`].
     ///
-    /// [`Store::heal`]: crate::store::Store::heal
+    /// [`Store::heal`]: crate::Store::heal
     #[error("the store cannot tell whether it became durable")]
     Unknown {
         /// What hides the answer.

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, fmt::Debug, path::PathBuf, sync::Arc};
 use futures::future::BoxFuture;
 
 use super::host::places::{self, Places};
-use crate::domain::{
+use quorate_domain::{
     base::id::HostName,
     inventory::{Cluster, Member},
     rules::{
@@ -118,7 +118,7 @@ pub(crate) trait Action: Send + Sync + Debug {
 }
 
 /// Whether an action changes something on its member's host, so that it needs the lock there.
-pub(crate) fn locks(spec: &ActionSpec) -> bool {
+pub fn locks(spec: &ActionSpec) -> bool {
     let is_of_one = spec.args.iter().any(|arg| arg.ty == ArgType::Member);
     is_of_one
         && match spec.changes {
@@ -196,7 +196,7 @@ pub(crate) const ID: Type = Type::Str;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::rules::action::OnResume;
+    use quorate_domain::rules::action::OnResume;
 
     #[derive(Debug)]
     struct Named(ActionSpec);

@@ -9,7 +9,7 @@ use super::{
     AlertState,
     http::{self, get_api},
 };
-use crate::domain::{
+use quorate_domain::{
     alert::labels::{Labels, Matchers},
     base::time::Time,
     inventory::Endpoint,

@@ -23,7 +23,7 @@ use super::{
     },
     kubernetes::statefulset::volume,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::{HostName, MemberName},
     inventory::Cluster,
     rules::{
@@ -380,10 +380,8 @@ async fn found_out(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::inventory::{Transport, sample},
-        targets::testing::mk_call,
-    };
+    use crate::testing::mk_call;
+    use quorate_domain::inventory::{Transport, sample};
 
     /// A timeout would say that it was at work there for too long, and no run waits for its host then.
     /// Rows: A2, E22.

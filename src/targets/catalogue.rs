@@ -7,7 +7,7 @@
 use std::sync::LazyLock;
 
 use super::{action::Registry, actions, etcd, host, kubernetes};
-use crate::domain::rules::action::Catalogue;
+use quorate_domain::rules::action::Catalogue;
 
 /// All actions, by name.
 pub fn catalogue() -> Catalogue {

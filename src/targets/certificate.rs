@@ -5,7 +5,7 @@
 
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 /// The time in which a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

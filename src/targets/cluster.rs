@@ -22,7 +22,7 @@ use super::{
     notice::{Notice, Recovery},
     prometheus, questions,
 };
-use crate::domain::{
+use quorate_domain::{
     alert::labels::Matchers,
     api_server::evidence::Evidence as Servers,
     base::{
@@ -269,7 +269,7 @@ impl Target for HostsTarget {
 
     fn review_permissions(
         &self,
-        needed: std::collections::BTreeSet<crate::domain::rules::action::Verbs>,
+        needed: std::collections::BTreeSet<quorate_domain::rules::action::Verbs>,
     ) -> BoxFuture<'_, Option<Finding>> {
         Box::pin(async move { kubernetes::permissions::review(&self.cluster, &needed).await })
     }

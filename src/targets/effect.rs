@@ -15,7 +15,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::domain::{
+use quorate_domain::{
     base::time::format_duration,
     rules::action::{ErrorKind, Failure},
 };
@@ -100,7 +100,7 @@ impl Effect {
 /// Something under way: a child that is not reaped, a thread that is not back. Whoever waits for the
 /// effect waits for this to be dropped.
 #[derive(Debug)]
-pub(crate) struct UnderWay {
+pub struct UnderWay {
     effect: Effect,
     key: u64,
     /// Whether only somebody's word ends it, and not that it is dropped.
@@ -109,7 +109,7 @@ pub(crate) struct UnderWay {
 
 impl UnderWay {
     /// It is known to have ended, if it ever began.
-    pub(crate) fn settle(under_way: Option<Self>) {
+    pub fn settle(under_way: Option<Self>) {
         if let Some(mut under_way) = under_way {
             under_way.is_far = false;
         }
@@ -132,7 +132,7 @@ pub(crate) fn under_way_far(what: impl Into<String>) -> Option<UnderWay> {
 }
 
 /// Notes something as under way, in words that may follow "still runs:"; nothing outside an effect.
-pub(crate) fn under_way(what: impl Into<String>) -> Option<UnderWay> {
+pub fn under_way(what: impl Into<String>) -> Option<UnderWay> {
     let effect = EFFECT.try_with(Clone::clone).ok()?;
     let mut key = 0;
     effect.0.running.send_modify(|running| {
@@ -167,7 +167,7 @@ pub(crate) async fn apart<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// Does the work until the deadline, and returns when all of it has ended.
-pub(crate) async fn whole<T>(
+pub async fn whole<T>(
     deadline: &Deadline,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {

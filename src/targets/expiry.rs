@@ -24,7 +24,7 @@ use super::{
     certificate::Validity,
     papers::{self, Papers},
 };
-use crate::domain::{etcd::certificate::Certificate, inventory::Cluster};
+use quorate_domain::{etcd::certificate::Certificate, inventory::Cluster};
 
 /// Between two readings: a certificate ends at a known time, and one that was renewed is seen soon
 /// enough.
@@ -149,7 +149,7 @@ impl ServerCertVerifier for Shown {
 }
 
 /// The first certificate of a PEM file; `None` where there is none that can be read.
-pub(crate) fn in_file(path: &Path, whose: &str) -> Option<Certificate> {
+pub fn in_file(path: &Path, whose: &str) -> Option<Certificate> {
     in_pem(&std::fs::read(path).ok()?, whose)
 }
 
@@ -169,10 +169,8 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::{
-        domain::base::time::Time,
-        targets::testing::{mk_cluster, no_tools},
-    };
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::time::Time;
 
     /// A port that wants a certificate of its clients, and shows one that has expired and that nobody
     /// here trusts.

@@ -19,7 +19,7 @@ use reqwest::{
 };
 
 use super::papers::{self, Papers};
-use crate::domain::{
+use quorate_domain::{
     etcd::reading::Cause,
     inventory::{Credentials, Endpoint, Tls},
     rules::action::{ErrorKind, Failure},
@@ -202,7 +202,7 @@ pub(crate) async fn tls_of(files: Option<&Tls>) -> Result<rustls::ClientConfig, 
 }
 
 /// Of the old one and the new one, the new one.
-pub(crate) fn last_secret(text: &str) -> &str {
+pub fn last_secret(text: &str) -> &str {
     let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
     last.unwrap_or_default()
 }

@@ -22,7 +22,7 @@ use super::{
     kubernetes::forward,
     papers::{self, Papers},
 };
-use crate::domain::{base::time::Time, etcd::reading::Cause, inventory::Tls};
+use quorate_domain::{base::time::Time, etcd::reading::Cause, inventory::Tls};
 
 /// Limit of all of it.
 const KNOCK: Duration = Duration::from_secs(3);

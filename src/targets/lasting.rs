@@ -10,7 +10,7 @@ tokio::task_local! {
 }
 
 /// Wherever this work is done, what outlasts it lives on the threads of the caller.
-pub(crate) fn here<W: Future>(work: W) -> impl Future<Output = W::Output> {
+pub fn here<W: Future>(work: W) -> impl Future<Output = W::Output> {
     THREADS.scope(Handle::current(), work)
 }
 

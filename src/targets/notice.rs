@@ -1,6 +1,6 @@
 //! What people are told beside the thing that it is about, in the tools that they look at anyway.
 
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{NodeName, RunId},
         time::Time,

@@ -9,7 +9,7 @@ use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
 use super::http::{self, Reply, secret};
-use crate::domain::{
+use quorate_domain::{
     base::{id::ClusterName, time::Time},
     inventory::Endpoint,
 };
@@ -25,13 +25,15 @@ const SUMMARY_BYTES_MAX: usize = 1024;
 const REPLY_BYTES_MAX: usize = 300;
 
 /// Where the Debian package installs the runbooks. The shipped alert rules link there too.
-pub(crate) const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
+#[doc(hidden)]
+pub const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
 
 /// The kind of what a playbook says: it happens, and is never over.
 pub const NOTE: &str = "note";
 
 /// The kind of a run that succeeded or was cancelled. It needs no action, and is never resolved.
-pub(crate) const FINISHED: &str = "finished";
+#[doc(hidden)]
+pub const FINISHED: &str = "finished";
 
 /// Each kind of notification, and what it is sent for.
 pub const KINDS: [(&str, &str); 12] = [
@@ -100,7 +102,8 @@ impl Channel {
     }
 
     /// The shortest time between two requests. Alertmanagers belong to single clusters and are not paced.
-    pub(crate) fn spacing(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn spacing(&self) -> Option<Duration> {
         match self {
             Self::Alertmanager => None,
             // Slack accepts one message a second, and PagerDuty 120 events a minute.
@@ -116,7 +119,8 @@ impl Channel {
     }
 
     /// Like [`Self::send`], with a link to the given runbook page.
-    pub(crate) async fn deliver(
+    #[doc(hidden)]
+    pub async fn deliver(
         &self,
         told: &Notification,
         stands: bool,
@@ -150,7 +154,8 @@ impl Channel {
 
 /// Why a channel did not accept a notification.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum DeliveryError {
+#[doc(hidden)]
+pub enum DeliveryError {
     /// There was no response, or a server error.
     #[error("{0}")]
     Failed(String),
@@ -209,7 +214,8 @@ fn check(reply: &Reply, secret: &str) -> Result<(), DeliveryError> {
 
 impl Notification {
     /// Whether it reports something that happened, as opposed to a condition that is resolved later.
-    pub(crate) fn is_event(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_event(&self) -> bool {
         [NOTE, FINISHED].contains(&self.kind)
     }
 
@@ -282,7 +288,8 @@ mod tests {
     use tokio::io::{AsyncBufReadExt as _, BufReader};
 
     use super::*;
-    use crate::{domain::inventory::Credentials, targets::http::Trust};
+    use crate::http::Trust;
+    use quorate_domain::inventory::Credentials;
 
     #[tokio::test]
     async fn what_has_no_alertmanager_to_go_to_is_not_taken_for_told() {

@@ -22,7 +22,7 @@ use super::{
     certificate::{Validity, is_v1},
     host::files::{failure, looked},
 };
-use crate::domain::{inventory::Tls, rules::action::Failure};
+use quorate_domain::{inventory::Tls, rules::action::Failure};
 
 /// For how long files are taken as they were read: one look asks for them many times.
 const FRESH: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(crate) struct Papers {
     /// Our certificate and its key, as PEM.
     pub(crate) own: Option<(Vec<u8>, Vec<u8>)>,
     /// A client that shows and believes them; the error says what is wrong with them.
-    pub(crate) config: Result<ClientConfig, String>,
+    pub config: Result<ClientConfig, String>,
     /// The same for HTTP, once it was asked for.
     pub(crate) http: OnceLock<reqwest::Client>,
 }
@@ -121,7 +121,7 @@ pub(crate) async fn read(path: &Path) -> Result<Vec<u8>, String> {
 
 /// A client of TLS; without authorities it believes nobody. No connection is made easier by an earlier
 /// one: each has to show how the server's certificate is now.
-pub(crate) fn config(
+pub fn config(
     authorities: Option<&Vec<u8>>,
     own: Option<&(Vec<u8>, Vec<u8>)>,
 ) -> Result<ClientConfig, String> {

@@ -55,7 +55,7 @@ impl Progress {
 }
 
 /// Does the work, and tells from time to time how far it is, where that is news.
-pub(crate) async fn told<T>(work: impl Future<Output = T>, report: impl Fn(u64)) -> T {
+pub async fn told<T>(work: impl Future<Output = T>, report: impl Fn(u64)) -> T {
     let progress = Progress::default();
     tokio::select! {
         biased;

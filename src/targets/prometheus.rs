@@ -15,7 +15,7 @@ use futures::future::try_join;
 use serde::Deserialize;
 
 use super::http::{Client, Silence, authority, get_api};
-use crate::domain::{
+use quorate_domain::{
     base::{id::MemberName, time::Time},
     etcd::reading::Cause,
     inventory::{Cluster, Endpoint, Member},
@@ -194,7 +194,7 @@ fn instances(member: &Member) -> impl Iterator<Item = &str> {
 /// The `PromQL` selector of all members' series.
 fn selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
     let configured =
-        endpoint.selector.iter().flat_map(crate::domain::alert::labels::Matchers::written);
+        endpoint.selector.iter().flat_map(quorate_domain::alert::labels::Matchers::written);
     let configured = configured.map(|(name, value, is_pattern, is_negated)| {
         let operator = match (is_negated, is_pattern) {
             (false, false) => "=",
@@ -225,7 +225,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::targets::{
+    use crate::{
         http::{self, Trust},
         testing::{mk_cluster, no_tools},
     };

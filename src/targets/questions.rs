@@ -20,7 +20,7 @@ use super::{
         remote::{Limits, Question, briefing::Known, features, frame::Ask},
     },
 };
-use crate::domain::{
+use quorate_domain::{
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},
 };

@@ -6,7 +6,7 @@ use super::{
     action::{On, nothing},
     catalogue::registry,
 };
-use crate::domain::{
+use quorate_domain::{
     base::{id::RunId, time::Time},
     inventory::{Cluster, Commands, Member, Service, Tools, sample},
     rules::{

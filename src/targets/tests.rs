@@ -11,7 +11,7 @@ use super::{
         mk_call, mk_cluster, no_tools,
     },
 };
-use crate::domain::rules::expr::Value;
+use quorate_domain::rules::expr::Value;
 
 /// Something that happens to a member between the call's `before` and the probe.
 type Happens = fn(&Path);

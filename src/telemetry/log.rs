@@ -79,7 +79,7 @@ pub fn subscriber<W>(
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let parsed = EnvFilter::builder().parse(filter);
+    let parsed = EnvFilter::builder().parse(by_crate(filter));
     let parsed = parsed.map_err(|source| LogError::Filter { filter: filter.into(), source })?;
     let lines = tracing_subscriber::fmt().with_env_filter(parsed).with_timer(Millis);
     Ok(match format {
@@ -91,6 +91,14 @@ where
             let lines = lines.json().flatten_event(true).with_writer(Ascii(to));
             Box::new(lines.finish())
         }
+    })
+}
+
+/// Translates public paths such as `quorate::engine` to the crates that log, such as `quorate_engine`.
+fn by_crate(filter: &str) -> String {
+    let filter = filter.replace("quorate::agent", "quorate::targets::agent");
+    ["engine", "http", "store", "targets"].iter().fold(filter, |filter, name| {
+        filter.replace(&format!("quorate::{name}"), &format!("quorate_{name}"))
     })
 }
 
@@ -182,7 +190,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-    use crate::domain::alert::labels::Labels;
+    use quorate_domain::alert::labels::Labels;
 
     /// What the real formatter makes of an event with hostile texts in every place.
     fn logged(format: Format, ansi: bool) -> String {
@@ -238,6 +246,20 @@ mod tests {
         let json: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert!(json["message"].as_str().unwrap().ends_with("\u{2028}\u{202e}é"), "{json}");
         assert_eq!(json["n"], 3);
+    }
+
+    #[test]
+    fn filter_by_public_path_matches_the_crate() {
+        for (filter, expected) in [
+            ("quorate::engine=debug", true),
+            ("quorate=debug", true),
+            ("quorate::http=debug", false),
+        ] {
+            let lines = subscriber(Format::Text, filter, false, io::sink).unwrap();
+            let is_logged =
+                || tracing::enabled!(target: "quorate_engine::shell", tracing::Level::DEBUG);
+            assert_eq!(tracing::subscriber::with_default(lines, is_logged), expected, "{filter}");
+        }
     }
 
     #[test]

@@ -5,26 +5,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, IncidentId},
-            time::{Time, format_duration},
-        },
-        incident::{
-            IncidentEvent, IncidentRecord,
-            basis::{Answer, Basis},
-            ledger::Subject,
-            reason::Reason,
-        },
-        journal::{
-            cluster::ClusterState,
-            record::{DecodeError, Record},
-        },
-        rules::Rules,
+use quorate_domain::{
+    base::{
+        id::{ClusterName, IncidentId},
+        time::{Time, format_duration},
     },
-    store::{Entry, StreamName},
+    incident::{
+        IncidentEvent, IncidentRecord,
+        basis::{Answer, Basis},
+        ledger::Subject,
+        reason::Reason,
+    },
+    journal::{
+        cluster::ClusterState,
+        record::{DecodeError, Record},
+    },
+    rules::Rules,
 };
+use quorate_store::{Entry, StreamName};
 
 /// The first point at which an incident would have gone another way.
 #[derive(Clone, Debug, PartialEq, Eq)]

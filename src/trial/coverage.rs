@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use crate::domain::{
+use quorate_domain::{
     base::id::PlaybookName,
     incident::{IncidentEvent, reason::Reason},
     journal::{cluster::ClusterState, record::Record},

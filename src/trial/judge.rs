@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::stage::{Stage, TrialError, ZERO};
-use crate::domain::{
+use quorate_domain::{
     base::time::{Time, format_duration},
     cell::response_bindings,
     incident::{Incident, IncidentEvent, ledger::Subject},

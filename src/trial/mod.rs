@@ -1,7 +1,7 @@
 //! Rules are tried before they are trusted, and nothing is touched.
 //!
 //! [`play`] and [`simulate`] run the engine that serves, on a store in memory, a paused clock and the model in
-//! [`crate::sim`]: what they show of decisions is what a server would decide of such readings. Whether a step works on
+//! [`quorate_sim`]: what they show of decisions is what a server would decide of such readings. Whether a step works on
 //! real hosts they cannot show. [`Backtest`] needs no model: it asks a response again about what the journal kept.
 
 mod backtest;

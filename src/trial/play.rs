@@ -10,18 +10,16 @@ use super::{
     judge::{Judged, Miss},
     stage::{Line, Stage, TrialError, ZERO, inventory, on_virtual_time, story},
 };
-use crate::{
-    domain::{
-        alert::Incoming,
-        cell::order::{Order, Terms},
-        journal::record::Attribution,
-        rules::{
-            Rules,
-            scenario::{Event, Happens, Scenario, Status, Verb},
-        },
+use quorate_domain::{
+    alert::Incoming,
+    cell::order::{Order, Terms},
+    journal::record::Attribution,
+    rules::{
+        Rules,
+        scenario::{Event, Happens, Scenario, Status, Verb},
     },
-    sim::{Ask, Fault, Wrong},
 };
+use quorate_sim::{Ask, Fault, Wrong};
 
 /// What is due at a moment is done this much later.
 const SETTLED: Duration = Duration::from_millis(1);

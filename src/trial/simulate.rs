@@ -9,18 +9,16 @@ use std::{
 };
 
 use super::stage::{Line, Stage, TrialError, inventory, on_virtual_time, story};
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        base::time::Time,
-        inventory::Cluster,
-        rules::{
-            Rules,
-            scenario::{Modelled, state::Change},
-        },
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    base::time::Time,
+    inventory::Cluster,
+    rules::{
+        Rules,
+        scenario::{Modelled, state::Change},
     },
-    sim::{ApiState, Filled, NodeState, State},
 };
+use quorate_sim::{ApiState, Filled, NodeState, State};
 
 /// The cluster is watched, and well, for so long before an alert.
 const BEFORE: Duration = Duration::from_mins(10);

@@ -5,24 +5,22 @@ use std::{io, sync::Arc, time::Duration};
 use tokio::{task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Matchers},
-        base::{id::ClusterName, time::Time},
-        cell::Cell,
-        inventory::{Cluster, Kubernetes, Service, StatefulSet, sample},
-        journal::{cluster::ClusterState, record::Record},
-        rules::{
-            Rules,
-            scenario::{Modelled, REVISIONS_MAX, state::Change},
-        },
+use quorate_domain::{
+    alert::{Incoming, labels::Matchers},
+    base::{id::ClusterName, time::Time},
+    cell::Cell,
+    inventory::{Cluster, Kubernetes, Service, StatefulSet, sample},
+    journal::{cluster::ClusterState, record::Record},
+    rules::{
+        Rules,
+        scenario::{Modelled, REVISIONS_MAX, state::Change},
     },
-    engine::{Engine, Fatal, Handle, Settings, chain, clock::Clock},
-    sim::{FakeTarget, NodeState, PlaneState},
-    store::{MemoryStore, Store as _, StreamName, memory},
-    targets::{Target, catalogue::catalogue},
-    telemetry::metrics::Metrics,
 };
+use quorate_engine::{Engine, Fatal, Handle, Settings, chain, clock::Clock};
+use quorate_sim::{FakeTarget, NodeState, PlaneState};
+use quorate_store::{MemoryStore, Store as _, StreamName, memory};
+use quorate_targets::{Target, catalogue::catalogue};
+use quorate_telemetry::metrics::Metrics;
 
 /// 2030-01-01T00:00:00Z, where a scenario begins, so that a time in a decision reads as the time since zero.
 pub(super) const ZERO: Time = Time(1_893_456_000_000);

@@ -46,8 +46,7 @@ stage_unit() {
 
 # The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
 stage_laws() {
-    bounded cargo test --locked --profile full --lib -- --include-ignored \
-        engine::tests::laws:: engine::tests::outcomes:: sim::lives::
+    bounded cargo test --locked --profile full --lib --test engine -- --include-ignored laws:: outcomes:: lives::
 }
 
 install_lab() {

@@ -18,10 +18,8 @@ use tokio::{
     time::Instant,
 };
 
-use crate::{
-    domain::base::{id::ClusterName, time::Time},
-    targets::notify::{KINDS, Notification},
-};
+use quorate_domain::base::{id::ClusterName, time::Time};
+use quorate_targets::notify::{KINDS, Notification};
 
 /// Its file in the folder of the store.
 const FILE: &str = "notices.json";

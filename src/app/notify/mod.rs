@@ -19,13 +19,11 @@ use tokio::{
 };
 
 use self::{memory::Memory, outbox::Outbox};
-use crate::{
-    config::Config,
-    engine::Handle,
-    http::ApiState,
-    targets::notify::{Channel, DeliveryError},
-    telemetry::metrics::Metrics,
-};
+use crate::config::Config;
+use quorate_engine::Handle;
+use quorate_http::ApiState;
+use quorate_targets::notify::{Channel, DeliveryError};
+use quorate_telemetry::metrics::Metrics;
 
 /// Between two looks at all clusters.
 const EVERY: Duration = Duration::from_secs(2);

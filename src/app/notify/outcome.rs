@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{
-    domain::{
-        base::time::Time,
-        cell::Cell,
-        rules::playbook::model::Destroys,
-        run::{event::Outcome, state::Run},
-    },
-    targets::notify::{FINISHED, Notification},
+use quorate_domain::{
+    base::time::Time,
+    cell::Cell,
+    rules::playbook::model::Destroys,
+    run::{event::Outcome, state::Run},
 };
+use quorate_targets::notify::{FINISHED, Notification};
 
 /// How long an outcome is offered to the channels. A failure stays active for longer while its incident waits.
 const ANNOUNCED_FOR: Duration = Duration::from_mins(10);

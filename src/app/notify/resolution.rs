@@ -1,15 +1,13 @@
 //! The text of a resolved notification: what is true now, instead of the problem that it first reported.
 
-use crate::{
-    domain::{
-        base::id::{IncidentId, LossId, RunId},
-        cell::Cell,
-        etcd::loss::LossState,
-        run::state::Run,
-    },
-    engine::state::State,
-    targets::notify::Notification,
+use quorate_domain::{
+    base::id::{IncidentId, LossId, RunId},
+    cell::Cell,
+    etcd::loss::LossState,
+    run::state::Run,
 };
+use quorate_engine::state::State;
+use quorate_targets::notify::Notification;
 
 /// Describes why a notification is no longer active. Events keep their text.
 pub(super) fn describe(state: &State, told: &Notification) -> Option<String> {

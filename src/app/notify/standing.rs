@@ -2,28 +2,26 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{
-    domain::{
-        alert::Alert,
-        base::{id::ClusterName, time::Time},
-        cell::Cell,
-        etcd::capability::Capability,
-        incident::{Incident, ledger::Subject, reason::Reason},
-        inventory::Mode,
-        rules::{
-            playbook::model::{ActionCall, Destroys, StepKind},
-            response::About,
-        },
-        run::{
-            event::List,
-            parking,
-            state::{Run, Stage, StepRun},
-        },
+use quorate_domain::{
+    alert::Alert,
+    base::{id::ClusterName, time::Time},
+    cell::Cell,
+    etcd::capability::Capability,
+    incident::{Incident, ledger::Subject, reason::Reason},
+    inventory::Mode,
+    rules::{
+        playbook::model::{ActionCall, Destroys, StepKind},
+        response::About,
     },
-    engine::state::State,
-    http::views::{LossView, Question, RunView, WhyView, advice},
-    targets::notify::{NOTE, Notification},
+    run::{
+        event::List,
+        parking,
+        state::{Run, Stage, StepRun},
+    },
 };
+use quorate_engine::state::State;
+use quorate_http::views::{LossView, Question, RunView, WhyView, advice};
+use quorate_targets::notify::{NOTE, Notification};
 
 /// How long what may pass by itself has to stand.
 const PASSING: Duration = Duration::from_mins(2);

@@ -3,7 +3,7 @@
 use annotate_snippets::{AnnotationKind, Group, Level, Origin, Renderer, Snippet};
 use serde_json::{Value as Json, json};
 
-use crate::domain::rules::{
+use quorate_domain::rules::{
     codes,
     diagnostic::{Diagnostic, Severity},
 };

@@ -1,6 +1,6 @@
 //! The keys of a kind of file in words: for its reference, and for the descriptions of its schema.
 
-use crate::domain::{
+use quorate_domain::{
     base::time::format_duration,
     rules::form::{Form, Grammar, Key, Need, format_size},
 };

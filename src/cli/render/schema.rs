@@ -3,7 +3,7 @@
 use serde_json::{Map, Value as Json, json};
 
 use super::keys::described;
-use crate::domain::rules::form::{Form, Grammar, Key, Need};
+use quorate_domain::rules::form::{Form, Grammar, Key, Need};
 
 const DURATION: &str = "^([0-9]+(ms|s|m|h|d|w))+$";
 const SIZE: &str = "^[0-9]+(KiB|MiB|GiB)$";

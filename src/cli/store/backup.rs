@@ -10,21 +10,21 @@ use crate::{
     app::VERSION,
     cli::{Failed, out::Out},
     config::builtin::STORE_MARKER,
-    domain::{
-        base::id::RunId,
-        journal::record::Record,
-        rules::action::Changes,
-        run::{
-            apply::apply,
-            event::{RunEvent, RunRecord},
-            parking,
-            state::Run,
-        },
-    },
-    engine::chain,
-    http::audit,
-    store::{Append, Batch, Entry, NewEntry, StoreError, StreamName, open_embedded},
 };
+use quorate_domain::{
+    base::id::RunId,
+    journal::record::Record,
+    rules::action::Changes,
+    run::{
+        apply::apply,
+        event::{RunEvent, RunRecord},
+        parking,
+        state::Run,
+    },
+};
+use quorate_engine::chain;
+use quorate_http::audit;
+use quorate_store::{Append, Batch, Entry, NewEntry, StoreError, StreamName, open_embedded};
 
 const BEHIND: &str = "This journal is a backup that was made while the run was at work: what the run did afterwards \
     is not in it. Look at the cluster first. If it is whole, abandon the run and do not resume it";

@@ -1,10 +1,8 @@
 //! A cluster with every member's readings.
 
 use super::{Page, at, health, nodes};
-use crate::{
-    cli::lists::or_none,
-    http::views::{Attested, ClusterView, LastSeen, MemberView},
-};
+use crate::cli::lists::or_none;
+use quorate_http::views::{Attested, ClusterView, LastSeen, MemberView};
 
 pub(in crate::cli) fn text(view: &ClusterView) -> String {
     let mut page = Page::default();

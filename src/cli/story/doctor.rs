@@ -1,7 +1,7 @@
 //! Whether clusters could be repaired, one line for each thing that was tried.
 
 use super::Page;
-use crate::http::views::{DoctorView, Tried};
+use quorate_http::views::{DoctorView, Tried};
 
 pub(in crate::cli) fn text(view: &DoctorView) -> String {
     let mut page = Page::default();

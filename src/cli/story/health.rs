@@ -1,7 +1,7 @@
 //! What of a cluster is or was not well, and what was tried about it.
 
 use super::{Page, at};
-use crate::http::views::{ClusterView, HealthView};
+use quorate_http::views::{ClusterView, HealthView};
 
 /// Parts that are listed: a zone may have hundreds of nodes, and `-o json` has all.
 const LISTED_MAX: usize = 30;

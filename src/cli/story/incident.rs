@@ -1,7 +1,8 @@
 //! An incident with its timeline.
 
 use super::{Page, at, labels};
-use crate::{domain::run::event::Outcome, http::views::IncidentView};
+use quorate_domain::run::event::Outcome;
+use quorate_http::views::IncidentView;
 
 pub(in crate::cli) fn text(view: &IncidentView) -> String {
     let mut page = Page::default();

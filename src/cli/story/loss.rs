@@ -1,7 +1,7 @@
 //! A possible data loss.
 
 use super::{Page, at};
-use crate::http::views::{LossBounds, LossView};
+use quorate_http::views::{LossBounds, LossView};
 
 pub(in crate::cli) fn text(view: &LossView) -> String {
     let mut page = Page::default();

@@ -63,6 +63,6 @@ fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
     format!("{{{}}}", pairs.join(", "))
 }
 
-fn at(time: crate::domain::base::time::Time) -> String {
+fn at(time: quorate_domain::base::time::Time) -> String {
     lists::time(time)
 }

@@ -1,10 +1,8 @@
 //! The API servers and nodes of a cluster: how many are well, and why the others are not.
 
 use super::{Page, at};
-use crate::{
-    cli::lists::or_none,
-    http::views::{ApiView, ClusterView},
-};
+use crate::cli::lists::or_none;
+use quorate_http::views::{ApiView, ClusterView};
 
 /// Nodes that are listed: a cluster may have thousands, and `-o json` has all.
 const LISTED_MAX: usize = 30;

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Page, cluster, loss};
-use crate::{
-    domain::cell::run::foresight::{Condition, Foreseen},
-    http::views::{Explanation, GuardView, PlanView},
-};
+use quorate_domain::cell::run::foresight::{Condition, Foreseen};
+use quorate_http::views::{Explanation, GuardView, PlanView};
 
 pub(in crate::cli) fn text(view: &PlanView) -> String {
     let mut page = Page::default();

@@ -4,10 +4,8 @@
 //! sentence on the loss says already, and the checks between the commands.
 
 use super::{Page, at, loss};
-use crate::{
-    domain::run::event::Gist,
-    http::views::{AskView, RunView, StepView},
-};
+use quorate_domain::run::event::Gist;
+use quorate_http::views::{AskView, RunView, StepView};
 
 const NO_RETURN: &str = "======== point of no return: what follows is not taken back ========";
 

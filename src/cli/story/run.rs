@@ -1,7 +1,7 @@
 //! A run: its steps as a tree, what it asks, why it is parked.
 
 use super::{Page, at, question};
-use crate::http::views::{EntryView, KeptView, RunView, StepView};
+use quorate_http::views::{EntryView, KeptView, RunView, StepView};
 
 /// Most lines shown of what a script said before it failed: half a screen.
 const SAID_LINES: usize = 12;

@@ -1,7 +1,7 @@
 //! `why`: alert, matcher, window, evidence, decision, run, loss, and what to do next.
 
 use super::{Page, at, cluster, incident, labels, run};
-use crate::http::views::{WhyView, Window};
+use quorate_http::views::{WhyView, Window};
 
 pub(in crate::cli) fn text(view: &WhyView) -> String {
     let mut page = Page::default();

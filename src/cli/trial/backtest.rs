@@ -7,9 +7,9 @@ use crate::{
         out::{Out, clean},
         store,
     },
-    engine::chain,
     trial::{Backtest, Otherwise},
 };
+use quorate_engine::chain;
 
 pub(in crate::cli) fn backtest(args: &args::Backtest, out: &mut Out) -> Result<(), Failed> {
     let rules = valid(read(&args.paths)?)?;

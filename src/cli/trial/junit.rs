@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::{cli::out::clean_lines, domain::rules::scenario::Scenario};
+use crate::cli::out::clean_lines;
+use quorate_domain::rules::scenario::Scenario;
 
 /// One scenario that was played.
 pub(super) struct Case<'s> {

@@ -20,11 +20,11 @@ use super::{
 };
 use crate::{
     config::{self, Checked},
-    domain::rules::{Rules, diagnostic::Severity},
-    engine::chain,
-    targets::catalogue::catalogue,
     trial::TrialError,
 };
+use quorate_domain::rules::{Rules, diagnostic::Severity};
+use quorate_engine::chain;
+use quorate_targets::catalogue::catalogue;
 
 fn failed(error: &TrialError) -> Failed {
     Failed::No(chain(error))

@@ -17,9 +17,9 @@ use crate::{
         Failed,
         out::{Out, clean},
     },
-    domain::{base::time::format_duration, rules::scenario::Scenario},
     trial::{Coverage, Part, Played, play},
 };
+use quorate_domain::{base::time::format_duration, rules::scenario::Scenario};
 
 pub(in crate::cli) fn test(args: &Test, out: &mut Out) -> Result<(), Failed> {
     // where nothing is played, the report of an earlier day must not stand for this one

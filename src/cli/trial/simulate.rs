@@ -16,19 +16,18 @@ use crate::{
         out::{Out, clean},
     },
     config::open_without_secrets,
-    domain::{
-        alert::{
-            Incoming,
-            labels::{Labels, Matchers},
-        },
-        inventory::Cluster,
-        rules::scenario::Modelled,
-    },
-    engine::clock::Clock,
-    http,
-    targets::catalogue::catalogue,
     trial,
 };
+use quorate_domain::{
+    alert::{
+        Incoming,
+        labels::{Labels, Matchers},
+    },
+    inventory::Cluster,
+    rules::scenario::Modelled,
+};
+use quorate_engine::clock::Clock;
+use quorate_targets::catalogue::catalogue;
 
 pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Failed> {
     let file = local::configuration(args.config.as_deref());
@@ -41,7 +40,7 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
     let (rules, mut alerts, now) = (Arc::new(rules), Vec::new(), Clock::start().now());
     for path in &args.alerts {
         let read = fs::read(path).map_err(|error| error.to_string());
-        let read = read.and_then(|text| http::recorded(&text, now));
+        let read = read.and_then(|text| quorate_http::recorded(&text, now));
         alerts.extend(read.map_err(|why| Failed::Usage(format!("{}: {why}", path.display())))?);
     }
     // a resolve without an end, or with that of the year 1, was read as ending now: it has not fired until today

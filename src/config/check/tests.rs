@@ -3,19 +3,17 @@
 use std::{fs, path::Path};
 
 use super::{check_asking, check_paths};
-use crate::{
-    config::{Loaded, names::Names, open},
-    domain::{
-        rules::{
-            self,
-            diagnostic::Severity,
-            expr::Value,
-            playbook::{arguments::check_call, traits::ActionTraits},
-        },
-        run::plan::Plan,
+use crate::config::{Loaded, names::Names, open};
+use quorate_domain::{
+    rules::{
+        self,
+        diagnostic::Severity,
+        expr::Value,
+        playbook::{arguments::check_call, traits::ActionTraits},
     },
-    targets::catalogue::catalogue,
+    run::plan::Plan,
 };
+use quorate_targets::catalogue::catalogue;
 
 const INVENTORY: &str = r#"
 clusters:
@@ -254,7 +252,7 @@ fn builtin_rules_apply_without_key_and_folder() {
 #[tokio::test]
 async fn builtin_rules_are_opt_in_for_an_older_store() {
     let dir = tempfile::tempdir().unwrap();
-    crate::store::open_embedded(&dir.path().join("data"), "0.1.0").unwrap().close().await.unwrap();
+    quorate_store::open_embedded(&dir.path().join("data"), "0.1.0").unwrap().close().await.unwrap();
     assert_eq!(responses_in(dir.path(), ""), (0, true));
     assert_eq!(responses_in(dir.path(), "rules: builtin"), (shipped().responses.len(), false));
 }

@@ -1,16 +1,14 @@
 //! The keys of a cluster's entry, and what each means.
 
 use super::values::{ADDRESS, FILE, HOST_PATH, LABEL, NAME, NAMES, UNIT, URL, WORD};
-use crate::{
-    config::{etcd, hosts, schedule},
-    domain::{
-        inventory::{Backups, Mode},
-        rules::{
-            entry::loss_budget_form,
-            form::{Form, Key, key, need, one_of},
-            vocabulary::LAYOUTS,
-            yaml::read::Names,
-        },
+use crate::config::{etcd, hosts, schedule};
+use quorate_domain::{
+    inventory::{Backups, Mode},
+    rules::{
+        entry::loss_budget_form,
+        form::{Form, Key, key, need, one_of},
+        vocabulary::LAYOUTS,
+        yaml::read::Names,
     },
 };
 

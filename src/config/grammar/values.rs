@@ -1,6 +1,6 @@
 //! Texts that only a configuration has.
 
-use crate::domain::rules::form::Form;
+use quorate_domain::rules::form::Form;
 
 pub(super) const PATH: Form = Form::Text("a path", Some("."));
 pub(super) const FILE: Form = Form::Text("the path of a file", Some("."));

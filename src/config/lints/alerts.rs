@@ -10,7 +10,7 @@ use super::{
     promql::{self, Label, Series},
 };
 use crate::config::files::ALERT_FILE_SCALE;
-use crate::domain::{
+use quorate_domain::{
     alert::labels::Matchers,
     base::time::{format_duration, parse_duration},
     rules::{

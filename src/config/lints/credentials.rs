@@ -10,22 +10,20 @@ use std::{
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::nodes::items;
-use crate::{
-    config::{
-        field::plain,
-        here::{self, Known},
-    },
-    domain::rules::{
-        codes,
-        yaml::{Node, read::Sink},
-    },
-    engine::chain,
-    http::{
-        secret::{Secret, is_open_to_all, read_regular},
-        tls::{Files, Tls},
-    },
-    targets::{http::last_secret, papers},
+use crate::config::{
+    field::plain,
+    here::{self, Known},
 };
+use quorate_domain::rules::{
+    codes,
+    yaml::{Node, read::Sink},
+};
+use quorate_engine::chain;
+use quorate_http::{
+    secret::{Secret, is_open_to_all, read_regular},
+    tls::{Files, Tls},
+};
+use quorate_targets::{http::last_secret, papers};
 
 /// More than any URL or key.
 const BYTES_MAX: u64 = 64 << 10;

@@ -14,7 +14,7 @@ use super::{
     nodes::{items, one_or_all, pairs},
     places::Firsts,
 };
-use crate::domain::{
+use quorate_domain::{
     inventory::{Cluster, Transport},
     rules::{
         Rules,

@@ -1,6 +1,6 @@
 //! YAML that another reader has judged: what has not the shape that is looked for holds nothing.
 
-use crate::domain::rules::yaml::{Key, Kind, Node};
+use quorate_domain::rules::yaml::{Key, Kind, Node};
 
 pub(super) fn items(node: Option<&Node>) -> &[Node] {
     match node.map(|node| &node.kind) {

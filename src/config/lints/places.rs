@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::nodes::items;
-use crate::domain::{
+use quorate_domain::{
     inventory::{Cluster, Member, Service},
     rules::{
         codes,

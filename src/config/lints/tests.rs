@@ -3,11 +3,9 @@
 use std::fs;
 
 use super::{Alerts, check};
-use crate::{
-    config::check_paths,
-    domain::rules::{self, diagnostic::Diagnostic},
-    targets::catalogue::catalogue,
-};
+use crate::config::check_paths;
+use quorate_domain::rules::{self, diagnostic::Diagnostic};
+use quorate_targets::catalogue::catalogue;
 
 const PLAYBOOK: &str = "apiVersion: quorate/v1
 kind: Playbook

@@ -5,12 +5,10 @@ use std::{fs, path::PathBuf, time::Duration};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 
 use super::{Loaded, load};
-use crate::{
-    config::{Config, WebhookAuth},
-    domain::{
-        inventory::{ArgsBy, HostService, Kubernetes, LossBudget, Mode, Service, Unit},
-        rules::response::Role,
-    },
+use crate::config::{Config, WebhookAuth};
+use quorate_domain::{
+    inventory::{ArgsBy, HostService, Kubernetes, LossBudget, Mode, Service, Unit},
+    rules::response::Role,
 };
 
 const GOOD: &str = r#"listen: 127.0.0.1:0

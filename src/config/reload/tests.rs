@@ -3,11 +3,9 @@
 use std::{fs, path::Path};
 
 use super::{Change, Kind, Reloaded, reload, told};
-use crate::{
-    config::{Checked, Config, open},
-    domain::rules::Rules,
-    targets::catalogue::catalogue,
-};
+use crate::config::{Checked, Config, open};
+use quorate_domain::rules::Rules;
+use quorate_targets::catalogue::catalogue;
 
 const CLUSTER: &str = r#"
 match: '{cluster="NAME"}'

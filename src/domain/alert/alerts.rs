@@ -23,7 +23,7 @@ use super::{
     prints::Prints,
     room::{Bounds, Counts, Full, Share},
 };
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// All alerts that are known.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::known::Alert;
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// One delivery by webhook, or one list.
 ///

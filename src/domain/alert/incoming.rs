@@ -1,7 +1,7 @@
 //! What senders say: one alert of a delivery or of a list, and what that turned out to be.
 
 use super::labels::Labels;
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// `0001-01-01T00:00:00Z`, which senders write for "no end": so it fires.
 pub(super) const NO_TIME: Time = Time(-62_135_596_800_000);

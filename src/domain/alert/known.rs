@@ -33,7 +33,7 @@ use super::{
     labels::Labels,
     owner::OwnerId,
 };
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// Alertmanager's usual `group_interval`: what it still has to say of a group, it says within it.
 pub(super) const GROUP_INTERVAL: Duration = Duration::from_mins(5);

@@ -27,5 +27,3 @@ pub use self::{
     room::{ALERT_BYTES, Bounds, Counts, Full},
     row::RowError,
 };
-#[doc(hidden)]
-pub use crate::compat::domain::alert::*;

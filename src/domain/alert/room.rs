@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::Add};
 
 use super::{known::Alert, labels::Labels};
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// How much may be kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

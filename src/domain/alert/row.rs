@@ -17,7 +17,7 @@ use super::{
     labels::{Labels, fingerprint},
     owner::OwnerId,
 };
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// No JSON begins with it.
 const FORMAT: u8 = 2;

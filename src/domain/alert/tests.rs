@@ -12,7 +12,7 @@ use super::{
     labels::{Labels, fingerprint},
     *,
 };
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 fn labels(name: &str) -> Labels {
     Labels::new([("alertname", name), ("cluster", "c1")])

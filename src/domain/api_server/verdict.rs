@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 
 use super::evidence::{Evidence, Readiness, Server};
-use crate::domain::{
+use crate::{
     base::id::HostName,
     etcd::reading::{Answer, Reading},
     host::{API_SERVER, evidence::Hosts},

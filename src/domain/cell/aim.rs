@@ -7,7 +7,7 @@ use super::{
     Cell,
     fault::{FaultDomain, domain_of},
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     incident::{decision, guard::Guard, ledger::Subject},
     inventory::Mode,

@@ -11,7 +11,7 @@ use super::{
     fault::domain_of,
     variables::{response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     alert::{Alert, labels::Labels},
     base::{
         id::{IncidentId, ResponseName},

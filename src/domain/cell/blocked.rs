@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use super::{Cell, Draft, preemption::touches_etcd, quarantine::inhibited};
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     etcd::observation::Observation,
     journal::record::Record,

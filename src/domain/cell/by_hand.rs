@@ -9,7 +9,7 @@ use super::{
     Draft, guards,
     order::{ByHand, OrderError},
 };
-use crate::domain::{
+use crate::{
     base::id::RunId,
     incident::decision::{Action, Decision, Reason},
     inventory::Mode,

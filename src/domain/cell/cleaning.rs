@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Cell, Draft, effect::Effect, order::OrderError};
-use crate::domain::{
+use crate::{
     base::{
         id::{MemberName, RunId},
         time::Time,

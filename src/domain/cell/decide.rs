@@ -10,7 +10,7 @@ use super::{
     preemption,
     variables::{response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, RunId},
         time::Time,

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::order::{OrderError, Reply, Ticket};
-use crate::domain::{
+use crate::{
     alert::labels::Labels,
     base::{
         id::{EtcdId, HostName, MemberName, ResponseName, RunId},

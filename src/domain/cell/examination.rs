@@ -8,7 +8,7 @@ use super::{
     effect::Effect,
     order::{OrderError, Reply, Ticket},
 };
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     etcd::{
         capability::{Capability, Finding},

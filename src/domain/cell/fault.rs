@@ -10,7 +10,7 @@ use super::{
     Cell, NodesObservation, node_guards,
     variables::{add_look, response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     api_server::verdict::{self as api_server, Standing},
     base::{
         id::{MemberName, NodeName},

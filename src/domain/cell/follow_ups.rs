@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Draft, effect::Effect};
-use crate::domain::{
+use crate::{
     base::{id::EtcdId, time::Time},
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     rules::{action::Call, expr::Value},

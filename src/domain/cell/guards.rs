@@ -9,7 +9,7 @@ use super::{
     quarantine::inhibited,
     variables::{missing, response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, MemberName},
         time::Time,

@@ -1,7 +1,7 @@
 //! Writes down what is not well any more, and what is again: at its change only.
 
 use super::{Cell, Draft, fault::domain_of};
-use crate::domain::{
+use crate::{
     base::id::NodeName,
     journal::{
         health::{Change, HealthChanged, Part, Verdict},

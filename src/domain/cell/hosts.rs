@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Cell;
-use crate::domain::{base::id::HostName, incident::ledger::Subject, rules::response::About};
+use crate::{base::id::HostName, incident::ledger::Subject, rules::response::About};
 
 /// Hosts that are asked in one look: where a whole zone is away, some of them say why.
 const HOSTS_MAX: usize = 16;

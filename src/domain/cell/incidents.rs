@@ -5,7 +5,7 @@ use super::{
     fault::domain_of,
     variables::{missing, response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, MemberName},
         time::Time,

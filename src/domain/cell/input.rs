@@ -7,7 +7,7 @@ use super::{
     effect::CallKey,
     order::{Order, Ticket},
 };
-use crate::domain::{
+use crate::{
     alert::Alert,
     api_server::evidence::Evidence as Servers,
     base::{

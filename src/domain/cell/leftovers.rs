@@ -10,7 +10,7 @@ use super::{
     Cell, Draft,
     run::listing::{entry_commands, member_commands, start_commands},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{MemberName, RunId},
         time::Time,

@@ -12,7 +12,7 @@ use super::{
     input::Looked,
     order::{OrderError, Reply, Ticket},
 };
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     etcd::{
         ended::Unled,

@@ -9,7 +9,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Cell, Draft, effect::Effect};
-use crate::domain::{
+use crate::{
     base::{id::EtcdId, time::Time},
     inventory::Mode,
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},

@@ -93,7 +93,7 @@ pub use self::{
     setup::{Commands, Setup},
     variables::response_bindings,
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, EtcdId, IncidentId, MemberName, RunId},
         ids::Ids,

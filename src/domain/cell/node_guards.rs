@@ -4,7 +4,7 @@
 //! playbook by hand is asked, and shown what is said here.
 
 use super::{Cell, NodesObservation};
-use crate::domain::{
+use crate::{
     api_server::verdict::Judgement as Servers,
     base::id::{HostName, MemberName},
     incident::guard::Guard,

@@ -15,7 +15,7 @@ use super::{
     effect::{Effect, NodeLookWanted},
     input::NodesLooked,
 };
-use crate::domain::{
+use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{
         id::{HostName, NodeName},

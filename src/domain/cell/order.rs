@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, LossId, MemberName, RunId},
         time::Time,

@@ -7,7 +7,7 @@ use super::{
     effect::Effect,
     order::{Order, OrderError, Reply, Ticket},
 };
-use crate::domain::{
+use crate::{
     base::id::RunId,
     journal::record::{Acknowledged, Attribution, Paused, Record},
     rules::{

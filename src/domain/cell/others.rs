@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{Cell, Draft, effect::Effect};
-use crate::domain::{
+use crate::{
     base::id::RunId,
     etcd::{claim::Claim, evidence::ListedMember, observation::Observation},
     run::state::Run,

@@ -4,7 +4,7 @@
 //! needs no answer.
 
 use super::{Cell, guards};
-use crate::domain::{
+use crate::{
     api_server::verdict::Verdict,
     base::time::Time,
     incident::{

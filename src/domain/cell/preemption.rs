@@ -4,7 +4,7 @@
 //! etcd, a rollback that fails or takes too long is abandoned, and what remains is listed with the run.
 
 use super::{Cell, Draft, guards::decision_beside};
-use crate::domain::{
+use crate::{
     base::time::Time,
     incident::{Incident, decision::Action},
     journal::record::Record,
@@ -29,7 +29,8 @@ impl Cell {
     }
 
     /// Whether an incident is open for a quorum that is lost now.
-    pub(crate) fn is_quorum_outage(&self, incident: &Incident) -> bool {
+    #[doc(hidden)]
+    pub fn is_quorum_outage(&self, incident: &Incident) -> bool {
         let response = self.response(incident.subject.response.as_str());
         incident.closed.is_none()
             && self.look().is_some_and(|look| look.judgement.is_lost() == Some(true))

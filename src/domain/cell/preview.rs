@@ -4,7 +4,7 @@ use super::{
     Cell,
     guards::{Declares, at_work, declared, facts},
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     incident::{
         decision::{Decision, decide, no_guards},

@@ -10,7 +10,7 @@ use super::{
     fault::domain_of,
     variables::{response_bindings, signals},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, ResponseName},
         time::{Time, format_duration},

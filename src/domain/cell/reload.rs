@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use super::{Draft, Setup, Sight};
-use crate::domain::{
+use crate::{
     base::{id::IncidentId, time::Time},
     etcd::earned::ways,
     incident::{Closed, Streaks, correlation::Correlation},

@@ -9,7 +9,7 @@ use super::{
     Cell, Draft,
     guards::{decision_beside, pause_text},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::RunId,
         time::{Time, format_duration},

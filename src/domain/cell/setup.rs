@@ -2,7 +2,7 @@
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
-use crate::domain::{
+use crate::{
     inventory::Cluster,
     rules::{
         Rules,

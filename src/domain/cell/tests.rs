@@ -8,7 +8,7 @@ use super::{
     input::{Input, Looked},
     order::{Order, OrderError, Reply, Terms},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, RunId},
         time::Time,

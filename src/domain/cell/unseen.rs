@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::Cell;
-use crate::domain::{
+use crate::{
     base::id::{MemberName, RunId},
     etcd::{
         evidence::{DataState, Permanence},

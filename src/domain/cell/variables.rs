@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Cell, NodesObservation};
-use crate::domain::{
+use crate::{
     base::time::Time,
     etcd::observation::Observation,
     incident::{correlation::Signal, ledger::Subject},

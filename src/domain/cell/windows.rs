@@ -6,7 +6,7 @@
 //! changes nothing of the cluster, and goes on as ever.
 
 use super::Cell;
-use crate::domain::{
+use crate::{
     base::time::Time,
     maintenance,
     rules::{action::Changes, playbook::model::Destroys},

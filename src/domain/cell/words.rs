@@ -12,7 +12,7 @@ use super::{
     Cell, Draft,
     order::{OrderError, Terms},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName, RunId},
         small::SmallMap,

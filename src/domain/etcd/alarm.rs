@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::evidence::{Evidence, Status};
-use crate::domain::base::id::EtcdId;
+use crate::base::id::EtcdId;
 
 /// The quota is used up.
 pub const NOSPACE: &str = "NOSPACE";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// How long a certificate is valid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::{id::RunId, time::Time};
+use crate::base::{id::RunId, time::Time};
 
 /// How long a run may give no sign of life and still be respected: time enough to mend a quorate that
 /// went down in the middle of a repair.

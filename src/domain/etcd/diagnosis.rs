@@ -14,7 +14,7 @@ use self::{
     words::list,
 };
 use super::surroundings::{Closed, Doubt, Surroundings, Way};
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     inventory::Cluster,
 };

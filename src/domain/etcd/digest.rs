@@ -13,7 +13,7 @@ use super::{
     evidence::{Epoch, Permanence},
     verdict::Judgement,
 };
-use crate::domain::{
+use crate::{
     base::id::{EtcdId, MemberName},
     inventory::Mode,
 };
@@ -78,7 +78,7 @@ pub fn digest(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::{
+    use crate::{
         base::time::Time,
         etcd::{
             evidence::DataState,
@@ -106,7 +106,7 @@ mod tests {
         }
     }
 
-    fn lost(m3: crate::domain::etcd::verdict::fixtures::Readings) -> Case {
+    fn lost(m3: crate::etcd::verdict::fixtures::Readings) -> Case {
         evidence().member("m1", up(100)).member("m2", gone(DataState::Missing)).member("m3", m3)
     }
 
@@ -153,7 +153,7 @@ mod tests {
         case.evidence.at = Time(NOW.0 + 9000);
         for member in case.evidence.members.values_mut() {
             (member.client.at, member.client.took_ms) = (Time(NOW.0 + 9000), 777);
-            if let crate::domain::etcd::reading::Answer::Known(status) = &mut member.client.answer {
+            if let crate::etcd::reading::Answer::Known(status) = &mut member.client.answer {
                 status.raft_term += 5;
                 status.db_size += 1;
             }

@@ -18,7 +18,7 @@ use super::{
     reading::{Answer, Cause, Reading, Vantage},
     standing::{FileSystem, Standing, Vantages, Volume},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, HostName, MemberName},
         time::Time,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::{id::MemberName, small::SmallMap, time::Time};
+use crate::base::{id::MemberName, small::SmallMap, time::Time};
 
 /// What shows that no majority of the voters could write any more.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

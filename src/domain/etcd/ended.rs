@@ -22,7 +22,7 @@ use super::{
     reading::Reading,
     verdict::{Judgement, Lineage, MemberState, is_same_history},
 };
-use crate::domain::base::{
+use crate::base::{
     id::{EtcdId, MemberName},
     small::SmallMap,
     time::Time,

@@ -18,7 +18,7 @@ use super::{
     reading::Reading,
     standing::{Aside, Vantages, Volume},
 };
-use crate::domain::base::{
+use crate::base::{
     id::{ClusterName, EtcdId, HostName, MemberName},
     small::SmallMap,
     time::Time,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::id::EtcdId;
+use crate::base::id::EtcdId;
 
 /// Who a cluster is, whatever its revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

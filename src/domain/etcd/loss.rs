@@ -17,7 +17,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{evidence::Observed, reads::seconds_over};
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, EtcdId, LossId, MemberName, RunId},
         time::{Time, format_duration},

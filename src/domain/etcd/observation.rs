@@ -9,7 +9,7 @@ use super::{
     loss::{Kept, Loss, Writes},
     verdict::{self, Judgement, Quorum},
 };
-use crate::domain::base::{
+use crate::base::{
     id::{EtcdId, MemberName, RunId},
     time::Time,
 };
@@ -115,7 +115,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::domain::etcd::{reading::Reading, standing::Aside, verdict::fixtures::*};
+    use crate::etcd::{reading::Reading, standing::Aside, verdict::fixtures::*};
 
     /// Rows: E1, E25.
     #[test]

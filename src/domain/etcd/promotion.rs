@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::evidence::{Evidence, Observed};
-use crate::domain::base::id::EtcdId;
+use crate::base::id::EtcdId;
 
 impl Observed {
     /// Counts as voters the learners that etcd has `promoted` for a run, and those that a serving voter lists so: it

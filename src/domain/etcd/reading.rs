@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// Why a reading is unknown: a closed list, the label of `quorate_evidence_unknown_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

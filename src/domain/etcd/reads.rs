@@ -17,7 +17,7 @@ use super::{
     standing::{Standing, Vantages, Volume},
     verdict::is_same_history,
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName},
         small::SmallMap,

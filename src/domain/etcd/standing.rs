@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::domain::base::{
+use crate::base::{
     id::{EtcdId, RunId},
     time::Time,
 };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::certificate::Certificate;
-use crate::domain::base::{id::MemberName, time::Time};
+use crate::base::{id::MemberName, time::Time};
 
 /// A member, as its host sees it and what is around it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use super::{
     evidence::{DataState, MemberEvidence, Observed, Quiesced},
     observation::Observation,
 };
-use crate::domain::base::id::MemberName;
+use crate::base::id::MemberName;
 
 /// The tools on each member's host, where that has told them.
 pub type Toolsets = BTreeMap<MemberName, Toolset>;
@@ -61,7 +61,8 @@ pub struct Tool {
 const FIRST: (u32, u32) = (3, 5);
 
 /// Fails for a version of etcd that has no `etcdutl`.
-pub(crate) fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
+#[doc(hidden)]
+pub fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
     if (major, minor) >= FIRST {
         return Ok(());
     }
@@ -215,7 +216,7 @@ fn minor_of(version: &str) -> Option<(u32, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::etcd::verdict::fixtures::{Case, Readings, evidence, gone, stopped, up};
+    use crate::etcd::verdict::fixtures::{Case, Readings, evidence, gone, stopped, up};
 
     fn tools(etcd: &str, etcdutl: &str) -> Toolsets {
         let tool = |path: &str, version: &str| Tool { path: path.into(), version: version.into() };

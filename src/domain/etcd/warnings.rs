@@ -11,7 +11,7 @@ use super::{
     observation::Observation,
     verdict::{Quorum, never_started},
 };
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     inventory::{Etcd, Member, Service},
 };

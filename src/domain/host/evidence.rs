@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use crate::{
     api_server::evidence::Readiness,
     base::{id::HostName, time::Time},
     etcd::{certificate::Certificate, reading::Reading},

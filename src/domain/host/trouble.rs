@@ -9,7 +9,7 @@ use super::{
     API_SERVER, KUBELET, RUNTIME,
     evidence::{HostObservation, Off, ServiceObservation},
 };
-use crate::domain::{
+use crate::{
     api_server::verdict::{Standing, said},
     base::time::Time,
 };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::grace::Progress;
-use crate::domain::{
+use crate::{
     base::{id::PlaybookName, time::Time},
     rules::expr::{Value, stored::exact_map},
 };

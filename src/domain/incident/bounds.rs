@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::ledger::Subject;
-use crate::domain::base::id::ResponseName;
+use crate::base::id::ResponseName;
 
 /// Subjects with labels that one response may have in one cluster at once.
 pub const SUBJECTS_MAX: usize = 5_000;

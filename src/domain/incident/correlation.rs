@@ -13,9 +13,7 @@ use super::{
     bounds::{SUBJECTS_MAX, is_bounded},
     ledger::Subject,
 };
-#[doc(hidden)]
-pub use crate::compat::domain::incident::correlation::*;
-use crate::domain::{
+use crate::{
     alert::Alert,
     base::{
         id::{ClusterName, ResponseName},

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 pub use super::reason::{Action, Decision, Reason};
 use super::{guard::Guard, ledger::Ledger};
-use crate::domain::{
+use crate::{
     base::time::Time,
     rules::response::{Attempts, Backoff, Guards, MaxUnhealthy},
     run::event::Outcome,
@@ -230,7 +230,7 @@ fn attempts_text(ledger: &Ledger, limit: Attempts) -> String {
         "{} attempts within {}: more of the same does not help; a person must look; the next is made \
          {until}once `guards.attempts` of the response is raised; a changed file is in force within seconds",
         limit.max,
-        crate::domain::base::time::format_duration(limit.per)
+        crate::base::time::format_duration(limit.per)
     )
 }
 

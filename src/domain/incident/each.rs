@@ -7,7 +7,7 @@ use super::{
     guard::Guard,
     ledger::Ledger,
 };
-use crate::domain::{base::time::Time, rules::response::Guards};
+use crate::{base::time::Time, rules::response::Guards};
 
 /// One guard.
 #[derive(Clone, Debug, PartialEq)]

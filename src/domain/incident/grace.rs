@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use crate::{
     base::time::{self, Time},
     rules::response::Grace,
 };

@@ -1,13 +1,13 @@
 //! The guards that a playbook brings along by what it declares: a list, asked in its order.
 //!
 //! Each carries what it was found to be when the list was made, so that it answers by itself. Who
-//! makes the list ([`crate::domain::cell`]) decides which of them a playbook needs; a guard that does
+//! makes the list ([`crate::cell`]) decides which of them a playbook needs; a guard that does
 //! not bind is not in it. What binds every playbook alike stands in [`super::decision`].
 
 use std::time::Duration;
 
 use super::reason::{Action, Decision, Reason};
-use crate::domain::base::{id::LossId, time::Time};
+use crate::base::{id::LossId, time::Time};
 
 /// The window of [`Guard::DailyLimit`].
 const DAY: Duration = Duration::from_hours(24);

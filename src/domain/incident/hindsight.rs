@@ -10,7 +10,7 @@ use super::{
     grace::Progress,
     ledger::Ledger,
 };
-use crate::domain::{
+use crate::{
     alert::labels::Labels,
     base::time::Time,
     rules::{

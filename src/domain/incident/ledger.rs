@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, PlaybookName, ResponseName, RunId},
         time::Time,

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::{
+use crate::{
     alert::labels::{Labels, Matchers},
     base::id::ClusterName,
 };
@@ -71,7 +71,8 @@ impl Owners {
     }
 
     /// The labels that keep an alert from every cluster by their absence. Empty if it has all that some cluster needs.
-    pub(crate) fn missing_labels(&self, labels: &Labels) -> BTreeSet<&str> {
+    #[doc(hidden)]
+    pub fn missing_labels(&self, labels: &Labels) -> BTreeSet<&str> {
         let is_missing = |name: &&String| labels.get(name).is_empty();
         if self.required.iter().any(|names| !names.iter().any(|name| is_missing(&name))) {
             return BTreeSet::new();

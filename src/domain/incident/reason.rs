@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// Why quorate does not act: a closed list, the `reason` of `quorate_repair_skips_total`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

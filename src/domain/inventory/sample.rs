@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use super::{
     Backups, Cluster, Commands, Etcd, Host, LossBudget, Member, Mode, Service, Tools, Transport,
 };
-use crate::domain::{alert::labels::Matchers, base::id::ClusterName};
+use crate::{alert::labels::Matchers, base::id::ClusterName};
 
 /// A cluster `c1` of these members, each on a host of its own.
 pub fn cluster<'m>(members: impl IntoIterator<Item = &'m str>) -> Cluster {
@@ -73,7 +73,6 @@ pub fn member(name: &str) -> Member {
     }
 }
 
-#[cfg(any(test, feature = "sim"))]
 impl Member {
     /// The commands of its service, to change them.
     pub fn commands(&mut self) -> &mut Commands {

@@ -8,7 +8,7 @@ use super::{
     record::{FollowUp, FollowUpKind, FollowUpReport, Paused, Record},
     routine::Routine,
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, LossId, MemberName, PlaybookName, ResponseName, RunId},
         shared::SharedMap,

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::base::{id::NodeName, time::Time};
+use crate::base::{id::NodeName, time::Time};
 
 /// What of a cluster is well, or not.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use crate::{
     base::{
         id::{HostName, MemberName, RunId},
         time::Time,

@@ -6,5 +6,6 @@ pub mod health;
 pub mod kept;
 pub mod record;
 pub mod routine;
-pub(crate) mod schema1;
+#[doc(hidden)]
+pub mod schema1;
 pub mod snapshot;

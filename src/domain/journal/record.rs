@@ -8,7 +8,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{health::HealthChanged, kept::KeptChanged, schema1};
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, LossId, MemberName, RunId},
         kinds,

@@ -15,7 +15,7 @@ use super::{
     record::{FollowUp, FollowUpReport, Paused},
     routine::Routine,
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{IncidentId, MemberName, PlaybookName, RunId},
         time::Time,

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use uuid::Uuid;
 
-use crate::domain::{
+use crate::{
     base::{id::NodeName, shared::SharedMap, time::Time},
     etcd::reading::Reading,
 };

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::evidence::Lease;
-use crate::domain::base::{id::NodeName, time::Time};
+use crate::base::{id::NodeName, time::Time};
 
 /// Two looks that are further apart say nothing of what was between them: a look at an incident comes every
 /// 15 s at the latest, and may take a while.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use super::evidence::Nodes;
-use crate::domain::base::id::{HostName, NodeName};
+use crate::base::id::{HostName, NodeName};
 
 /// What is known of a host: the machine that answered there, and its address and provider id in the inventory.
 pub type Known<'a> = (&'a HostName, Option<Uuid>, Option<&'a str>, Option<&'a str>);
@@ -67,7 +67,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::domain::node::verdict::fixtures::ready;
+    use crate::node::verdict::fixtures::ready;
 
     /// The host of node `n1`, which is `machine` at 10.0.0.1 and `fd00::1`; `n2` is another machine.
     #[track_caller]

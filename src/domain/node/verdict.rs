@@ -20,7 +20,7 @@ use super::{
     heartbeat::{Heartbeats, Pulse},
     others,
 };
-use crate::domain::base::{
+use crate::base::{
     id::{HostName, NodeName},
     time::{Time, format_duration},
 };

@@ -11,7 +11,7 @@ use super::expr::{
     Type, Value,
     stored::{exact, exact_map},
 };
-use crate::domain::base::{
+use crate::base::{
     id::{MemberName, RunId},
     time::Time,
 };
@@ -189,7 +189,7 @@ pub struct ActionSpec {
     pub chooses: bool,
     /// Whether it brings a backup in the place of a survivor: a playbook that calls it needs none.
     pub replaces_survivor: bool,
-    /// Whether its output holds [`Figures`](crate::domain::journal::routine::Figures).
+    /// Whether its output holds [`Figures`](crate::journal::routine::Figures).
     pub measures: bool,
     /// The field of its output that has the size of a member's data, in bytes.
     pub size_in: Option<&'static str>,

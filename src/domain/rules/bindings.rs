@@ -6,7 +6,7 @@
 use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use super::expr::{Expr, HostOf, Value, Variables};
-use crate::domain::{
+use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{id::EtcdId, time::Time},
     etcd::{
@@ -298,7 +298,7 @@ pub fn ledger_value(ledger: &Ledger, open_loss: bool, now: Time) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::rules::expr::{Schema, Type};
+    use crate::rules::expr::{Schema, Type};
 
     #[test]
     fn only_parameters_rule_a_step_out_before_anything_is_known() {

@@ -10,7 +10,7 @@ use super::{
         read::{Fields, Sink, duration, head, int, text},
     },
 };
-use crate::domain::inventory::LossBudget;
+use crate::inventory::LossBudget;
 
 /// What `auto` may lose, as a time: a look every second at the least, a day at the most.
 const WINDOW: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);

@@ -12,7 +12,7 @@ use super::{
     document::API_VERSION,
     yaml::read::{Bounds, Names},
 };
-use crate::domain::base::time::format_duration;
+use crate::base::time::format_duration;
 
 /// One kind of file.
 #[derive(Clone, Debug)]

@@ -162,7 +162,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::domain::rules::expr::callable;
+    use crate::rules::expr::callable;
 
     #[test]
     fn every_variable_is_explained_and_nothing_else() {

@@ -32,7 +32,7 @@ use super::{
         read::{Sink, suggest},
     },
 };
-use crate::domain::base::id::{PlaybookName, ResponseName};
+use crate::base::id::{PlaybookName, ResponseName};
 
 /// Reads all files, `(name, text)` each, and checks them together.
 ///

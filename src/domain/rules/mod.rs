@@ -50,7 +50,8 @@ pub struct Rules {
 
 impl Rules {
     /// Whether a signal of some response matches an alert.
-    pub(crate) fn matches(&self, labels: &crate::domain::alert::labels::Labels) -> bool {
+    #[doc(hidden)]
+    pub fn matches(&self, labels: &crate::alert::labels::Labels) -> bool {
         self.responses.values().any(|response| response.signals_of(labels).next().is_some())
     }
 

@@ -13,7 +13,7 @@ use super::{
         traits::{ActionTraits, Shape},
     },
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName},
         time::Time,
@@ -165,7 +165,7 @@ fn id(output: &Value, field: &str) -> Option<EtcdId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::rules::{
+    use crate::rules::{
         action::{ArgSpec, ArgType, Changes, OnResume},
         expr::{Schema, Template, Type},
     };

@@ -10,7 +10,7 @@ use super::{
     expr::{Expr, Variables},
     playbook::model::Arg,
 };
-use crate::domain::{
+use crate::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
     inventory::Mode,

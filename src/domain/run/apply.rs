@@ -16,7 +16,7 @@ use super::{
     resume,
     state::{Approval, Parked, Run, Stage, StepRun, Unwind},
 };
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     etcd::{evidence::MemberEvidence, loss::Loss},
     rules::{action::Failure, playbook::model::StepKind},

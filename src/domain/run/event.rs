@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{path::Path, plan::Plan};
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, IncidentId, MemberName, RunId},
         kinds,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{event::Outcome, state::Run};
-use crate::domain::{
+use crate::{
     base::time::{Time, format_duration},
     journal::routine::Routine,
     rules::playbook::model::Destroys,

@@ -12,7 +12,7 @@ use super::{
     state::{Run, Stage},
     todo::{At, Todo},
 };
-use crate::domain::rules::{
+use crate::rules::{
     action::Failure,
     expr::Expr,
     playbook::model::{OnError, Step, StepKind},

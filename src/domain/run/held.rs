@@ -4,7 +4,7 @@ use super::{
     lists,
     state::{Run, StepRun},
 };
-use crate::domain::{
+use crate::{
     base::id::MemberName,
     rules::{action::Changes, playbook::model::StepKind},
 };

@@ -15,7 +15,7 @@ use super::{
     state::{Run, Stage, StepRun},
     todo::{At, Todo},
 };
-use crate::domain::rules::{
+use crate::rules::{
     action::ErrorKind,
     playbook::model::{Step, StepKind},
 };

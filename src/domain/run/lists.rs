@@ -6,7 +6,7 @@ use super::{
     state::{Run, Stage, StepRun},
     todo::{At, Todo},
 };
-use crate::domain::rules::playbook::model::Entry;
+use crate::rules::playbook::model::Entry;
 
 /// Where the list of one step stands.
 pub(super) enum Listed<'r> {
@@ -54,7 +54,7 @@ pub(super) fn entries<'r>(at: &At<'r>, list: List) -> &'r [Entry] {
 
 /// Whether there is something to clean up after: a write that found nothing to do left nothing, and
 /// what was disproved needs no undo.
-pub(in crate::domain) fn applies(row: &StepRun, list: List) -> bool {
+pub(crate) fn applies(row: &StepRun, list: List) -> bool {
     match &row.stage {
         Stage::Done { changed, .. } => *changed,
         Stage::Skipped => false,

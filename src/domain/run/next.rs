@@ -15,10 +15,8 @@ use super::{
     path::Path,
     state::{Run, Stage, StepRun, Unwind},
 };
-#[doc(hidden)]
-pub use crate::compat::domain::run::next::*;
-pub use crate::domain::rules::playbook::model::VERIFY_TIMEOUT;
-use crate::domain::rules::{action::Failure, playbook::model::StepKind};
+pub use crate::rules::playbook::model::VERIFY_TIMEOUT;
+use crate::rules::{action::Failure, playbook::model::StepKind};
 
 /// What can be done now, in order; several in a loop that works on several items at once. Empty
 /// where nothing is to be done until somebody says something: parked or finished.

@@ -7,7 +7,7 @@ use super::{
     state::{Parked, Run, Stage},
     todo::Parking,
 };
-use crate::domain::rules::playbook::model::Entry;
+use crate::rules::playbook::model::Entry;
 
 /// How the advice begins that follows the causes.
 const LOOK: &str = "Look at it";

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::path::Path;
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, HostName, MemberName, NodeName, PlaybookName, ResponseName},
         time::{self, Time},

@@ -4,7 +4,7 @@ use super::{
     path::Path,
     state::{Run, StepRun},
 };
-use crate::domain::{base::id::EtcdId, rules::playbook::model::StepKind};
+use crate::{base::id::EtcdId, rules::playbook::model::StepKind};
 
 impl Run {
     /// Whose promotion etcd has acknowledged to it.

@@ -21,7 +21,7 @@ use super::{
     path::Path,
     state::{Run, Stage, StepRun},
 };
-use crate::domain::rules::playbook::model::{OnError, StepKind};
+use crate::rules::playbook::model::{OnError, StepKind};
 
 /// What is tried again where this parked run goes on.
 pub fn retry(run: &Run) -> Vec<Path> {

@@ -10,7 +10,7 @@ use super::{
     path::Path,
     plan::Plan,
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, IncidentId, RunId},
         shared::SharedMap,

@@ -13,7 +13,7 @@ use super::{
     plan::Plan,
     state::{Approval, Parked, Run},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, EtcdId, IncidentId, PlaybookName, RunId},
         time::{self, Time},

@@ -23,7 +23,7 @@ use super::{
     state::{Run, StepRun},
     todo::{At, Todo},
 };
-use crate::domain::{
+use crate::{
     base::{id::RunId, time::Time},
     rules::{
         self,

@@ -6,7 +6,7 @@ use super::{
     event::{EntryKey, Outcome},
     path::Path,
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     rules::{
         action::Failure,

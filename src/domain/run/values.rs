@@ -10,7 +10,7 @@ use super::{
     plan::inside,
     state::{Run, Stage},
 };
-use crate::domain::rules::{
+use crate::rules::{
     action::Failure,
     expr::Value,
     playbook::model::{OnError, Step, StepKind},

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::domain::{
+use quorate_domain::{
     alert::Alert,
     base::{id::ClusterName, time::Time},
 };

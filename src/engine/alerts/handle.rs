@@ -14,15 +14,13 @@ use super::{
     table::AlertTable,
     work::{Intake, Parts},
 };
-use crate::{
-    domain::{
-        alert::Incoming,
-        base::{id::ClusterName, time::Time},
-        incident::owners::Owners,
-    },
-    store::{AlertRow, StoreError},
-    targets::AlertState,
+use quorate_domain::{
+    alert::Incoming,
+    base::{id::ClusterName, time::Time},
+    incident::owners::Owners,
 };
+use quorate_store::{AlertRow, StoreError};
+use quorate_targets::AlertState;
 
 /// The way to the intake. Clones are the same.
 #[derive(Clone, Debug)]

@@ -16,14 +16,12 @@ use super::{
     orders::Given,
     table::AlertTable,
 };
-use crate::{
-    domain::{
-        alert::{Incoming, OwnerId},
-        base::{id::ClusterName, time::Time},
-    },
-    store::AlertRow,
-    targets::AlertState,
+use quorate_domain::{
+    alert::{Incoming, OwnerId},
+    base::{id::ClusterName, time::Time},
 };
+use quorate_store::AlertRow;
+use quorate_targets::AlertState;
 
 /// Pieces that are handed out in one message: 256 alerts.
 const PIECES: usize = 4;

@@ -1,6 +1,6 @@
 //! How much the intake keeps and lets wait, and why so much.
 
-use crate::domain::alert::Bounds;
+use quorate_domain::alert::Bounds;
 
 /// Deliveries that may wait for the intake. More than all connections for webhooks can have under
 /// way; it takes a thousand in some milliseconds, so a full queue means that disk or cells hang.

@@ -15,10 +15,8 @@ use super::{
     request::{ObserveError, Receipt},
     table::AlertTable,
 };
-use crate::{
-    domain::alert::Alert,
-    engine::journal::{Commit, CommitError},
-};
+use crate::journal::{Commit, CommitError};
+use quorate_domain::alert::Alert;
 
 /// A change of memory, and what takes it back.
 #[derive(Debug)]

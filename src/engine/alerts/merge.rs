@@ -10,13 +10,11 @@ use super::{
     roll::Roll,
     table::AlertTable,
 };
-use crate::{
-    domain::{
-        alert::{Alert, Arrival, Delivery, Fold, Full, Incoming, OwnerId, labels::Labels},
-        base::time::Time,
-    },
-    store::AlertRow,
+use quorate_domain::{
+    alert::{Alert, Arrival, Delivery, Fold, Full, Incoming, OwnerId, labels::Labels},
+    base::time::Time,
 };
+use quorate_store::AlertRow;
 
 /// What became of one alert. Kept in order, so that a roll-back is exact.
 enum Step {

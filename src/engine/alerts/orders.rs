@@ -12,13 +12,11 @@ use std::{
 
 use tokio::sync::Notify;
 
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        incident::owners::Owners,
-    },
-    targets::AlertState,
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    incident::owners::Owners,
 };
+use quorate_targets::AlertState;
 
 /// Orders that were not begun.
 #[derive(Debug, Default)]

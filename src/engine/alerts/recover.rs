@@ -8,15 +8,13 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 
 use super::{limits::Limits, roll::Roll, table::AlertTable};
-use crate::{
-    domain::{
-        alert::{Alert, Alerts},
-        base::time::Time,
-        incident::owners::Owners,
-    },
-    engine::chain,
-    store::{AlertRow, StoreError},
+use crate::chain;
+use quorate_domain::{
+    alert::{Alert, Alerts},
+    base::time::Time,
+    incident::owners::Owners,
 };
+use quorate_store::{AlertRow, StoreError};
 
 /// Chunks of rows that are decoded at once. The store's own thread reads beside them.
 const DECODED_AT_ONCE: usize = 4;

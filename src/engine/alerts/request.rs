@@ -2,7 +2,8 @@
 
 use tokio::sync::oneshot;
 
-use crate::{domain::alert::Incoming, engine::journal::CommitError};
+use crate::journal::CommitError;
+use quorate_domain::alert::Incoming;
 
 /// The answer to a delivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::domain::{
+use quorate_domain::{
     alert::{OwnerId, labels::Labels},
     base::id::ClusterName,
     incident::owners::Owners,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::table::AlertTable;
-use crate::domain::{
+use quorate_domain::{
     alert::{Alert, OwnerId},
     base::time::Time,
     etcd::capability::{Capability, Finding},
@@ -20,16 +20,17 @@ const NAME_CHARS_MAX: usize = 100;
 
 /// Alerts of one name that a response matches, but that belong to no cluster because they lack a label.
 #[derive(Debug)]
-pub(in crate::engine) struct Unlabelled {
-    pub(in crate::engine) name: String,
-    pub(in crate::engine) label: String,
-    pub(in crate::engine) is_firing: bool,
+pub(crate) struct Unlabelled {
+    pub(crate) name: String,
+    pub(crate) label: String,
+    pub(crate) is_firing: bool,
     changed_at: Time,
 }
 
 impl AlertTable {
     /// The `alerts` check of `doctor`. An alert that Alertmanager only lists does not prove a route.
-    pub(in crate::engine) fn route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
+    #[doc(hidden)]
+    pub fn route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
         let owner = self.roll().of(&cluster.name);
         let has =
             |wanted: &dyn Fn(&Alert) -> bool| owner.is_some_and(|owner| self.any(owner, wanted));
@@ -78,7 +79,7 @@ impl AlertTable {
     }
 
     /// The known alerts that are ignored for lack of a label.
-    pub(in crate::engine) fn unlabelled(&self, rules: &Rules) -> Vec<Unlabelled> {
+    pub(crate) fn unlabelled(&self, rules: &Rules) -> Vec<Unlabelled> {
         let owners = self.owners();
         let mut found = BTreeMap::<(String, &str), (bool, Time)>::new();
         for alert in self.owned_by(OwnerId::NONE).take(INSPECTED_MAX) {

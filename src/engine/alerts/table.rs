@@ -13,7 +13,7 @@ use std::{
 };
 
 use super::{limits::PIECE, roll::Roll};
-use crate::domain::{
+use quorate_domain::{
     alert::{Alert, Alerts, Counts, OwnerId, labels::Labels},
     base::{id::ClusterName, time::Time},
     incident::owners::{Owner, Owners},

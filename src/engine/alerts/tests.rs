@@ -11,20 +11,18 @@ use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{limits::Limits, *};
-use crate::{
-    domain::{
-        alert::{
-            Alert, Incoming,
-            labels::{Labels, Matchers},
-        },
-        base::time::Time,
-        incident::owners::Owners,
+use crate::{clock::Clock, journal::Journal};
+use quorate_domain::{
+    alert::{
+        Alert, Incoming,
+        labels::{Labels, Matchers},
     },
-    engine::{clock::Clock, journal::Journal},
-    store::{AlertRow, MemoryStore, Store, memory},
-    targets::AlertState,
-    telemetry::metrics::Metrics,
+    base::time::Time,
+    incident::owners::Owners,
 };
+use quorate_store::{AlertRow, MemoryStore, Store, memory};
+use quorate_targets::AlertState;
+use quorate_telemetry::metrics::Metrics;
 
 /// The start of most alerts, and of the clock.
 pub(super) const EPOCH: Time = Time(1_000_000);

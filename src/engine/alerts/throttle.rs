@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use crate::domain::base::time::Time;
+use quorate_domain::base::time::Time;
 
 /// Between two lines that say the same.
 const EVERY: Duration = Duration::from_secs(10);
 
 /// One kind of line.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Throttle {
+pub(crate) struct Throttle {
     said_at: Option<Time>,
     hidden: u64,
 }
 
 impl Throttle {
     /// Whether to say it now: then, how many times it was not said since the last.
-    pub(in crate::engine) fn due(&mut self, now: Time) -> Option<u64> {
+    pub(crate) fn due(&mut self, now: Time) -> Option<u64> {
         if self.said_at.is_some_and(|at| now.since(at) < EVERY) {
             self.hidden += 1;
             return None;

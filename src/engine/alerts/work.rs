@@ -20,19 +20,17 @@ use super::{
     throttle::Throttle,
 };
 use crate::{
-    domain::{
-        alert::Alert,
-        base::{id::ClusterName, time::Time},
-        incident::owners::{Owner, Owners},
-    },
-    engine::{
-        chain,
-        clock::Clock,
-        journal::{CommitError, Journal},
-    },
-    store::{AlertRow, Batch},
-    telemetry::metrics::Metrics,
+    chain,
+    clock::Clock,
+    journal::{CommitError, Journal},
 };
+use quorate_domain::{
+    alert::Alert,
+    base::{id::ClusterName, time::Time},
+    incident::owners::{Owner, Owners},
+};
+use quorate_store::{AlertRow, Batch};
+use quorate_telemetry::metrics::Metrics;
 
 /// What an intake works with.
 #[derive(Debug)]

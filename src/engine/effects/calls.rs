@@ -11,22 +11,20 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::Performer;
-use crate::{
-    domain::{
-        base::time::{Time, format_duration},
-        cell::{
-            Cell,
-            effect::{Ask, CallWanted},
-            input::{Answer, Answered, Input},
-        },
-        rules::{
-            action::{Call, ErrorKind, Failure, Probed},
-            playbook::model::Destroys,
-        },
+use crate::{clock::Clock, cuts::Cut, event::Event, leash::Leash};
+use quorate_domain::{
+    base::time::{Time, format_duration},
+    cell::{
+        Cell,
+        effect::{Ask, CallWanted},
+        input::{Answer, Answered, Input},
     },
-    engine::{clock::Clock, cuts::Cut, event::Event, leash::Leash},
-    targets::{Deadline, Target, progress},
+    rules::{
+        action::{Call, ErrorKind, Failure, Probed},
+        playbook::model::Destroys,
+    },
 };
+use quorate_targets::{Deadline, Target, progress};
 
 impl Performer {
     /// One call of a run. A step that acts waits for its turn first; its limit counts from then on.
@@ -111,7 +109,7 @@ const REACH: Duration = Duration::from_secs(5);
 
 /// What a cell is told of a call that is not made because quorate stops; nothing where it is asked
 /// again after the restart.
-pub(in crate::engine) fn unbegun(wanted: CallWanted) -> Option<Input> {
+pub(crate) fn unbegun(wanted: CallWanted) -> Option<Input> {
     let acts = matches!(wanted.what, Ask::Act(_));
     let answer = || Answer { key: wanted.key, result: Answered::Unbegun(STOPS.into()) };
     acts.then(|| Input::Called(Box::new(answer())))

@@ -9,20 +9,18 @@ use futures::{FutureExt as _, future::join};
 use tokio_util::sync::DropGuard;
 
 use super::Performer;
-use crate::{
-    domain::{
-        base::id::ClusterName,
-        cell::{
-            effect::NodeLookWanted,
-            input::{Input, NodesLooked},
-        },
-        inventory::Cluster,
-        journal::record::FollowUp,
-        rules::{action::Call, expr::Value},
+use crate::{lanes::Last, leash::Leash, narrate::count_nodes};
+use quorate_domain::{
+    base::id::ClusterName,
+    cell::{
+        effect::NodeLookWanted,
+        input::{Input, NodesLooked},
     },
-    engine::{lanes::Last, leash::Leash, narrate::count_nodes},
-    targets::{Deadline, Target},
+    inventory::Cluster,
+    journal::record::FollowUp,
+    rules::{action::Call, expr::Value},
 };
+use quorate_targets::{Deadline, Target};
 
 /// Before nodes are followed again after a bug broke that off: it may well come again.
 const AGAIN: Duration = Duration::from_mins(1);
@@ -86,7 +84,7 @@ impl Performer {
     }
 
     /// Keeps the nodes of a cluster at hand, where it has any, until what is returned is dropped.
-    pub(in crate::engine) fn follow(
+    pub(crate) fn follow(
         &self,
         cluster: &Cluster,
         target: &Arc<dyn Target>,

@@ -5,11 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    domain::{alert::labels::fingerprint, base::id::ClusterName},
-    engine::alerts::table::{AlertTable, Belongs, Filter},
-    targets::{AlertState, Target},
-};
+use crate::alerts::table::{AlertTable, Belongs, Filter};
+use quorate_domain::{alert::labels::fingerprint, base::id::ClusterName};
+use quorate_targets::{AlertState, Target};
 
 /// Adds to `listed` each silenced alert that it lacks, unless no active silence covers that alert any more.
 pub(super) async fn keep_silenced(

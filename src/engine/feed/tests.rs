@@ -1,7 +1,7 @@
 //! What a follower gets, and when it is told to read everything anew.
 
 use super::*;
-use crate::domain::journal::record::Attribution;
+use quorate_domain::journal::record::Attribution;
 
 const AT: Time = Time(1_000);
 

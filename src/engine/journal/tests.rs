@@ -1,7 +1,7 @@
 //! What one failed commit does to all others, and how it ends.
 
 use super::*;
-use crate::store::{AlertRow, Append, Fence, MemoryStore, StreamName, memory};
+use quorate_store::{AlertRow, Append, Fence, MemoryStore, StreamName, memory};
 
 fn journal() -> (Journal, Arc<MemoryStore>) {
     let store = memory();

@@ -1,9 +1,7 @@
 //! Why a start may fail.
 
-use crate::{
-    domain::{journal::record::DecodeError, run::apply::Illegal},
-    store::{StoreError, StreamName},
-};
+use quorate_domain::{journal::record::DecodeError, run::apply::Illegal};
+use quorate_store::{StoreError, StreamName};
 
 /// Why the engine cannot start.
 #[derive(Debug, thiserror::Error)]

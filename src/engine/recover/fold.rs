@@ -8,14 +8,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::error::StartError;
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        journal::{cluster::ClusterState, record::Record, snapshot::Snapshot},
-    },
-    engine::chain,
-    store::{Entry, Store, StreamHead, StreamName},
+use crate::chain;
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    journal::{cluster::ClusterState, record::Record, snapshot::Snapshot},
 };
+use quorate_store::{Entry, Store, StreamHead, StreamName};
 
 /// Snapshots that are read at once: enough for all processors, and for the store to have the next
 /// entries ready.
@@ -29,8 +27,8 @@ const ABRIDGE_EVERY: u64 = 1_000;
 
 /// One stream as far as it is read.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Folded {
-    pub(in crate::engine) state: ClusterState,
+pub struct Folded {
+    pub state: ClusterState,
     pub(super) last_at: Time,
     /// Entries that no snapshot stands for.
     pub(super) tail: u64,
@@ -126,9 +124,7 @@ pub(super) async fn one(head: &StreamHead, store: &Arc<dyn Store>) -> Result<Fol
 }
 
 /// The streams of all clusters, in one pass.
-pub(in crate::engine) async fn all(
-    store: &Arc<dyn Store>,
-) -> Result<BTreeMap<ClusterName, Folded>, StartError> {
+pub async fn all(store: &Arc<dyn Store>) -> Result<BTreeMap<ClusterName, Folded>, StartError> {
     let heads = store.streams().await?;
     let begun = heads.iter().filter_map(|head| match &head.stream {
         StreamName::Cluster(name) => Some((name.clone(), head)),

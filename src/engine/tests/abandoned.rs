@@ -4,21 +4,19 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::bed::{Bed, said, three};
-use crate::{
-    domain::{
-        base::time::Time,
-        inventory::Mode,
-        rules::{
-            action::{Call, ErrorKind},
-            expr::Value,
-        },
-        run::state::Run,
+use quorate_domain::{
+    base::time::Time,
+    inventory::Mode,
+    rules::{
+        action::{Call, ErrorKind},
+        expr::Value,
     },
-    engine::commands::Order,
-    http::views::{Question, RunView, WhyView},
-    sim::{FakeTarget, State},
-    targets::{Deadline, Target as _},
+    run::state::Run,
 };
+use quorate_engine::commands::Order;
+use quorate_http::views::{Question, RunView, WhyView};
+use quorate_sim::{FakeTarget, State};
+use quorate_targets::{Deadline, Target as _};
 
 /// The others cannot be added: the run parks with one voter of three.
 async fn given_up() -> (Bed, Run) {
@@ -53,7 +51,7 @@ pub(super) async fn act(target: &FakeTarget, action: &str, args: &[(&str, Value)
     let call = Call::new(
         action,
         args.collect::<BTreeMap<_, _>>(),
-        crate::domain::base::id::RunId(uuid::Uuid::nil()),
+        quorate_domain::base::id::RunId(uuid::Uuid::nil()),
         Time(0),
     );
     let before = target.before(&call).await.unwrap();

@@ -10,23 +10,21 @@ use super::{
     gate::Breaks,
     rest::small,
 };
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        cell::input::{Input, Looked},
-        inventory::Mode,
-        journal::record::FollowUpKind,
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    engine::{
-        Engine,
-        clock::Clock,
-        commands::{CommandError, Order},
-    },
-    sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
-    store::memory,
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    cell::input::{Input, Looked},
+    inventory::Mode,
+    journal::record::FollowUpKind,
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::{
+    Engine,
+    clock::Clock,
+    commands::{CommandError, Order},
+};
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, State, Wrong};
+use quorate_store::memory;
 
 const BREAKS: [Wrong; 2] = [Wrong::Panics(Moment::Before), Wrong::Hangs(Moment::Before)];
 
@@ -186,7 +184,7 @@ async fn a_step_that_breaks_off_stops_its_cell_alone_and_everybody_can_see_it() 
     bed.alert("etcdNoLeader", &[], true).await;
     let scrape = bed.handle.state().scrape(0);
     assert_eq!(scrape.cluster_stopped, ["c1".into()]);
-    let view = crate::http::views::ClusterView::line(
+    let view = quorate_http::views::ClusterView::line(
         bed.handle.state(),
         &bed.handle.state().cell("c1").unwrap(),
     );

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, said, three};
-use crate::{
-    domain::{cell::order::Terms, inventory::Mode, run::event::Outcome},
-    engine::commands::{CommandError, Order, OrderError, Reply},
-    sim::State,
-};
+use quorate_domain::{cell::order::Terms, inventory::Mode, run::event::Outcome};
+use quorate_engine::commands::{CommandError, Order, OrderError, Reply};
+use quorate_sim::State;
 
 async fn bed() -> Bed {
     let bed = Bed::start(three(), Mode::Auto, 1000).await;

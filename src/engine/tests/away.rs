@@ -3,19 +3,17 @@
 use std::time::Duration;
 
 use super::bed::{Bed, Setup, said, three};
-use crate::{
-    domain::{
-        cell::order::Terms,
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{
-            event::Outcome,
-            state::{Run, StepRun},
-        },
+use quorate_domain::{
+    cell::order::Terms,
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{
+        event::Outcome,
+        state::{Run, StepRun},
     },
-    engine::commands::Order,
-    sim::{Ask, Fault, Moment, State, Wrong},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, Moment, State, Wrong};
 
 /// Only its host is back.
 const BACK: State = State::Laggard(0);

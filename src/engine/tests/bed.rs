@@ -10,27 +10,25 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::gate::{Gate, GatedStore, GatedTarget};
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        base::time::Time,
-        cell::order::Terms,
-        incident::{Closed, Incident},
-        inventory::{Cluster, Endpoint, Kubernetes, LossBudget, Mode, sample},
-        journal::{cluster::ClusterState, record::Attribution},
-        rules::{self, Rules},
-        run::state::Run,
-    },
-    engine::{
-        Engine, Fatal, Handle, Reload, Settings,
-        clock::Clock,
-        commands::{CommandError, Order, Reply},
-    },
-    sim::{FakeTarget, State},
-    store::{MemoryStore, memory},
-    targets::{self, AlertState, Target},
-    telemetry::metrics::Metrics,
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    base::time::Time,
+    cell::order::Terms,
+    incident::{Closed, Incident},
+    inventory::{Cluster, Endpoint, Kubernetes, LossBudget, Mode, sample},
+    journal::{cluster::ClusterState, record::Attribution},
+    rules::{self, Rules},
+    run::state::Run,
 };
+use quorate_engine::{
+    Engine, Fatal, Handle, Reload, Settings,
+    clock::Clock,
+    commands::{CommandError, Order, Reply},
+};
+use quorate_sim::{FakeTarget, State};
+use quorate_store::{MemoryStore, memory};
+use quorate_targets::{AlertState, Target};
+use quorate_telemetry::metrics::Metrics;
 
 /// What tests exchange by its place.
 const FIRST: [&str; 3] = [
@@ -41,7 +39,7 @@ const FIRST: [&str; 3] = [
 
 /// The rules as they are shipped.
 pub(super) fn shipped() -> Vec<(String, String)> {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("rules");
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../rules");
     let names = ["responses", "playbooks"].into_iter().flat_map(|kind| {
         let entries = std::fs::read_dir(root.join(kind)).unwrap();
         entries.map(move |entry| format!("{kind}/{}", entry.unwrap().file_name().display()))
@@ -56,7 +54,7 @@ pub(super) fn shipped() -> Vec<(String, String)> {
 }
 
 fn load(files: &[(String, String)]) -> Rules {
-    let (loaded, found) = rules::load(files, &targets::catalogue::catalogue());
+    let (loaded, found) = rules::load(files, &quorate_targets::catalogue::catalogue());
     assert!(!rules::has_errors(&found), "{found:#?}");
     loaded
 }
@@ -177,7 +175,7 @@ impl Bed {
         };
         let settings = Settings {
             rules: Arc::new(loaded),
-            catalogue: targets::catalogue::catalogue(),
+            catalogue: quorate_targets::catalogue::catalogue(),
             look_every: Duration::from_secs(10),
             looks_concurrent: 4,
             looks_waiting: 64,

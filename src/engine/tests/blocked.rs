@@ -5,15 +5,13 @@ use super::{
     doomed::waiting_before,
     unsure::until_done,
 };
-use crate::{
-    domain::{
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::Order,
-    sim::{Ask, Fault, Moment, State, Wrong},
+use quorate_domain::{
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, Moment, State, Wrong};
 
 const ADD: &str = "etcd.member_add_learner";
 

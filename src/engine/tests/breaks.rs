@@ -3,19 +3,17 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, said, three};
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::Mode,
-        rules::{
-            action::{Call, ErrorKind},
-            expr::Value,
-        },
+use quorate_domain::{
+    base::id::RunId,
+    inventory::Mode,
+    rules::{
+        action::{Call, ErrorKind},
+        expr::Value,
     },
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
-    targets::{Deadline, Target as _},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, State, Wrong};
+use quorate_targets::{Deadline, Target as _};
 
 /// Its promotion failed, and it was to be stopped again.
 /// Rows: E6, E21.

@@ -1,22 +1,20 @@
 //! Playbooks that a person has run.
 
 use super::bed::{Bed, Setup, said, three};
-use crate::{
-    domain::{
-        cell::order::{ByHand, OrderError},
-        etcd::verdict::Quorum,
-        incident::{decision::Reason, ledger::Ledger},
-        inventory::Mode,
-        journal::record::{Attribution, FollowUpKind},
-        rules::{action::ErrorKind, expr::Value},
-        run::{
-            event::{ModeWord, Outcome},
-            state::Run,
-        },
+use quorate_domain::{
+    cell::order::{ByHand, OrderError},
+    etcd::verdict::Quorum,
+    incident::{decision::Reason, ledger::Ledger},
+    inventory::Mode,
+    journal::record::{Attribution, FollowUpKind},
+    rules::{action::ErrorKind, expr::Value},
+    run::{
+        event::{ModeWord, Outcome},
+        state::Run,
     },
-    engine::commands::{CommandError, Order, Reply},
-    sim::{Ask, FakeTarget, Fault, State, Wrong},
 };
+use quorate_engine::commands::{CommandError, Order, Reply};
+use quorate_sim::{Ask, FakeTarget, Fault, State, Wrong};
 
 async fn run(bed: &Bed, playbook: &str, overrides: &[Reason]) -> Result<Reply, OrderError> {
     run_with(bed, playbook, &[], overrides).await

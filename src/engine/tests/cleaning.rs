@@ -6,16 +6,14 @@ use super::{
     bed::{Bed, Setup, let_pass, said, three},
     rest::small,
 };
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::{Cluster, Mode},
-        journal::kept::{Kept, Worth},
-        rules::action::ErrorKind,
-    },
-    engine::commands::Order,
-    sim::State,
+use quorate_domain::{
+    base::id::RunId,
+    inventory::{Cluster, Mode},
+    journal::kept::{Kept, Worth},
+    rules::action::ErrorKind,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::State;
 
 const WEEK: u64 = 7 * 24 * 3600;
 

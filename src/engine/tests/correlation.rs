@@ -6,10 +6,8 @@ use super::{
     bed::{Bed, QUORUM, Setup, three},
     node_runs::rules,
 };
-use crate::{
-    domain::{cell::Cell, inventory::Mode},
-    sim::{ApiState, FakeTarget, NodeState, State},
-};
+use quorate_domain::{cell::Cell, inventory::Mode};
+use quorate_sim::{ApiState, FakeTarget, NodeState, State};
 
 /// An alert by its name, and the node that it names.
 type Alert = (&'static str, &'static str);

@@ -1,14 +1,12 @@
 //! Labels that take ever new values: what is bounded, what never is, and what is said of it.
 
 use super::bed::{Bed, QUORUM, handed_over, three};
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        incident::bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
-        inventory::Mode,
-    },
-    sim::State,
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    incident::bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
+    inventory::Mode,
 };
+use quorate_sim::State;
 
 const SERIES: &str = r#"quorate_subjects_refused_total{cluster="c1",response="node-not-ready"} "#;
 
@@ -42,7 +40,7 @@ async fn open(bed: &Bed, response: &str) -> usize {
     incidents.iter().filter(of).count()
 }
 
-fn incident_is(incident: &crate::domain::incident::Incident, response: &str) -> bool {
+fn incident_is(incident: &quorate_domain::incident::Incident, response: &str) -> bool {
     incident.closed.is_none() && incident.subject.response.as_str() == response
 }
 

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    sim::{Ask, FakeTarget, Fault, State, Wrong},
+use quorate_domain::{
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_sim::{Ask, FakeTarget, Fault, State, Wrong};
 
 const RESPONSE: &str = "etcd-member-down";
 

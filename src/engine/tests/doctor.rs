@@ -1,10 +1,8 @@
 //! What a repair needs is tried although nobody asks.
 
 use super::bed::{Bed, Setup, three};
-use crate::{
-    domain::{base::time::Time, cell::order::Order, inventory::Mode},
-    sim::State,
-};
+use quorate_domain::{base::time::Time, cell::order::Order, inventory::Mode};
+use quorate_sim::State;
 
 async fn examined_at(bed: &Bed) -> Time {
     let last = bed.handle.read(|state| state.cell("c1").unwrap().sight.examination.last.clone());

@@ -6,11 +6,9 @@ use super::{
     bed::{Bed, QUORUM, Setup, said, shipped, three},
     unsure::{order_restore, until_done, was_called},
 };
-use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind},
-    engine::commands::Order,
-    sim::{Ask, Fault, State, Wrong},
-};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, State, Wrong};
 
 /// The shipped playbooks, which wait before each of these steps until their last look is too old.
 pub(super) fn waiting_before(steps: &[&str], mode: Mode) -> Setup {

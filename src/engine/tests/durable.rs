@@ -3,21 +3,19 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::bed::{Bed, QUORUM, Setup, said, three};
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        etcd::evidence::Observed,
-        incident::ledger::Ledger,
-        inventory::Mode,
-        run::event::Outcome,
-    },
-    engine::{
-        commands::{CommandError, Order},
-        handle::ObserveError,
-    },
-    sim::State,
-    store::Store as _,
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    etcd::evidence::Observed,
+    incident::ledger::Ledger,
+    inventory::Mode,
+    run::event::Outcome,
 };
+use quorate_engine::{
+    commands::{CommandError, Order},
+    handle::ObserveError,
+};
+use quorate_sim::State;
+use quorate_store::Store as _;
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_that_is_not_durable_is_refused_and_its_repeat_is_written() {

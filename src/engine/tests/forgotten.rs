@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use super::bed::{Bed, Setup, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        run::{event::Outcome, state::Run},
-    },
-    sim::{Ask, Fault, State, Wrong},
-    store::memory,
+use quorate_domain::{
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
 };
+use quorate_sim::{Ask, Fault, State, Wrong};
+use quorate_store::memory;
 
 /// `m3` is lost and replaced. In the middle of this action quorate ends, and its store with it.
 async fn forgotten_at(action: &str) -> Bed {

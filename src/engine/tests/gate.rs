@@ -14,29 +14,27 @@ use std::{
 use futures::{future::BoxFuture, stream::BoxStream};
 use tokio::sync::Notify;
 
-use crate::{
-    domain::{
-        api_server::evidence::Evidence as Servers,
-        base::{
-            id::{HostName, RunId},
-            time::Time,
-        },
-        etcd::evidence::Evidence,
-        host::evidence::Hosts,
-        journal::kept::Aside,
-        node::evidence::Evidence as Nodes,
-        rules::{
-            action::{Call, Done, Failure, Probed},
-            expr::Value,
-        },
+use quorate_domain::{
+    api_server::evidence::Evidence as Servers,
+    base::{
+        id::{HostName, RunId},
+        time::Time,
     },
-    sim::FakeTarget,
-    store::{
-        AlertRow, Append, Batch, Entry, Fence, MemoryStore, ObservedRow, Pending, Store,
-        StoreError, StreamHead, StreamName,
+    etcd::evidence::Evidence,
+    host::evidence::Hosts,
+    journal::kept::Aside,
+    node::evidence::Evidence as Nodes,
+    rules::{
+        action::{Call, Done, Failure, Probed},
+        expr::Value,
     },
-    targets::{AlertState, Deadline, Depth, Target, Toolsets, notice::Notice},
 };
+use quorate_sim::FakeTarget;
+use quorate_store::{
+    AlertRow, Append, Batch, Entry, Fence, MemoryStore, ObservedRow, Pending, Store, StoreError,
+    StreamHead, StreamName,
+};
+use quorate_targets::{AlertState, Deadline, Depth, Target, Toolsets, notice::Notice};
 
 /// When the world stops.
 #[derive(Debug, Default)]

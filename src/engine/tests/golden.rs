@@ -3,17 +3,15 @@
 use std::path::PathBuf;
 
 use super::bed::{Bed, three};
-use crate::{
-    domain::{
-        base::time::Time,
-        inventory::Mode,
-        journal::record::{DecodeError, Record, VERSION, kinds},
-    },
-    store::{Append, Batch, Fence, NewEntry, Store, StreamName},
+use quorate_domain::{
+    base::time::Time,
+    inventory::Mode,
+    journal::record::{DecodeError, Record, VERSION, kinds},
 };
+use quorate_store::{Append, Batch, Fence, NewEntry, Store, StreamName};
 
 fn sample(kind: &str) -> String {
-    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/journal/v1");
+    let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/journal/v1");
     let text = std::fs::read_to_string(root.join(format!("{kind}.json")));
     text.unwrap_or_else(|_| panic!("there is no sample of {kind}")).trim_end().to_owned()
 }

@@ -1,11 +1,9 @@
 //! What is removed from the configuration leaves nothing open that nobody can close.
 
 use super::bed::{Bed, QUORUM, Setup, said, shipped, three};
-use crate::{
-    domain::{incident::Closed, inventory::Mode, run::state::Run},
-    engine::commands::Order,
-    sim::FakeTarget,
-};
+use quorate_domain::{incident::Closed, inventory::Mode, run::state::Run};
+use quorate_engine::commands::Order;
+use quorate_sim::FakeTarget;
 
 /// A run that asks, of the shipped rules.
 async fn asks() -> (Bed, Run) {

@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, three};
-use crate::{
-    domain::{incident::Closed, inventory::Mode},
-    sim::State,
-};
+use quorate_domain::{incident::Closed, inventory::Mode};
+use quorate_sim::State;
 
 const RESPONSE: &str = "etcd-quorum-lost";
 

@@ -1,14 +1,11 @@
 //! Timelines of guards: what holds a confirmed incident back, and what lets it go on.
 
 use super::bed::{Bed, QUORUM, Setup, said, shipped, three};
-use crate::{
-    domain::{
-        inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind,
-        run::event::Outcome,
-    },
-    engine::commands::Order,
-    sim::State,
+use quorate_domain::{
+    inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind, run::event::Outcome,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::State;
 
 const RESPONSE: &str = "etcd-quorum-lost";
 

@@ -4,15 +4,13 @@ use super::{
     bed::{Bed, Setup, handed_over, let_pass, said, three},
     node_runs::{by_hand, rules, until_restarted},
 };
-use crate::{
-    domain::{
-        cell::order::OrderError, incident::ledger::Ledger, inventory::Mode, journal::health::Part,
-        rules::action::ErrorKind, run::event::Outcome,
-    },
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, Moment, NodeState, Wrong},
-    store::{Store, StreamName},
+use quorate_domain::{
+    cell::order::OrderError, incident::ledger::Ledger, inventory::Mode, journal::health::Part,
+    rules::action::ErrorKind, run::event::Outcome,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, NodeState, Wrong};
+use quorate_store::{Store, StreamName};
 
 const NOT_READY: &str = "KubeNodeNotReady";
 
@@ -98,7 +96,7 @@ async fn health_only_persists_when_state_changes() {
     bed.pass(600).await;
     assert_eq!(health_records(&bed).await, 1);
     let since = async |bed: &Bed| {
-        let of = |ill: &crate::domain::journal::health::Ill| (ill.since, ill.is.why.clone());
+        let of = |ill: &quorate_domain::journal::health::Ill| (ill.since, ill.is.why.clone());
         bed.known(move |state| state.health.get(&Part::Node("n4".into())).map(of)).await
     };
     let before = since(&bed).await;

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, let_pass, said, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        run::{
-            event::Outcome,
-            state::{Run, StepRun},
-        },
+use quorate_domain::{
+    inventory::Mode,
+    run::{
+        event::Outcome,
+        state::{Run, StepRun},
     },
-    engine::commands::Order,
-    sim::{Ask, Fault, State, Wrong},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, State, Wrong};
 
 /// How long a person's word counts here: shorter than the outage of quorate, so that the last look
 /// before a start that is tried again refuses.

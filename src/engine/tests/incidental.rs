@@ -6,10 +6,8 @@ use super::{
     bed::{Bed, three},
     rest::small,
 };
-use crate::{
-    domain::rules::action::ErrorKind,
-    sim::{Ask, Fault, Moment, Wrong},
-};
+use quorate_domain::rules::action::ErrorKind;
+use quorate_sim::{Ask, Fault, Moment, Wrong};
 
 const STEPS: &str = r#"
     - name: quiet

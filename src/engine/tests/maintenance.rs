@@ -6,16 +6,14 @@ use super::{
     bed::{Bed, Setup, let_pass, three},
     by_hand::run_with,
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        incident::{decision::Reason, ledger::Ledger},
-        inventory::{Cluster, Mode},
-        maintenance::Window,
-        run::{event::Outcome, state::Run},
-    },
-    sim::{Ask, Fault, Wrong},
+use quorate_domain::{
+    base::time::Time,
+    incident::{decision::Reason, ledger::Ledger},
+    inventory::{Cluster, Mode},
+    maintenance::Window,
+    run::{event::Outcome, state::Run},
 };
+use quorate_sim::{Ask, Fault, Wrong};
 
 const REBUILD: &str = "etcd-rebuild-hosts";
 

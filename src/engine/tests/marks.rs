@@ -4,13 +4,10 @@ use super::{
     bed::{Bed, Setup, three},
     by_hand::run_with,
 };
-use crate::{
-    domain::{
-        inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind,
-        run::event::Outcome,
-    },
-    sim::{Moment, PlaneState},
+use quorate_domain::{
+    inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind, run::event::Outcome,
 };
+use quorate_sim::{Moment, PlaneState};
 
 async fn is_told(bed: &Bed) -> bool {
     bed.known(|state| state.findings.keys().any(|(_, kind)| *kind == FollowUpKind::Marks)).await

@@ -6,17 +6,15 @@ use super::{
     bed::{Bed, Setup, said, three},
     by_hand::run_with,
 };
-use crate::{
-    domain::{
-        host::trouble::Trouble,
-        incident::{Incident, Quarantined},
-        inventory::{Host, Mode, Transport},
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, Filled, Moment, NodeState, PlaneState, State, Wrong},
+use quorate_domain::{
+    host::trouble::Trouble,
+    incident::{Incident, Quarantined},
+    inventory::{Host, Mode, Transport},
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, Filled, Moment, NodeState, PlaneState, State, Wrong};
 
 fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"]).planes(["h-m1", "h-m2"])

@@ -5,16 +5,14 @@ use super::{
     bed::{Bed, QUORUM, Setup, said, shipped, three},
     by_hand::run_with,
 };
-use crate::{
-    domain::{
-        incident::Closed,
-        inventory::Mode,
-        rules::expr::Value,
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::Order,
-    sim::State,
+use quorate_domain::{
+    incident::Closed,
+    inventory::Mode,
+    rules::expr::Value,
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::State;
 
 fn outcome(run: &Run) -> Option<Outcome> {
     run.finished.as_ref().map(|(outcome, ..)| *outcome)

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use super::bed::{Bed, Setup, said, three};
-use crate::{
-    domain::{
-        inventory::{Cluster, Member, Mode, sample},
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::Order,
-    sim::{FakeTarget, State},
+use quorate_domain::{
+    inventory::{Cluster, Member, Mode, sample},
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{FakeTarget, State};
 
 const RESPONSE: &str = "etcd-member-down";
 /// How a cluster lists the old `m3`, once the inventory has another place for it.

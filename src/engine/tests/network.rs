@@ -6,10 +6,8 @@ use super::{
     bed::{Bed, Setup, shipped, three},
     by_hand::run_with,
 };
-use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind, run::event::Outcome},
-    sim::NodeState,
-};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind, run::event::Outcome};
+use quorate_sim::NodeState;
 
 const BROKEN: [&str; 3] = ["n2", "n3", "n4"];
 

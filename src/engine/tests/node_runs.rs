@@ -3,17 +3,15 @@
 use std::collections::BTreeMap;
 
 use super::bed::{Bed, Setup, said, shipped, three};
-use crate::{
-    domain::{
-        cell::order::{ByHand, OrderError},
-        incident::ledger::Ledger,
-        inventory::Mode,
-        rules::{action::ErrorKind, expr::Value},
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::{CommandError, Order},
-    sim::NodeState,
+use quorate_domain::{
+    cell::order::{ByHand, OrderError},
+    incident::ledger::Ledger,
+    inventory::Mode,
+    rules::{action::ErrorKind, expr::Value},
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::{CommandError, Order};
+use quorate_sim::NodeState;
 
 /// Restarts something on the node's host, and waits for the node.
 const RESTART: &str = r#"

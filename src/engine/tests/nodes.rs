@@ -6,12 +6,10 @@ use super::{
     bed::{Bed, Setup, handed_over, said, three},
     rest::small,
 };
-use crate::{
-    domain::{cell::order::ByHand, inventory::Mode, run::event::Outcome},
-    engine::commands::Order,
-    sim::{ApiState, FakeTarget, NodeState, State},
-    targets::Target,
-};
+use quorate_domain::{cell::order::ByHand, inventory::Mode, run::event::Outcome};
+use quorate_engine::commands::Order;
+use quorate_sim::{ApiState, FakeTarget, NodeState, State};
+use quorate_targets::Target;
 
 fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"])

@@ -1,11 +1,9 @@
 //! What people are told beside a node, or the cluster.
 
 use super::bed::{Bed, Setup, handed_over, three};
-use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind},
-    sim::{FakeTarget, NodeState},
-    targets::notice::About,
-};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
+use quorate_sim::{FakeTarget, NodeState};
+use quorate_targets::notice::About;
 
 fn target() -> FakeTarget {
     three().nodes(["n1", "n2", "n3", "n4"])

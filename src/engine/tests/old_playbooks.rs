@@ -4,7 +4,7 @@ use super::{
     bed::{Bed, Setup, shipped, three},
     rest::small,
 };
-use crate::domain::{inventory::Mode, rules::playbook::model::Show};
+use quorate_domain::{inventory::Mode, rules::playbook::model::Show};
 
 /// The shipped rules in mode `propose`, with an edit to the rebuild playbook.
 fn edited(edit: impl Fn(&str) -> String) -> Setup {

@@ -1,11 +1,11 @@
 //! Two quorates with stores of their own on one cluster.
 
 use super::bed::{Bed, QUORUM, said, three};
-use crate::{
-    domain::{incident::Closed, inventory::Mode, rules::action::ErrorKind, run::event::Outcome},
-    engine::commands::Order,
-    sim::State,
+use quorate_domain::{
+    incident::Closed, inventory::Mode, rules::action::ErrorKind, run::event::Outcome,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::State;
 
 /// Both hold an incident for it, and both begin in the same moment.
 /// Rows: E21.

@@ -4,7 +4,7 @@ use super::{
     bed::{Bed, three},
     gate::Outcome as Commit,
 };
-use crate::domain::{inventory::Mode, run::event::Outcome};
+use quorate_domain::{inventory::Mode, run::event::Outcome};
 
 /// A whole repair, one of whose commits comes to something else: what took effect, and whether the
 /// commit was reached.

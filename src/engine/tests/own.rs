@@ -6,11 +6,9 @@ use super::{
     bed::{Bed, Setup, said, three},
     rest::small,
 };
-use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind},
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, Moment, Wrong},
-};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, Wrong};
 
 const LOOK: &str = "host.service.look";
 const ROOM: &str = "host.file.free_space";

@@ -1,10 +1,8 @@
 //! The whole way on modelled targets: alert, grace, decision, run, proof.
 
 use super::bed::Bed;
-use crate::{
-    domain::{inventory::Mode, run::event::Outcome},
-    sim::{FakeTarget, State},
-};
+use quorate_domain::{inventory::Mode, run::event::Outcome};
+use quorate_sim::{FakeTarget, State};
 
 fn three() -> FakeTarget {
     FakeTarget::new(["m1", "m2", "m3"]).named("c1").revision(100)

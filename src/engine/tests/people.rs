@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, said, shipped, three};
-use crate::{
-    domain::{
-        incident::{Closed, ledger::Ledger},
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    engine::commands::{CommandError, Order, OrderError},
-    sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
+use quorate_domain::{
+    incident::{Closed, ledger::Ledger},
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_engine::commands::{CommandError, Order, OrderError};
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, State, Wrong};
 
 async fn asked(target: FakeTarget) -> (Bed, Run) {
     let bed = Bed::start(target, Mode::Propose, 0).await;
@@ -278,7 +276,7 @@ async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() 
         bed.lose_majority().await;
         let swapped = async |bed: &Bed| bed.target.effects_of("etcd.data_in") == 1;
         bed.until(600, "it is swapped", swapped).await;
-        let m1 = ("member", crate::domain::rules::expr::Value::str("m1"));
+        let m1 = ("member", quorate_domain::rules::expr::Value::str("m1"));
         super::abandoned::act(&bed.target, "host.service.unmask", &[m1]).await;
         let paused = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
         bed.command(paused).await.unwrap();

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use super::bed::{Bed, Setup, three};
-use crate::{
-    domain::{
-        host::trouble::Trouble,
-        inventory::Mode,
-        run::{event::Outcome, state::Run},
-    },
-    sim::{
-        ApiState, Ask, FakeTarget, Fault, NodeState,
-        PlaneState::{self, Broken, Stopped, Up},
-        State, Wrong,
-    },
+use quorate_domain::{
+    host::trouble::Trouble,
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
+};
+use quorate_sim::{
+    ApiState, Ask, FakeTarget, Fault, NodeState,
+    PlaneState::{self, Broken, Stopped, Up},
+    State, Wrong,
 };
 
 fn target() -> FakeTarget {

@@ -1,14 +1,12 @@
 //! A quorum repair takes the cluster from a user's own run.
 
 use super::bed::{Bed, Setup, shipped, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{event::Outcome, state::Run},
-    },
-    sim::{FakeTarget, Moment},
+use quorate_domain::{
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{event::Outcome, state::Run},
 };
+use quorate_sim::{FakeTarget, Moment};
 
 const OWN_RULES: &str = r#"
 apiVersion: quorate/v1

@@ -3,15 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use super::bed::{Bed, QUORUM, Setup, said, shipped, three};
-use crate::{
-    domain::{
-        incident::Closed,
-        inventory::{Cluster, Mode},
-        run::event::Outcome,
-    },
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, State, Wrong},
+use quorate_domain::{
+    incident::Closed,
+    inventory::{Cluster, Mode},
+    run::event::Outcome,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, State, Wrong};
 
 const HOUR: Duration = Duration::from_hours(1);
 

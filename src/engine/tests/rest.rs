@@ -5,19 +5,19 @@ use std::{sync::Arc, time::Duration};
 use serde_json::Value as Json;
 
 use super::bed::{Bed, QUORUM, Setup, let_pass, said, shipped, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        journal::record::Record,
-        rules::action::ErrorKind,
-        run::{
-            event::Outcome,
-            state::{Run, Stage},
-        },
+use quorate_domain::{
+    inventory::Mode,
+    journal::record::Record,
+    rules::action::ErrorKind,
+    run::{
+        event::Outcome,
+        state::{Run, Stage},
     },
-    engine::{commands::Order, recover::fold},
-    sim::{FakeTarget, State},
-    store::{Append, Batch, Entry, Fence, MemoryStore, NewEntry, Store, StreamName, memory},
+};
+use quorate_engine::{commands::Order, fold_journal};
+use quorate_sim::{FakeTarget, State};
+use quorate_store::{
+    Append, Batch, Entry, Fence, MemoryStore, NewEntry, Store, StreamName, memory,
 };
 
 fn c1() -> StreamName {
@@ -323,7 +323,7 @@ async fn a_start_without_a_snapshot_keeps_in_brief_what_is_long_over() {
         bed.attest("m3", 60).await.unwrap();
     }
     let entries_alone: Arc<dyn Store> = with_an_unreadable_playbook(&bed.store).await;
-    let folded = fold::all(&entries_alone).await.unwrap();
+    let folded = fold_journal(&entries_alone).await.unwrap();
     let runs = folded["c1"].state.runs.values();
     assert_eq!(runs.map(Run::is_summary).collect::<Vec<_>>(), [true]);
 }

@@ -3,14 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use super::bed::{Bed, Setup, said, three};
-use crate::{
-    domain::{
-        inventory::{Cluster, Mode},
-        run::event::Outcome,
-    },
-    engine::commands::Order,
-    sim::{Ask, Fault, State, Wrong},
+use quorate_domain::{
+    inventory::{Cluster, Mode},
+    run::event::Outcome,
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, State, Wrong};
 
 /// Backups are due every hour from now on, and each takes minutes.
 async fn schedule(bed: &Bed) {

@@ -6,7 +6,8 @@ use super::{
     bed::{Bed, let_pass, said, three},
     rest::small,
 };
-use crate::{domain::run::event::Outcome, engine::commands::Order};
+use quorate_domain::run::event::Outcome;
+use quorate_engine::commands::Order;
 
 const STEP: &str = r"
     - name: own

@@ -2,11 +2,9 @@
 //! killed, people answer. Whatever happens, the invariants hold.
 
 use super::bed::{Bed, QUORUM, Setup, said, three};
-use crate::{
-    domain::{base::id::RunId, incident::ledger::Ledger, inventory::Mode},
-    engine::commands::Order,
-    sim::{FakeTarget, State},
-};
+use quorate_domain::{base::id::RunId, incident::ledger::Ledger, inventory::Mode};
+use quorate_engine::commands::Order;
+use quorate_sim::{FakeTarget, State};
 
 /// A small generator; the same seed gives the same life.
 struct Dice(u64);

@@ -3,20 +3,18 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use super::bed::{Bed, QUORUM, Setup, three};
-use crate::{
-    domain::{
-        base::time::Time,
-        inventory::Mode,
-        journal::{
-            cluster::ClusterState,
-            record::Record,
-            snapshot::{Rested, Snapshot},
-        },
-        run::{event::Outcome, state::Run},
+use quorate_domain::{
+    base::time::Time,
+    inventory::Mode,
+    journal::{
+        cluster::ClusterState,
+        record::Record,
+        snapshot::{Rested, Snapshot},
     },
-    http::views::{IncidentView, Question, RunView, WhyView},
-    store::{Entry, Fence, Store, StreamHead, StreamName},
+    run::{event::Outcome, state::Run},
 };
+use quorate_http::views::{IncidentView, Question, RunView, WhyView};
+use quorate_store::{Entry, Fence, Store, StreamHead, StreamName};
 
 fn c1() -> StreamName {
     StreamName::Cluster("c1".into())

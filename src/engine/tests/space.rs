@@ -1,13 +1,11 @@
 //! A cluster that was full when its majority died: it takes writes again, or a person is told why not.
 
 use super::bed::{Bed, three};
-use crate::{
-    domain::{
-        inventory::Mode,
-        run::{event::Outcome, state::Run},
-    },
-    sim::Filled,
+use quorate_domain::{
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
 };
+use quorate_sim::Filled;
 
 /// The first run on a cluster whose store was full.
 async fn rebuilt(filled: Filled) -> (Bed, Run) {

@@ -5,18 +5,16 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, said, three};
-use crate::{
-    domain::{
-        cell::order::ByHand,
-        inventory::Mode,
-        journal::record::Record,
-        rules::action::ErrorKind,
-        run::event::{RunEvent, RunRecord},
-    },
-    engine::commands::Order,
-    sim::{Ask, FakeTarget, Fault, State, Wrong},
-    store::{Append, Batch, Entry, Fence, NewEntry, Store as _, StreamName, memory},
+use quorate_domain::{
+    cell::order::ByHand,
+    inventory::Mode,
+    journal::record::Record,
+    rules::action::ErrorKind,
+    run::event::{RunEvent, RunRecord},
 };
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, FakeTarget, Fault, State, Wrong};
+use quorate_store::{Append, Batch, Entry, Fence, NewEntry, Store as _, StreamName, memory};
 
 /// Has members that are gone repaired; what was journalled.
 async fn repaired(target: FakeTarget, gone: &[&str]) -> (Bed, Batch, Vec<Entry>) {
@@ -125,7 +123,7 @@ async fn a_rebuild_that_is_resumed_after_people_have_finished_it_looks_before_it
     // what people would do by hand
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "it is whole", async |bed| bed.runs().await[0].state() == "succeeded").await;
-    let again = crate::domain::run::resume::retry(&run);
+    let again = quorate_domain::run::resume::retry(&run);
     assert!(again.iter().any(|path| path.name() == "one_cluster"), "{again:?}");
     assert_harmless(bed, before, &journal).await;
 }
@@ -267,7 +265,7 @@ async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_rec
         bed.command(Order::Abandon(run.id, said())).await.unwrap();
         bed.until(3600, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
         let run = bed.runs().await.swap_remove(0);
-        assert_eq!(crate::domain::run::parking::armed(&run), [""; 0], "nothing is to be put back");
+        assert_eq!(quorate_domain::run::parking::armed(&run), [""; 0], "nothing is to be put back");
         let journal = bed.store.read(&StreamName::Cluster("c1".into()), 0).await.unwrap();
         assert_eq!(journal.iter().filter(|entry| entry.kind == "loss_recorded").count(), 1);
         assert!(!bed.target.residue("m1") && bed.target.write(1));

@@ -7,15 +7,13 @@ use super::{
     gate::Outcome,
     rest::small,
 };
-use crate::{
-    domain::{
-        alert::{Incoming, labels::Labels},
-        inventory::Mode,
-        run::{event::Outcome as Ended, state::Stage},
-    },
-    engine::{Reload, commands::Order},
-    sim::{Ask, FakeTarget, Fault, Moment, State, Wrong},
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    inventory::Mode,
+    run::{event::Outcome as Ended, state::Stage},
 };
+use quorate_engine::{Reload, commands::Order};
+use quorate_sim::{Ask, FakeTarget, Fault, Moment, State, Wrong};
 
 async fn lost(target: FakeTarget) -> Bed {
     let bed = Bed::start(target, Mode::Auto, 1000).await;

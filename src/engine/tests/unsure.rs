@@ -9,14 +9,12 @@ use super::{
     laws::look_at,
     rest::small,
 };
-use crate::{
-    domain::{
-        inventory::Mode,
-        rules::action::ErrorKind,
-        run::{path::Path, state::Run},
-    },
-    sim::{Ask, Fault, State, Wrong},
+use quorate_domain::{
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{path::Path, state::Run},
 };
+use quorate_sim::{Ask, Fault, State, Wrong};
 
 pub(super) fn was_called(bed: &Bed, action: &str, member: &str) -> bool {
     bed.target.calls().contains(&(action.into(), member.into()))

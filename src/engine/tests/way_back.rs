@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use super::bed::{Bed, QUORUM, Setup, said, shipped, three};
-use crate::{
-    domain::{inventory::Mode, rules::action::ErrorKind},
-    engine::commands::Order,
-    sim::{Ask, Fault, Moment, State, Wrong},
-};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, Moment, State, Wrong};
 
 /// The shipped rules with something else in the playbook that rebuilds.
 fn edited(from: &str, to: &str) -> Vec<(String, String)> {

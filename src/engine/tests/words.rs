@@ -1,17 +1,15 @@
 //! What expressions see at run time is of the types that `check` believes in.
 
 use super::bed::{Bed, QUORUM, three};
-use crate::{
-    domain::{
-        cell::response_bindings,
-        inventory::Mode,
-        rules::{
-            expr::{Type, Value},
-            vocabulary,
-        },
+use quorate_domain::{
+    cell::response_bindings,
+    inventory::Mode,
+    rules::{
+        expr::{Type, Value},
+        vocabulary,
     },
-    sim::State,
 };
+use quorate_sim::State;
 
 /// Whether a value is of a type; a field that is absent is an unknown reading, one that no type
 /// names cannot be reached.

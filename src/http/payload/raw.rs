@@ -7,17 +7,15 @@ use serde::{
     de::{DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor},
 };
 
-use crate::{
-    domain::alert::{
-        Incoming,
-        labels::{Builder, Labels},
-    },
-    http::error::shown,
+use crate::error::shown;
+use quorate_domain::alert::{
+    Incoming,
+    labels::{Builder, Labels},
 };
 
 /// Alerts in one body. Alertmanager groups of that size are a broken `group_by`; 10 MiB hold a few
 /// more than this.
-pub(in crate::http) const ALERTS_MAX: usize = 10_000;
+pub(crate) const ALERTS_MAX: usize = 10_000;
 
 /// Labels of one alert. Prometheus targets carry 10 to 30.
 pub(super) const LABELS_MAX: usize = 128;

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{ALERTS_MAX, Delivery, parse, parse_posted, raw::LABELS_MAX};
-use crate::domain::{alert::Incoming, base::time::Time};
+use quorate_domain::{alert::Incoming, base::time::Time};
 
 const NOW: Time = Time(1_795_000_000_000);
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::LossBounds;
-use crate::domain::{
+use quorate_domain::{
     base::{id::MemberName, time::Time},
     cell::{Cell, run::listing},
     etcd::loss::Loss,

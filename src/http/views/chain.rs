@@ -6,20 +6,18 @@ use super::{
     AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, advice,
     why::{AskedAbout, Match, Question, ResponseView, WhyView, Window},
 };
-use crate::{
-    domain::{
-        alert::Alert,
-        base::{
-            id::RunId,
-            time::{Time, format_duration},
-        },
-        cell::Cell,
-        incident::Incident,
-        rules::response::Response,
-        run::state::Run,
+use quorate_domain::{
+    alert::Alert,
+    base::{
+        id::RunId,
+        time::{Time, format_duration},
     },
-    engine::state::State,
+    cell::Cell,
+    incident::Incident,
+    rules::response::Response,
+    run::state::Run,
 };
+use quorate_engine::state::State;
 
 /// How many alerts of an incident are shown: one tells the story, thousands hide it.
 const ALERTS_MAX: usize = 20;

@@ -8,21 +8,19 @@ use super::{
     health::HealthView,
     nodes::{self, ApiView, NodeView},
 };
-use crate::{
-    domain::{
-        base::{
-            id::{ClusterName, HostName, IncidentId, LossId, MemberName, NodeName, RunId},
-            time::Time,
-        },
-        cell::Cell,
-        etcd::{
-            evidence::MemberEvidence,
-            reading::{Answer, Reading, Vantage},
-            verdict::MemberState,
-        },
+use quorate_domain::{
+    base::{
+        id::{ClusterName, HostName, IncidentId, LossId, MemberName, NodeName, RunId},
+        time::Time,
     },
-    engine::state::State,
+    cell::Cell,
+    etcd::{
+        evidence::MemberEvidence,
+        reading::{Answer, Reading, Vantage},
+        verdict::MemberState,
+    },
 };
+use quorate_engine::state::State;
 
 /// A cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -2,13 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    domain::{
-        base::{id::ClusterName, time::Time},
-        etcd::capability::{Capability, Finding},
-    },
-    engine::state::State,
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    etcd::capability::{Capability, Finding},
 };
+use quorate_engine::state::State;
 
 /// See the module.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -38,7 +36,7 @@ pub struct Tried {
 
 impl DoctorView {
     /// With why the last reload was refused, if it was.
-    pub(in crate::http) fn beside_refusal(mut self, why: Option<String>) -> Self {
+    pub(crate) fn beside_refusal(mut self, why: Option<String>) -> Self {
         if let Some(why) = why {
             let text = format!("the files are not in force, for their reload is refused: {why}");
             let (what, of) = (Capability::Rules.label().to_owned(), self.cluster.clone());
@@ -49,7 +47,7 @@ impl DoctorView {
     }
 
     /// The last examination of a cluster; `None` where there was none.
-    pub(in crate::http) fn of(state: &State, cluster: &ClusterName) -> Option<Self> {
+    pub(crate) fn of(state: &State, cluster: &ClusterName) -> Option<Self> {
         let cell = state.cell(cluster.as_str())?;
         let (at, found) = cell.findings()?;
         let tried = |found: &Finding| Tried {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use quorate_domain::{
     base::{id::NodeName, time::Time},
     cell::Cell,
     incident::ledger::{Ledger, Subject},

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::pairs;
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, ResponseName, RunId},
         time::Time,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use quorate_domain::{
     base::{id::RunId, time::Time},
     cell::Cell,
     journal::kept::Aside,

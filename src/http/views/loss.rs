@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, LossId, MemberName, RunId},
         time::Time,

@@ -35,16 +35,12 @@ pub use self::{
     run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };
-#[doc(hidden)]
-pub use crate::compat::http::views::*;
-use crate::{
-    domain::{
-        alert::{Alert, labels::Labels},
-        base::{id::ClusterName, time::Time},
-        incident::owners::Owner,
-    },
-    engine::state::State,
+use quorate_domain::{
+    alert::{Alert, labels::Labels},
+    base::{id::ClusterName, time::Time},
+    incident::owners::Owner,
 };
+use quorate_engine::state::State;
 
 /// One page of a list.
 #[derive(Clone, Debug, Serialize, Deserialize)]

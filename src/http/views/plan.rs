@@ -6,15 +6,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{ClusterView, DecisionView, LossBounds};
-use crate::{
-    domain::{
-        base::id::{ClusterName, PlaybookName},
-        cell::run::foresight::{self, Foreseen},
-        incident::{decision::Action, each::Asked},
-        rules::playbook::model::Destroys,
-    },
-    engine::{commands::Preview, state::State},
+use quorate_domain::{
+    base::id::{ClusterName, PlaybookName},
+    cell::run::foresight::{self, Foreseen},
+    incident::{decision::Action, each::Asked},
+    rules::playbook::model::Destroys,
 };
+use quorate_engine::{commands::Preview, state::State};
 
 /// A plan. Nothing is changed by asking for it.
 #[derive(Clone, Debug, Serialize, Deserialize)]

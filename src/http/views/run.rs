@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{AskView, KeptView};
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, RunId},
         time::Time,

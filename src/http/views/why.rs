@@ -6,18 +6,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView};
-use crate::{
-    domain::{
-        alert::Alert,
-        base::{
-            id::{IncidentId, LossId, PlaybookName, ResponseName, RunId},
-            time::Time,
-        },
-        cell::Cell,
-        incident::Incident,
+use quorate_domain::{
+    alert::Alert,
+    base::{
+        id::{IncidentId, LossId, PlaybookName, ResponseName, RunId},
+        time::Time,
     },
-    engine::state::State,
+    cell::Cell,
+    incident::Incident,
 };
+use quorate_engine::state::State;
 
 /// The chain.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::{
     report::Sabotage,
     script::Storm,
 };
-use crate::domain::{alert::Incoming, base::time::Time, cell::input::Input};
+use quorate_domain::{alert::Incoming, base::time::Time, cell::input::Input};
 
 /// After which an alert that goes on is sent again.
 const REPEAT_AFTER: Duration = Duration::from_mins(5);

@@ -10,7 +10,7 @@ use super::{
     dice::Dice,
     script::{Asked, CALM_FOR, Happening, Hurt, Kind, MEMBERS, Planned, Script, Storm, Wrong},
 };
-use crate::domain::rules::action::ErrorKind;
+use quorate_domain::rules::action::ErrorKind;
 
 /// One of so many hours of a wild life brings an outage.
 const HOURS_PER_OUTAGE: u64 = 80;

@@ -11,7 +11,7 @@ use super::{
     report::{Report, Sabotage},
     script::{CALM_FOR, Happening, MEMBERS, Script},
 };
-use crate::domain::{
+use quorate_domain::{
     base::time::Time,
     cell::input::Input,
     incident::decision::Reason,

@@ -10,17 +10,15 @@ use super::{
     report::Sabotage,
     script::{Asked, Wrong},
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        cell::{
-            effect::{Ask, CallWanted, Effect, Pace},
-            input::{Answer, Answered, Input, Looked, RunLooked},
-        },
-        rules::action::{Done, ErrorKind, Failure, Probed},
+use quorate_domain::{
+    base::time::Time,
+    cell::{
+        effect::{Ask, CallWanted, Effect, Pace},
+        input::{Answer, Answered, Input, Looked, RunLooked},
     },
-    targets::{BRIEF, action::locks},
+    rules::action::{Done, ErrorKind, Failure, Probed},
 };
+use quorate_targets::{BRIEF, action::locks};
 
 /// After which a look counts as hung.
 const LOOK_LIMIT: Duration = Duration::from_secs(38);

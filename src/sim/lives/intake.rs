@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::domain::{
+use quorate_domain::{
     alert::{Alert, Alerts, Arrival, Bounds, Delivery, Incoming, OwnerId, labels::Labels},
     base::time::Time,
     incident::owners::Owners,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::report::Report;
-use crate::domain::{
+use quorate_domain::{
     base::{id::RunId, time::Time},
     cell::{
         Step,

@@ -15,7 +15,7 @@ use super::{
     report::{Report, Sabotage},
     script::{Asked, Hurt, Storm, Wrong},
 };
-use crate::domain::{
+use quorate_domain::{
     alert::Incoming,
     base::time::Time,
     cell::{

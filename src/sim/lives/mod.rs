@@ -1,6 +1,6 @@
 //! Lives: clusters under one quorate, in virtual time, driven cell by cell.
 //!
-//! It drives [`Cell::step`](crate::domain::cell::Cell::step) itself, as the engine's shell does, but
+//! It drives [`Cell::step`](quorate_domain::cell::Cell::step) itself, as the engine's shell does, but
 //! without a runtime, a disk or a thread: commits, effects, people, alerts and machines are events of
 //! one queue. What happens is written down in a [`Script`] first; the rest is drawn from its seed, so
 //! that the same script gives the same life. After every commit and before every effect it holds what

@@ -5,7 +5,7 @@ use super::{
     life::{Life, Patience, Slot},
     script::MEMBERS,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::{EtcdId, MemberName},
     cell::{
         Setup,

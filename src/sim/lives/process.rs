@@ -10,19 +10,17 @@ use super::{
     report::Sabotage,
     script::Hurt,
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        cell::{Cell, Commands, Setup, Step, effect::Effect, input::Input},
-        inventory::Cluster,
-        journal::{
-            cluster::ClusterState,
-            record::{Record, VERSION},
-        },
-        rules::{Rules, action::Call},
+use quorate_domain::{
+    base::time::Time,
+    cell::{Cell, Commands, Setup, Step, effect::Effect, input::Input},
+    inventory::Cluster,
+    journal::{
+        cluster::ClusterState,
+        record::{Record, VERSION},
     },
-    targets::catalogue::catalogue,
+    rules::{Rules, action::Call},
 };
+use quorate_targets::catalogue::catalogue;
 
 /// Before a step whose commit did not become durable is made again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

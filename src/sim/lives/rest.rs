@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::life::{Life, Slot};
-use crate::domain::{
+use quorate_domain::{
     cell::Cell,
     incident::{Incident, decision::Reason},
     run::state::Unwind,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::super::State;
-use crate::domain::rules::action::ErrorKind;
+use quorate_domain::rules::action::ErrorKind;
 
 /// A life of some clusters under one quorate.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -12,17 +12,15 @@ use std::{
 };
 
 use super::{Fault, Report, Sabotage, Script, live, shrink};
-use crate::{
-    domain::rules::{self, Rules},
-    targets::catalogue::catalogue,
-};
+use quorate_domain::rules::{self, Rules};
+use quorate_targets::catalogue::catalogue;
 
 /// Lives that a failing script may cost while it is made smaller.
 const SHRINKS: u32 = 150;
 
 /// The rules as they are shipped.
 fn shipped() -> Arc<Rules> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("rules");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../rules");
     let folders = ["responses", "playbooks"].map(|folder| root.join(folder));
     let files = folders.iter().flat_map(|folder| fs::read_dir(folder).unwrap());
     let files: Vec<(String, String)> = files
@@ -53,7 +51,7 @@ fn seeds(fixed: u64, fresh: u64) -> Vec<u64> {
 
 /// Where scripts that failed once are kept. The first one makes the folder.
 fn regressions() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("src/sim/lives/regressions")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("lives/regressions")
 }
 
 /// Writes down as little of a script as still fails.

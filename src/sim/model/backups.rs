@@ -1,18 +1,16 @@
 //! Backups and rehearsals.
 
 use super::{done, etcd::told, machine, name, refused};
-use crate::{
-    domain::rules::{
-        action::{Call, Done, ErrorKind, Failure},
-        expr::Value,
-    },
-    sim::world::World,
+use crate::world::World;
+use quorate_domain::rules::{
+    action::{Call, Done, ErrorKind, Failure},
+    expr::Value,
 };
 
 /// The place of the newest backup: on another disk than the data.
 const KEPT: &str = "/kept";
 
-pub(in crate::sim) fn back_up(world: &mut World, member: &str) {
+pub(crate) fn back_up(world: &mut World, member: &str) {
     if let Some(machine) = world.machines.get_mut(member) {
         machine.places.extend(machine.data.clone().map(|data| (KEPT.to_owned(), data)));
     }

@@ -3,20 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{done, idle, machine, name, path, place, refused};
-use crate::{
-    domain::{
-        base::id::{EtcdId, MemberName},
-        etcd::claim::Claim,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+use crate::world::{Data, Entry, VERSION, World};
+use quorate_domain::{
+    base::id::{EtcdId, MemberName},
+    etcd::claim::Claim,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
-    sim::world::{Data, Entry, VERSION, World},
-    targets::etcd::{
-        actions::force,
-        choose::{self, Found},
-    },
+};
+use quorate_targets::etcd::{
+    actions::force,
+    choose::{self, Found},
 };
 
 pub(super) fn hash(data: &Data) -> i64 {

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::{done, idle, machine, membership, name, path, place, refused, was};
-use crate::{
-    domain::{
-        etcd::evidence::DataState,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+use crate::world::{Data, Machine, World};
+use quorate_domain::{
+    etcd::evidence::DataState,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
-    sim::world::{Data, Machine, World},
 };
 
 /// What is read before anything of a machine is changed.

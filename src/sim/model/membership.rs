@@ -4,16 +4,14 @@ use std::collections::BTreeSet;
 
 use super::{done, etcd::hash, machine, name, refused};
 use crate::{
-    domain::{
-        base::id::{EtcdId, MemberName},
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
-    },
-    sim::{
-        look,
-        world::{Data, Entry, World},
+    look,
+    world::{Data, Entry, World},
+};
+use quorate_domain::{
+    base::id::{EtcdId, MemberName},
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
 };
 

@@ -15,16 +15,14 @@ mod upkeep;
 
 pub(super) use self::backups::back_up;
 use super::world::{Machine, World};
-use crate::{
-    domain::{
-        base::id::MemberName,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+use quorate_domain::{
+    base::id::MemberName,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
-    targets::etcd::actions::turn,
 };
+use quorate_targets::etcd::actions::turn;
 
 /// Carries a call out.
 type Act = fn(&mut World, &Call) -> Result<Done, Failure>;
@@ -234,7 +232,8 @@ fn path(call: &Call) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{domain::rules::action::OnResume, targets::catalogue::catalogue};
+    use quorate_domain::rules::action::OnResume;
+    use quorate_targets::catalogue::catalogue;
 
     #[test]
     fn the_model_has_every_action_of_the_catalogue_and_no_other() {

@@ -1,15 +1,13 @@
 //! What is done to nodes and what runs on them, over the modelled API server.
 
 use super::{done, refused};
-use crate::{
-    domain::{
-        base::id::NodeName,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+use crate::{ApiState, NodeState, kubernetes::Kubelet, world::World};
+use quorate_domain::{
+    base::id::NodeName,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
-    sim::{ApiState, NodeState, kubernetes::Kubelet, world::World},
 };
 
 fn api(world: &World) -> Result<(), Failure> {

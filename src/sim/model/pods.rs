@@ -1,15 +1,13 @@
 //! A stateful set, whose pods are the machines of the model. Its template is what all of them are started with.
 
 use super::{done, host, machine, name, refused};
-use crate::{
-    domain::{
-        base::id::MemberName,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure},
-            expr::Value,
-        },
+use crate::world::World;
+use quorate_domain::{
+    base::id::MemberName,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure},
+        expr::Value,
     },
-    sim::world::World,
 };
 
 pub(super) fn look(world: &World, call: &Call) -> Done {

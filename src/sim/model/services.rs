@@ -2,19 +2,17 @@
 
 use super::{done, refused};
 use crate::{
-    domain::{
-        base::id::HostName,
-        host::{API_SERVER, KUBELET, RUNTIME, trouble::Trouble},
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
-    },
-    sim::{
-        NodeState, PlaneState,
-        kubernetes::Kubelet,
-        services::{Plane, node_on},
-        world::World,
+    NodeState, PlaneState,
+    kubernetes::Kubelet,
+    services::{Plane, node_on},
+    world::World,
+};
+use quorate_domain::{
+    base::id::HostName,
+    host::{API_SERVER, KUBELET, RUNTIME, trouble::Trouble},
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
 };
 

@@ -1,15 +1,13 @@
 //! The room in a store, and whether it takes a write.
 
 use super::{done, machine, refused};
-use crate::{
-    domain::{
-        base::id::EtcdId,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure},
-            expr::Value,
-        },
+use crate::{Filled, world::World};
+use quorate_domain::{
+    base::id::EtcdId,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure},
+        expr::Value,
     },
-    sim::{Filled, world::World},
 };
 
 const QUOTA: i64 = 1 << 31;

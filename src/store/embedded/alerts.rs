@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use rusqlite::Connection;
 
-use crate::store::AlertRow;
+use crate::AlertRow;
 
 /// Rows of one statement: beyond that nothing is gained, and small groups would have none of it.
 const TOGETHER: usize = 16;

@@ -28,7 +28,7 @@ use rustix::{
     io::Errno,
 };
 
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// The database.
 pub(super) const FILE: &str = "journal.db";

@@ -19,11 +19,9 @@ use super::{
     schema::{SCHEMA, is_whole, meta, number, unusable},
 };
 use crate::{
-    domain::base::time::Time,
-    store::{
-        AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName, open_embedded,
-    },
+    AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName, open_embedded,
 };
+use quorate_domain::base::time::Time;
 
 /// Problems of the file itself that are listed; more say nothing new.
 const PROBLEMS_MAX: u32 = 20;

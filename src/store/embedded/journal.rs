@@ -16,7 +16,7 @@ use super::{
     schema::{Opened, SCHEMA, corrupt, meta, number, unread},
     write::Write,
 };
-use crate::store::{
+use crate::{
     AlertRow, Append, Batch, Cause, Fence, ObservedRow, StoreError, StreamName,
     position::{judge, owns, within},
 };
@@ -302,7 +302,7 @@ impl Journal {
         self.conn.execute(sign, (version, SCHEMA)).map(drop)
     }
 
-    /// See [`crate::store::Store::compact`].
+    /// See [`crate::Store::compact`].
     pub(super) fn compact(
         &mut self,
         name: &StreamName,
@@ -323,7 +323,7 @@ impl Journal {
         })
     }
 
-    /// See [`crate::store::Store::drop_entries`].
+    /// See [`crate::Store::drop_entries`].
     pub(super) fn drop_entries(&mut self, name: &StreamName, ns: &[u64]) -> Result<(), StoreError> {
         self.writable()?;
         let stream = name.to_string();

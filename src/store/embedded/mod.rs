@@ -271,6 +271,6 @@ impl Drop for Embedded {
 }
 
 /// Whether `dir` already holds a database.
-pub(crate) fn embedded_exists(dir: &Path) -> bool {
+pub fn embedded_exists(dir: &Path) -> bool {
     dir.join(FILE).exists()
 }

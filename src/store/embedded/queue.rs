@@ -14,7 +14,7 @@ use std::{
 use tokio::sync::{oneshot, watch};
 
 use super::{journal::Journal, write::Write};
-use crate::store::{Batch, Cause, Committed, Fence, Pending, QUEUED_MAX, StoreError, StreamName};
+use crate::{Batch, Cause, Committed, Fence, Pending, QUEUED_MAX, StoreError, StreamName};
 
 /// Who waits for it.
 pub(super) enum Answer {

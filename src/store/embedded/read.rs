@@ -7,11 +7,9 @@ use super::{
     schema::{corrupt, number, unread},
 };
 use crate::{
-    domain::base::time::Time,
-    store::{
-        AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName, chunks::CHUNK,
-    },
+    AlertRow, Entry, Fence, ObservedRow, StoreError, StreamHead, StreamName, chunks::CHUNK,
 };
+use quorate_domain::base::time::Time;
 
 impl Journal {
     /// Entries of a stream, in order.

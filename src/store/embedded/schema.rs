@@ -7,7 +7,7 @@ use std::{path::Path, sync::Arc};
 use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, config::DbConfig};
 
 use super::{folder::MARK, mark::State};
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// The highest schema that this program knows. Raise it with every change that an older program
 /// would misread. The tables of 1 are those of 2; its alerts were all JSON.

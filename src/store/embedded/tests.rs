@@ -19,9 +19,9 @@ use std::{
 use rusqlite::Connection;
 
 use super::{Embedded, FILE, *};
-use crate::store::contract::{batch, prod};
+use crate::contract::{batch, prod};
 
-const CHILD: &str = "store::embedded::tests::child_commits_until_it_is_killed";
+const CHILD: &str = "embedded::tests::child_commits_until_it_is_killed";
 const CHILD_DIR: &str = "QUORATE_TEST_STORE";
 
 /// Not a test by itself: the child of those below.
@@ -252,7 +252,7 @@ async fn a_commit_that_finds_no_room_in_the_queue_fails_those_behind_it() {
         Ok(())
     });
     is_busy.recv().unwrap();
-    let n = i64::try_from(crate::store::QUEUED_MAX).unwrap();
+    let n = i64::try_from(crate::QUEUED_MAX).unwrap();
     let pending: Vec<_> = (0..n).map(|id| store.commit(batch().alert(id, "x"))).collect();
     let refused = store.commit(batch().alert(n, "x")).await;
     assert!(matches!(refused, Err(StoreError::Failed { .. })));
@@ -265,5 +265,5 @@ async fn a_commit_that_finds_no_room_in_the_queue_fails_those_behind_it() {
     assert!(matches!(behind, Err(StoreError::Failed { .. })), "room again, but not healed");
     store.heal();
     store.commit(batch().alert(n, "x")).await.unwrap();
-    assert_eq!(store.alerts().await.unwrap().len(), crate::store::QUEUED_MAX + 1);
+    assert_eq!(store.alerts().await.unwrap().len(), crate::QUEUED_MAX + 1);
 }

@@ -13,7 +13,7 @@ use std::{
 use rusqlite::config::DbConfig;
 
 use super::journal::Journal;
-use crate::store::{Cause, StoreError};
+use crate::{Cause, StoreError};
 
 /// Pages in the log before it is copied back: 16 MiB, which takes 20 to 50 ms. More would hold up
 /// the next group for longer, and a start after kill -9 has to read all of it.

@@ -1,6 +1,6 @@
 //! What the writer thread makes durable.
 
-use crate::store::{Batch, StreamName};
+use crate::{Batch, StreamName};
 
 /// What can share a sync.
 pub(super) enum Write {

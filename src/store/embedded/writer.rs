@@ -17,7 +17,7 @@ use super::{
     queue::{Answer, Queue, Request},
     write::Write,
 };
-use crate::store::StoreError;
+use crate::StoreError;
 
 /// How long nothing has to be written before the writer looks after the journal by itself. Reads and
 /// barriers, which may come without end, do not count.

@@ -7,14 +7,12 @@ use std::{collections::BTreeMap, io, mem, ops::Bound, sync::Arc};
 use tokio::sync::oneshot;
 
 use crate::{
-    domain::base::id::ClusterName,
-    store::{
-        AlertRow, Append, Batch, Cause, Committed, Entry, Fence, ObservedRow, StoreError,
-        StreamHead, StreamName,
-        chunks::CHUNK,
-        position::{judge, owns, within},
-    },
+    AlertRow, Append, Batch, Cause, Committed, Entry, Fence, ObservedRow, StoreError, StreamHead,
+    StreamName,
+    chunks::CHUNK,
+    position::{judge, owns, within},
 };
+use quorate_domain::base::id::ClusterName;
 
 #[derive(Debug, Default)]
 pub(super) struct Data {

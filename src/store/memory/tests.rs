@@ -3,7 +3,7 @@
 use futures::FutureExt;
 
 use super::*;
-use crate::store::contract::{batch, prod};
+use crate::contract::{batch, prod};
 
 #[tokio::test]
 async fn what_is_held_back_is_answered_after_release_and_lost_at_restart() {

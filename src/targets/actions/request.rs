@@ -11,17 +11,15 @@ use reqwest::{
 };
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
-        expr::{Type, Value},
-    },
-    targets::{
-        action::{Action, Doing, On, arg, optional},
-        effect,
-        host::run::typed,
-        http::{self, Trust},
-        papers,
-    },
+    action::{Action, Doing, On, arg, optional},
+    effect,
+    host::run::typed,
+    http::{self, Trust},
+    papers,
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+    expr::{Type, Value},
 };
 
 const METHODS: &[&str] = &["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
@@ -217,13 +215,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        domain::inventory::Cluster,
-        targets::{
-            Deadline,
-            cluster::target,
-            testing::{mk_call, mk_cluster, no_tools},
-        },
+        Deadline,
+        cluster::target,
+        testing::{mk_call, mk_cluster, no_tools},
     };
+    use quorate_domain::inventory::Cluster;
 
     async fn answer(asked: Asked) -> Response {
         let (parts, body) = asked.into_parts();

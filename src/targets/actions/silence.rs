@@ -9,18 +9,16 @@ use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    domain::{
-        base::time::format_duration,
-        inventory::Endpoint,
-        rules::{
-            action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        action::{Action, Doing, On, arg, done, optional},
-        host::run::typed,
-        http,
+    action::{Action, Doing, On, arg, done, optional},
+    host::run::typed,
+    http,
+};
+use quorate_domain::{
+    base::time::format_duration,
+    inventory::Endpoint,
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 
@@ -247,10 +245,8 @@ async fn expire(at: &Endpoint, call: &Call) -> Result<bool, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::{alert::labels::Matchers, inventory::sample},
-        targets::testing::{act, mk_call},
-    };
+    use crate::testing::{act, mk_call};
+    use quorate_domain::{alert::labels::Matchers, inventory::sample};
 
     #[tokio::test]
     async fn a_cluster_without_a_match_silences_nothing() {

@@ -1,7 +1,7 @@
 //! The list of actions, and what every row must have.
 
 use super::*;
-use crate::domain::rules::action::{ActionSpec, ArgSpec, Changes};
+use quorate_domain::rules::action::{ActionSpec, ArgSpec, Changes};
 
 /// A row on one line.
 fn told(row: &ActionSpec) -> String {

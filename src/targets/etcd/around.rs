@@ -30,34 +30,32 @@ use super::{
     pages::listed,
 };
 use crate::{
-    domain::{
-        base::{
-            id::{MemberName, RunId},
-            time::Time,
-        },
-        etcd::{
-            certificate::Certificate,
-            evidence::{DataState, Process},
-            surroundings::{Closed, Doubt, Surroundings, Way},
-        },
-        inventory::{Cluster, Member},
-        rules::action::{ErrorKind, Failure},
+    certificate::Validity,
+    host::{
+        files::{self, failure},
+        force,
+        places::Places,
+        process::{self, Hang},
+        questions::named,
+        remote::Question,
+        service,
     },
-    targets::{
-        certificate::Validity,
-        host::{
-            files::{self, failure},
-            force,
-            places::Places,
-            process::{self, Hang},
-            questions::named,
-            remote::Question,
-            service,
-        },
-        http::tls_error,
-        papers,
-        peer::{ANSWER, ask, members},
+    http::tls_error,
+    papers,
+    peer::{ANSWER, ask, members},
+};
+use quorate_domain::{
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
     },
+    etcd::{
+        certificate::Certificate,
+        evidence::{DataState, Process},
+        surroundings::{Closed, Doubt, Surroundings, Way},
+    },
+    inventory::{Cluster, Member},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// How long whoever runs the member may take to say whether it runs.

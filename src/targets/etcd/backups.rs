@@ -16,21 +16,19 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
-use crate::{
-    domain::{
-        base::{
-            id::{EtcdId, MemberName, RunId},
-            time::Time,
-        },
-        inventory::{Backups, Cluster, Member},
-        rules::action::{ErrorKind, Failure},
+use crate::host::{
+    copy::hex,
+    files::{entries, exists, free, looked, remove_own, rename, write_atomic},
+    questions::named,
+    remote::Question,
+};
+use quorate_domain::{
+    base::{
+        id::{EtcdId, MemberName, RunId},
+        time::Time,
     },
-    targets::host::{
-        copy::hex,
-        files::{entries, exists, free, looked, remove_own, rename, write_atomic},
-        questions::named,
-        remote::Question,
-    },
+    inventory::{Backups, Cluster, Member},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// What a backup holds.
@@ -201,7 +199,7 @@ impl Question for NewestBackup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
 
     #[test]
     fn so_many_stay_as_are_young_and_the_last_one_whatever_the_clock_says() {

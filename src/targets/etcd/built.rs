@@ -10,18 +10,16 @@ use std::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    domain::{
-        base::id::{EtcdId, MemberName, RunId},
-        inventory::Cluster,
-        rules::action::{Call, Failure},
-    },
-    targets::host::{
-        files,
-        places::Places,
-        questions::named,
-        remote::{Question, Unanswered, reach},
-    },
+use crate::host::{
+    files,
+    places::Places,
+    questions::named,
+    remote::{Question, Unanswered, reach},
+};
+use quorate_domain::{
+    base::id::{EtcdId, MemberName, RunId},
+    inventory::Cluster,
+    rules::action::{Call, Failure},
 };
 
 /// Where a run notes the id.
@@ -94,7 +92,7 @@ mod tests {
     use rustix::fs::{CWD, FileType, Mode, mknodat};
 
     use super::*;
-    use crate::targets::testing::{mk_call, mk_cluster, no_tools};
+    use crate::testing::{mk_call, mk_cluster, no_tools};
 
     /// Rows: E6, E20.
     #[tokio::test]

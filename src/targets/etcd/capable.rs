@@ -7,19 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use super::tool::toolset;
 use crate::{
-    domain::{
-        base::id::{HostName, MemberName},
-        inventory::{Cluster, Member, Transport},
-        rules::action::Failure,
+    Toolset, Toolsets,
+    host::{
+        files::{exists, looked},
+        mounts,
+        remote::{Question, ask, elsewhere},
     },
-    targets::{
-        Toolset, Toolsets,
-        host::{
-            files::{exists, looked},
-            mounts,
-            remote::{Question, ask, elsewhere},
-        },
-    },
+};
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    inventory::{Cluster, Member, Transport},
+    rules::action::Failure,
 };
 
 /// What is in the way on a host.

@@ -16,14 +16,12 @@ use tonic::{
 use tower::ServiceExt as _;
 
 use crate::{
-    domain::inventory::Tls,
-    targets::{
-        dns,
-        http::host,
-        kubernetes::forward::Port,
-        papers::{self, Papers},
-    },
+    dns,
+    http::host,
+    kubernetes::forward::Port,
+    papers::{self, Papers},
 };
+use quorate_domain::inventory::Tls;
 
 /// What gRPC is spoken over.
 const HTTP2: &[u8] = b"h2";

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{
+use quorate_domain::{
     base::id::{EtcdId, MemberName},
     rules::{
         action::{ErrorKind, Failure},
@@ -23,8 +23,8 @@ use crate::domain::{
 
 /// One member's data as it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) member: MemberName,
+pub struct Candidate {
+    pub member: MemberName,
     pub(crate) id: EtcdId,
     pub(crate) cluster_id: EtcdId,
     pub(crate) revision: i64,
@@ -56,7 +56,7 @@ pub(crate) struct Candidate {
 
 /// What the caller observed before the outage.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Past {
+pub struct Past {
     /// Names of the last linearizable voter set.
     pub(crate) voters: Option<Vec<MemberName>>,
     cluster_id: Option<EtcdId>,
@@ -72,7 +72,7 @@ pub(crate) struct Past {
 
 impl Past {
     /// Reads the injected argument; nothing where there is none.
-    pub(crate) fn read(observed: Option<&Value>) -> Self {
+    pub fn read(observed: Option<&Value>) -> Self {
         let Some(observed) = observed else { return Self::default() };
         let names =
             |list: &[Value]| list.iter().filter_map(Value::as_str).map(MemberName::from).collect();
@@ -90,7 +90,7 @@ impl Past {
 
 /// Reads the argument `among`, in the order of the inventory. Of several maps the last one that has a
 /// member counts.
-pub(crate) fn candidates(among: &Value, order: &[MemberName]) -> Result<Vec<Candidate>, Failure> {
+pub fn candidates(among: &Value, order: &[MemberName]) -> Result<Vec<Candidate>, Failure> {
     let maps = among.as_list().unwrap_or(std::slice::from_ref(among));
     if maps.iter().any(|map| map.as_map().is_none()) {
         return Err(invalid("among is not a map from member to outputs"));
@@ -149,7 +149,7 @@ fn candidate(
 }
 
 /// Marks those that cannot be chosen whatever they hold: no voter, another cluster.
-pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
+pub fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
             one.why_not = Some("it was not a voter when the cluster last had a leader".into());
@@ -173,7 +173,7 @@ pub(crate) fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), F
 
 /// Reads the argument `unread`: whose data could not be read, and why; the last word on each, and none on
 /// who was read after all.
-pub(crate) fn unread(argument: Option<&Value>, read: &[Candidate]) -> Vec<(MemberName, String)> {
+pub fn unread(argument: Option<&Value>, read: &[Candidate]) -> Vec<(MemberName, String)> {
     let maps =
         argument.map(|argument| argument.as_list().unwrap_or(std::slice::from_ref(argument)));
     let all: BTreeMap<_, _> = maps.into_iter().flatten().flat_map(|map| texts(Some(map))).collect();
@@ -186,21 +186,21 @@ fn texts(argument: Option<&Value>) -> impl Iterator<Item = (MemberName, String)>
 }
 
 /// Those that nothing speaks against.
-pub(crate) fn standing(candidates: &[Candidate]) -> impl Iterator<Item = &Candidate> {
+pub fn standing(candidates: &[Candidate]) -> impl Iterator<Item = &Candidate> {
     candidates.iter().filter(|one| one.why_not.is_none())
 }
 
 /// Where candidates are compared: at the lowest of their revisions, all compacted alike. The same
 /// history hashes differently where another part of it is compacted away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ground {
-    pub(crate) at: i64,
+pub struct Ground {
+    pub at: i64,
     pub(crate) compacted: i64,
 }
 
 /// Where the standing candidates are compared; `None` where there are fewer than two. Who lies behind
 /// the compaction of another one is passed over: nothing is left there to compare it with.
-pub(crate) fn ground(candidates: &mut [Candidate]) -> Option<Ground> {
+pub fn ground(candidates: &mut [Candidate]) -> Option<Ground> {
     let of = |one: &Candidate| (one.compact_revision, one.member.clone());
     let (compacted, by) = standing(candidates).map(of).max_by_key(|(compacted, _)| *compacted)?;
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
@@ -233,10 +233,7 @@ pub(crate) fn pass_over(
 }
 
 /// Whether all hold the same there.
-pub(crate) fn one_history(
-    ground: Ground,
-    hashes: &BTreeMap<MemberName, i64>,
-) -> Result<(), Failure> {
+pub fn one_history(ground: Ground, hashes: &BTreeMap<MemberName, i64>) -> Result<(), Failure> {
     let mut all = hashes.iter();
     let Some((a, first)) = all.next() else { return Ok(()) };
     match all.find(|(_, hash)| *hash != first) {
@@ -268,15 +265,15 @@ pub(crate) fn best(candidates: &[Candidate]) -> Option<&Candidate> {
 
 /// What was found of all members' data.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found<'a> {
+pub struct Found<'a> {
     /// Whose data was read.
-    pub(crate) candidates: &'a [Candidate],
+    pub candidates: &'a [Candidate],
     /// Whose data could not be read, and why.
-    pub(crate) unread: &'a [(MemberName, String)],
+    pub unread: &'a [(MemberName, String)],
     /// Whether the standing ones were compared and hold the same.
-    pub(crate) checked: bool,
+    pub checked: bool,
     /// Where a backup holds more than any of them, in words.
-    pub(crate) better_backup: Option<&'a str>,
+    pub better_backup: Option<&'a str>,
 }
 
 impl Found<'_> {
@@ -353,11 +350,7 @@ impl Found<'_> {
 }
 
 /// The output of `etcd.choose_survivor`. `order` are the inventory's members.
-pub(crate) fn output(
-    found: &Found<'_>,
-    order: &[MemberName],
-    seen: &Past,
-) -> Result<Value, Failure> {
+pub fn output(found: &Found<'_>, order: &[MemberName], seen: &Past) -> Result<Value, Failure> {
     let Some(best) = best(found.candidates) else { return Err(no_survivor(found)) };
     let is_vouched_for = found.is_vouched_for(best, seen)?;
     let read = found.candidates.iter().map(|one| shown(one, seen));

@@ -13,28 +13,26 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    domain::{
-        base::{
-            id::{HostName, MemberName, RunId},
-            time::Time,
-        },
-        etcd::claim::Claim,
-        inventory::{Cluster, Member},
-        rules::{
-            action::{Call, ErrorKind, Failure},
-            expr::Value,
-        },
+    effect,
+    host::{
+        claim::{self, Taken},
+        files::looked,
+        places::Places,
+        questions::named,
+        remote::{Question, ask},
     },
-    targets::{
-        effect,
-        host::{
-            claim::{self, Taken},
-            files::looked,
-            places::Places,
-            questions::named,
-            remote::{Question, ask},
-        },
-        kubernetes::statefulset::lease,
+    kubernetes::statefulset::lease,
+};
+use quorate_domain::{
+    base::{
+        id::{HostName, MemberName, RunId},
+        time::Time,
+    },
+    etcd::claim::Claim,
+    inventory::{Cluster, Member},
+    rules::{
+        action::{Call, ErrorKind, Failure},
+        expr::Value,
     },
 };
 

@@ -12,20 +12,18 @@ use tonic::transport::Endpoint;
 
 use super::{channel, scratch_tls, user::User};
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::{
-            evidence::{ListedMember, Status},
-            reading::Cause,
-        },
-        inventory::Etcd,
-        rules::action::{ErrorKind, Failure},
+    dns,
+    http::{LATE, tls_error},
+    kubernetes::forward,
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::{
+        evidence::{ListedMember, Status},
+        reading::Cause,
     },
-    targets::{
-        dns,
-        http::{LATE, tls_error},
-        kubernetes::forward,
-    },
+    inventory::Etcd,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Limit of a call that waits on raft: etcd itself gives up after 7 s.

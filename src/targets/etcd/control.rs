@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 
 use crate::{
-    domain::{etcd::evidence::ControlReading, inventory::Cluster},
-    targets::{
-        dns,
-        http::{self, Silence},
-    },
+    dns,
+    http::{self, Silence},
 };
+use quorate_domain::{etcd::evidence::ControlReading, inventory::Cluster};
 
 /// Which of them answer.
 pub(super) async fn control(
@@ -47,7 +45,7 @@ fn control_targets(cluster: &Cluster) -> Vec<String> {
     let apis = [&cluster.prometheus, &cluster.alertmanager]
         .into_iter()
         .flatten()
-        .flat_map(crate::domain::inventory::Endpoint::urls);
+        .flat_map(quorate_domain::inventory::Endpoint::urls);
     let own: BTreeSet<&str> =
         cluster.hosts.values().filter_map(|host| host.address.as_deref()).collect();
     let all = apis.chain(&cluster.control_targets);
@@ -57,10 +55,8 @@ fn control_targets(cluster: &Cluster) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::inventory::Endpoint,
-        targets::testing::{mk_cluster, no_tools},
-    };
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::inventory::Endpoint;
 
     #[test]
     fn what_runs_on_the_hosts_of_the_cluster_is_no_control_target() {

@@ -20,31 +20,29 @@ use super::{
     user::Tokens,
 };
 use crate::{
-    domain::{
-        base::{
-            id::{HostName, MemberName, RunId},
-            time::Time,
-        },
-        etcd::{
-            capability::{Capability, Finding},
-            certificate::Certificate,
-            evidence::DataState,
-        },
-        inventory::{Cluster, Member, Transport},
-        rules::action::Failure,
+    Toolset, alertmanager,
+    host::{
+        alone, claim, data,
+        files::{self, blocking},
+        force, lock,
+        places::Places,
+        remote::{Question, ask, machine, would_connect},
+        service,
     },
-    targets::{
-        Toolset, alertmanager,
-        host::{
-            alone, claim, data,
-            files::{self, blocking},
-            force, lock,
-            places::Places,
-            remote::{Question, ask, machine, would_connect},
-            service,
-        },
-        http, prometheus,
+    http, prometheus,
+};
+use quorate_domain::{
+    base::{
+        id::{HostName, MemberName, RunId},
+        time::Time,
     },
+    etcd::{
+        capability::{Capability, Finding},
+        certificate::Certificate,
+        evidence::DataState,
+    },
+    inventory::{Cluster, Member, Transport},
+    rules::action::Failure,
 };
 
 /// How far a host's clock may be from ours: what is lost is told as a time, too. etcd warns from there on.

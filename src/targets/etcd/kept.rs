@@ -7,13 +7,11 @@
 
 use std::{fs, path::Path};
 
-use crate::{
-    domain::{base::id::EtcdId, rules::action::Failure},
-    targets::host::{
-        files::{entries, exists, remove_own, write_atomic},
-        places::Places,
-    },
+use crate::host::{
+    files::{entries, exists, remove_own, write_atomic},
+    places::Places,
 };
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Snapshots of one member that stay.
 const KEPT: usize = 3;
@@ -53,10 +51,8 @@ fn is_less(dir: &Path, cluster: EtcdId, revision: i64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::base::id::RunId,
-        targets::testing::{mk_cluster, no_tools},
-    };
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::id::RunId;
 
     /// Rows: E15.
     #[test]

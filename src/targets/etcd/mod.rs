@@ -1,12 +1,12 @@
 //! etcd: its API, looks at its members, and the actions of the catalogue that are about it.
 
-pub(crate) mod actions;
+pub mod actions;
 pub(crate) mod around;
 pub(crate) mod backups;
 pub(crate) mod built;
 pub(crate) mod capable;
 mod channel;
-pub(crate) mod choose;
+pub mod choose;
 pub(crate) mod claims;
 pub(crate) mod client;
 mod control;

@@ -13,7 +13,7 @@ use std::{
 
 use futures::future::join_all;
 
-use crate::domain::{
+use quorate_domain::{
     base::id::{EtcdId, MemberName},
     etcd::evidence::ListedMember,
     inventory::Cluster,
@@ -95,8 +95,7 @@ fn place(url: &str) -> Option<(String, u16)> {
 /// The addresses that URLs lead to.
 async fn at(urls: impl IntoIterator<Item = &String>) -> BTreeSet<SocketAddr> {
     let places = urls.into_iter().filter_map(|url| place(url)).map(async |(host, port)| {
-        let asked =
-            tokio::time::timeout(RESOLVE, crate::targets::dns::resolve((&host, port))).await;
+        let asked = tokio::time::timeout(RESOLVE, crate::dns::resolve((&host, port))).await;
         asked.ok().and_then(Result::ok).map(Iterator::collect::<Vec<_>>).unwrap_or_default()
     });
     join_all(places).await.into_iter().flatten().collect()
@@ -105,7 +104,7 @@ async fn at(urls: impl IntoIterator<Item = &String>) -> BTreeSet<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
 
     fn listed(id: u64, name: &str, url: &str) -> ListedMember {
         ListedMember {

@@ -7,18 +7,16 @@ use serde::Deserialize;
 
 use super::metrics;
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::{
-            evidence::{ListedMember, MetricsView, PeerView},
-            reading::Cause,
-        },
-        inventory::{Cluster, Member},
+    http::{self, LATE, Silence, Trust},
+    kubernetes::forward,
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::{
+        evidence::{ListedMember, MetricsView, PeerView},
+        reading::Cause,
     },
-    targets::{
-        http::{self, LATE, Silence, Trust},
-        kubernetes::forward,
-    },
+    inventory::{Cluster, Member},
 };
 
 /// Who asks the members of a cluster.

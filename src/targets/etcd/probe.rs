@@ -21,30 +21,26 @@ use super::{
     voters::{self, Now},
 };
 use crate::{
-    domain::{
-        base::id::{HostName, MemberName},
-        etcd::{
-            evidence::{
-                DataState, Evidence, HostEvidence, MemberEvidence, Members, MetricsView, PeerView,
-                Process, Status,
-            },
-            reading::{Answer, Cause, Reading},
-        },
-        inventory::{Cluster, Member},
-        rules::action::Failure,
+    BRIEF, Depth,
+    host::{
+        questions::{Closer, IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
+        remote::{Question, ask, elsewhere, machine},
     },
-    targets::{
-        BRIEF, Depth,
-        host::{
-            questions::{
-                Closer, IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions,
-            },
-            remote::{Question, ask, elsewhere, machine},
+    http::{self, LATE, Silence},
+    knock,
+    kubernetes::statefulset,
+};
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    etcd::{
+        evidence::{
+            DataState, Evidence, HostEvidence, MemberEvidence, Members, MetricsView, PeerView,
+            Process, Status,
         },
-        http::{self, LATE, Silence},
-        knock,
-        kubernetes::statefulset,
+        reading::{Answer, Cause, Reading},
     },
+    inventory::{Cluster, Member},
+    rules::action::Failure,
 };
 
 /// How long a look that fails fast waits for a host that a full one has waited for in vain.
@@ -83,7 +79,7 @@ pub(crate) async fn look(
         let endpoint = cluster.prometheus.as_ref().filter(|_| depth != Depth::Shallow)?;
         let up = async {
             let client = http::client_for(endpoint, cluster.probe_timeout).await?;
-            crate::targets::prometheus::up(&client, endpoint, cluster).await
+            crate::prometheus::up(&client, endpoint, cluster).await
         };
         Some(read(now, up).await)
     };
@@ -204,7 +200,7 @@ impl From<Trouble> for Silence {
 
 /// A host's answer: that a command or a file fails is no statement about the member.
 fn host_silence(failure: Failure) -> Silence {
-    use crate::domain::rules::action::ErrorKind;
+    use quorate_domain::rules::action::ErrorKind;
     let cause = match failure.kind {
         ErrorKind::Timeout => Cause::Timeout,
         ErrorKind::Denied => Cause::Auth,
@@ -348,7 +344,7 @@ type Others = (
     Reading<PeerView>,
     Reading<MetricsView>,
     Reading<Option<Process>>,
-    Reading<crate::domain::etcd::evidence::Data>,
+    Reading<quorate_domain::etcd::evidence::Data>,
 );
 
 /// The client port beside everything else. It is given up early only where the member's other ports show that the network
@@ -438,7 +434,7 @@ fn spread(members: &mut Members, up: &Reading<BTreeMap<MemberName, Result<bool, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
 
     /// Such a look would void the yes that a person had given.
     /// Rows: E2, E19.

@@ -21,27 +21,25 @@ use super::{
     scratch_tls,
 };
 use crate::{
-    domain::{
-        etcd::{
-            evidence::{Process, Status},
-            reading::Cause,
-        },
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
+    effect,
+    host::{
+        alone,
+        child::{self, Bond, Child},
+        files::{self, blocking, exists},
+        lock,
+        places::Places,
+        process,
+        run::{BULK, last_line},
     },
-    targets::{
-        effect,
-        host::{
-            alone,
-            child::{self, Bond, Child},
-            files::{self, blocking, exists},
-            lock,
-            places::Places,
-            process,
-            run::{BULK, last_line},
-        },
-        http,
+    http,
+};
+use quorate_domain::{
+    etcd::{
+        evidence::{Process, Status},
+        reading::Cause,
     },
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// How long it may take to go after SIGTERM.

@@ -16,7 +16,8 @@ use tokio::net::UnixStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{domain::inventory::Tls, targets::papers};
+use crate::papers;
+use quorate_domain::inventory::Tls;
 
 /// How an endpoint begins that is asked this way; the path of a socket follows.
 pub(super) const SCHEME: &str = "unixs:";

@@ -8,12 +8,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use crate::{
-    domain::{
-        base::id::{HostName, MemberName},
-        etcd::{evidence::Evidence, reading::Cause},
-    },
-    targets::Depth,
+use crate::Depth;
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    etcd::{evidence::Evidence, reading::Cause},
 };
 
 /// What has been silent since a full look.
@@ -74,18 +72,16 @@ mod tests {
 
     use super::*;
     use crate::{
-        domain::{
-            base::time::Time,
-            etcd::{
-                evidence::HostEvidence,
-                verdict::fixtures::{evidence, silent, up},
-            },
-            inventory::Transport,
+        cluster::target,
+        testing::{mk_cluster, no_tools},
+    };
+    use quorate_domain::{
+        base::time::Time,
+        etcd::{
+            evidence::HostEvidence,
+            verdict::fixtures::{evidence, silent, up},
         },
-        targets::{
-            cluster::target,
-            testing::{mk_cluster, no_tools},
-        },
+        inventory::Transport,
     };
 
     /// Its login hangs, and its ports take connections and say nothing.

@@ -14,20 +14,18 @@ use std::{
 use serde_json::Value as Json;
 
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::versions::force_gate,
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
+    Tool, Toolset,
+    host::{
+        child::Bond,
+        files::looked,
+        run::{Ran, run},
     },
-    targets::{
-        Tool, Toolset,
-        host::{
-            child::Bond,
-            files::looked,
-            run::{Ran, run},
-        },
-    },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::versions::force_gate,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Limit of a call that reads or writes a whole database.
@@ -55,7 +53,7 @@ pub(crate) async fn toolset(cluster: &Cluster) -> Result<Toolset, Failure> {
     let tools = &cluster.etcd.tools;
     let etcd = lately(&tools.etcd, async { Ok(etcd(cluster).await?.0.version) }).await?;
     if let Some((major, minor, _)) = parse_version(&etcd.version) {
-        let supported = crate::domain::etcd::versions::check_rebuildable((major, minor));
+        let supported = quorate_domain::etcd::versions::check_rebuildable((major, minor));
         supported.map_err(|why| Failure::new(ErrorKind::Tool, why))?;
     }
     let etcdutl = lately(&tools.etcdutl, etcdutl_version(cluster)).await?;

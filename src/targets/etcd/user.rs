@@ -23,10 +23,8 @@ use tokio::time::timeout;
 use tonic::body::Body;
 use tower::{BoxError, ServiceExt as _, util::BoxCloneSyncService};
 
-use crate::{
-    domain::inventory::{Auth, Cluster, Etcd},
-    targets::papers,
-};
+use crate::papers;
+use quorate_domain::inventory::{Auth, Cluster, Etcd};
 
 /// The header that etcd reads a token from.
 const TOKEN: &str = "token";
@@ -289,7 +287,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
 
     /// Rows: E16.
     #[tokio::test]

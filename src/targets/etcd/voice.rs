@@ -11,7 +11,7 @@ use super::{
     names::{Ids, Names},
     probe::status,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::{EtcdId, MemberName},
     etcd::evidence::{ListedMember, Status},
     inventory::{Cluster, Member},

@@ -8,7 +8,7 @@ use super::{
     client::{Api, Trouble},
     names::{Ids, Names},
 };
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{EtcdId, MemberName},
         time::Time,

@@ -10,7 +10,7 @@ use super::{
     child::{Bond, Start, bound_by},
     run::carry_out,
 };
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Limit of the try.
 const TRY: Duration = Duration::from_secs(10);

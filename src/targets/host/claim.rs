@@ -20,7 +20,7 @@ use super::{
     files::{exists, failure, remove_own, write_atomic},
     places::Places,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::RunId,
     etcd::claim::Claim,
     rules::action::{ErrorKind, Failure},
@@ -162,8 +162,8 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::domain::base::time::Time;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::time::Time;
 
     fn claim(run: u128, minutes: i64) -> Claim {
         Claim {

@@ -23,15 +23,13 @@ use super::{
     questions::named,
     remote::Question,
 };
-use crate::{
-    domain::{
-        base::id::{MemberName, RunId},
-        etcd::evidence::DataState,
-        inventory::Cluster,
-        journal::kept::Aside,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::effect,
+use crate::effect;
+use quorate_domain::{
+    base::id::{MemberName, RunId},
+    etcd::evidence::DataState,
+    inventory::Cluster,
+    journal::kept::Aside,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Remove this of that run; the answer is how many bytes it was.

@@ -15,13 +15,11 @@ use super::{
     files::blocking,
     port::{Row, STANDS, address, descriptors, tables},
 };
-use crate::{
-    domain::inventory::{Cluster, Host, Member},
-    targets::http,
-};
+use crate::http;
+use quorate_domain::inventory::{Cluster, Host, Member};
 
 /// What our processes are called.
-const OURS: &str = env!("CARGO_PKG_NAME");
+const OURS: &str = "quorate";
 
 /// Somebody who is connected.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,10 +14,8 @@ use std::{
 use sha2::{Digest, Sha256};
 
 use super::files::{entries, exists, failure, make_dir, remove_own, rename, sync_dir};
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::progress::Progress,
-};
+use crate::progress::Progress;
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Bytes per read: a cancelled copy stops within one of these.
 const CHUNK: usize = 1 << 20;
@@ -234,7 +232,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::targets::{host::files::blocking, progress};
+    use crate::{host::files::blocking, progress};
 
     fn mk_tree() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{files, places::Places, store, volumes, wal};
-use crate::domain::{
+use quorate_domain::{
     base::id::RunId,
     etcd::{
         evidence::{Data, DataState},

@@ -17,13 +17,11 @@ use std::{
 };
 
 use super::places::Places;
-use crate::{
-    domain::{
-        base::time::format_duration,
-        etcd::evidence::DataState,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::{effect, progress::Progress},
+use crate::{effect, progress::Progress};
+use quorate_domain::{
+    base::time::format_duration,
+    etcd::evidence::DataState,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// A file operation that failed, as a person reads it.

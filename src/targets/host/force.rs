@@ -12,7 +12,7 @@ use std::{
 };
 
 use super::files;
-use crate::domain::etcd::evidence::Process;
+use quorate_domain::etcd::evidence::Process;
 
 /// The process with where it is told so, if it is.
 pub(crate) fn flagged(mut process: Process) -> Process {

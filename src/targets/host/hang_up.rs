@@ -22,7 +22,8 @@ use super::{
     port::{Socket, sockets},
     process,
 };
-use crate::{domain::inventory::Member, targets::http};
+use crate::http;
+use quorate_domain::inventory::Member;
 
 /// How long etcd has for its clients: those that it knows get seven seconds from it.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::files::{blocking, failure, make_dir};
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How long the former holder is waited for: longer than a service's command may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(55);

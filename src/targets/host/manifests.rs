@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::files;
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How often a kubelet looks for itself where nothing tells it that a manifest went (20 s), and some more.
 pub(super) const NOTICES: Duration = Duration::from_secs(25);

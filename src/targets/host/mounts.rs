@@ -19,7 +19,7 @@ use super::{
     files::{entries, looked},
     places::Places,
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::{MemberName, RunId},
     inventory::{Cluster, Member},
 };
@@ -164,7 +164,7 @@ fn differ(a: Option<u64>, b: Option<u64>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::targets::testing::{mk_cluster, no_tools};
+    use crate::testing::{mk_cluster, no_tools};
 
     fn at(mount: u64, device: u32) -> Lies {
         Lies { mount: Some(mount), device: (8, device) }

@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::domain::{
+use quorate_domain::{
     base::id::RunId,
     inventory::{Cluster, Member},
     rules::action::{Call, ErrorKind, Failure},

@@ -18,7 +18,7 @@ use rustix::{
 use tokio::time::Instant;
 
 use super::files::blocking;
-use crate::domain::{
+use quorate_domain::{
     base::time::Time,
     etcd::evidence::Process,
     rules::action::{ErrorKind, Failure},

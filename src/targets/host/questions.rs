@@ -8,14 +8,12 @@ use super::{
     actions::mask::masked, clients, data, files, force, places::Places, port, remote::Question,
     service,
 };
-use crate::{
-    domain::{
-        base::id::{MemberName, RunId},
-        etcd::evidence::{Data, Process},
-        inventory::{Cluster, Member},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::http,
+use crate::http;
+use quorate_domain::{
+    base::id::{MemberName, RunId},
+    etcd::evidence::{Data, Process},
+    inventory::{Cluster, Member},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// The member that a question is about.

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::child::{Bond, Child, Start, refusal};
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Limit of one try of what copies or reads a whole data directory.
 pub(crate) const BULK: Duration = Duration::from_mins(10);

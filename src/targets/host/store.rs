@@ -9,7 +9,7 @@
 use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
 
 use super::{files, places::Places, tail};
-use crate::domain::{base::id::EtcdId, rules::action::Failure};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Where it lies in a data directory.
 const DATABASE: &str = "member/snap/db";

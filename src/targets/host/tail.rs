@@ -17,7 +17,7 @@ use super::{
     files::{entries, failure},
     walpb,
 };
-use crate::domain::{base::id::EtcdId, rules::action::Failure};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// Where a log ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::{
     places::Places,
     process,
 };
-use crate::domain::rules::action::Failure;
+use quorate_domain::rules::action::Failure;
 
 /// Notes them. One that has ended meanwhile is no matter.
 pub(super) async fn record(places: &Places, pids: Vec<u32>) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use std::{
 use rustix::io::Errno;
 
 use super::{copy::hex, files::failure};
-use crate::domain::{
+use quorate_domain::{
     etcd::standing::{FileSystem, Volume},
     rules::action::Failure,
 };

@@ -15,7 +15,7 @@ use super::{
     places::Places,
     walpb::{self, Metadata, Record},
 };
-use crate::domain::{base::id::EtcdId, rules::action::Failure};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// The mark of the log where the member looks for it.
 pub(crate) fn mark(places: &Places, stop: &AtomicBool) -> Result<Option<String>, Failure> {
@@ -88,10 +88,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::{
-        domain::base::id::RunId,
-        targets::testing::{mk_cluster, no_tools},
-    };
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::id::RunId;
 
     /// The head of a log of etcd 3.5.16: its checksum record, then the ids of member and cluster.
     #[test]

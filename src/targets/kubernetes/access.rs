@@ -14,12 +14,10 @@ use super::{
     client::{ControlPlanes, Way, Ways, late},
     credentials::Cache,
 };
-use crate::{
-    domain::{
-        etcd::reading::Cause,
-        inventory::{Cluster, Kubernetes},
-    },
-    targets::http::Silence,
+use crate::http::Silence;
+use quorate_domain::{
+    etcd::reading::Cause,
+    inventory::{Cluster, Kubernetes},
 };
 
 /// What the kubeconfig says is read anew after this time, and after a refusal: certificates and tokens are

@@ -10,7 +10,8 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::client::{late, silence};
-use crate::{domain::etcd::reading::Cause, targets::http::Silence};
+use crate::http::Silence;
+use quorate_domain::etcd::reading::Cause;
 
 /// Pages of one list: two hundred times the largest cluster that there may be.
 const PAGES_MAX: usize = 5_000;

@@ -36,16 +36,14 @@ use super::{
     error_chain::chain,
     proxy::{Proxies, ProxyError},
 };
-use crate::{
-    domain::{
-        base::{
-            id::HostName,
-            time::{Time, format_duration},
-        },
-        etcd::reading::{Cause, Reading},
-        inventory::Kubernetes,
+use crate::http::{Silence, cause};
+use quorate_domain::{
+    base::{
+        id::HostName,
+        time::{Time, format_duration},
     },
-    targets::http::{Silence, cause},
+    etcd::reading::{Cause, Reading},
+    inventory::Kubernetes,
 };
 
 /// The default API server port, used unless `api_port` is set or the kubeconfig points at a control plane.
@@ -112,7 +110,7 @@ fn proxy_url(kubeconfig: &Kubeconfig, context: Option<&str>) -> Option<String> {
 
 /// Checks a kubeconfig offline. `Err`: it is invalid. `Ok(Some)`: it is valid, but needs something that is
 /// unsupported or not installed.
-pub(crate) fn check(way: &Kubernetes) -> Result<Option<String>, String> {
+pub fn check(way: &Kubernetes) -> Result<Option<String>, String> {
     let (config, proxies) = load(way)?;
     let proxy = proxies.select(&config.cluster_url).err().map(|error| error.to_string());
     Ok(credentials::unsupported(&config.auth_info).or(proxy))
@@ -183,7 +181,7 @@ fn connect(
     credential: &Credential,
     proxy: Option<&Intercept>,
 ) -> kube::Result<Client> {
-    let mut tcp = crate::targets::dns::connector();
+    let mut tcp = crate::dns::connector();
     tcp.set_keepalive(Some(ALIVE));
     tcp.set_keepalive_interval(Some(ALIVE));
     tcp.set_keepalive_retries(Some(2));

@@ -18,7 +18,7 @@ use kube::{
 use rustls::{ClientConfig, client::Resumption};
 
 use super::error_chain::chain;
-use crate::domain::inventory::Kubernetes;
+use quorate_domain::inventory::Kubernetes;
 
 /// Minimum time between plugin runs while the API server rejects the credential.
 const RETRY_REJECTED: Duration = Duration::from_mins(1);

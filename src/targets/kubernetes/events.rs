@@ -12,13 +12,11 @@ use super::{
     objects::{Refusal, Server, find, name},
     statefulset,
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::notice::{About, Notice},
+use crate::notice::{About, Notice};
+use quorate_domain::{
+    base::time::Time,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 const GROUP: &str = "/apis/events.k8s.io/v1/namespaces";

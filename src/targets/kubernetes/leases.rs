@@ -9,7 +9,8 @@ use kube::Client;
 use serde::Deserialize;
 
 use super::api;
-use crate::{domain::node::evidence::Lease, targets::http::Silence};
+use crate::http::Silence;
+use quorate_domain::node::evidence::Lease;
 
 const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Leases of one page: twice the largest cluster that there may be, so that a look is one request. Each is 1 KB.

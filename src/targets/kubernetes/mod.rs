@@ -22,7 +22,7 @@ pub(crate) mod forward;
 mod leases;
 mod node;
 mod objects;
-pub(crate) mod permissions;
+pub mod permissions;
 pub(crate) mod pod;
 mod preflight;
 mod proxy;
@@ -34,14 +34,15 @@ use std::{fmt, time::Instant};
 use futures::future::{join_all, join3};
 use tokio::time::timeout;
 
+pub use self::client::check;
+pub(crate) use self::preflight::examine;
 use self::{
     access::Access,
     client::{Now, Ways, late, reading},
     follow::Following,
 };
-pub(crate) use self::{client::check, preflight::examine};
 use super::{http::Silence, notice::Notice};
-use crate::domain::{
+use quorate_domain::{
     api_server::evidence::{Evidence as Servers, Server},
     etcd::reading::Reading,
     inventory::Cluster,

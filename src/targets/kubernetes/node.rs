@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use uuid::Uuid;
 
-use crate::domain::{
+use quorate_domain::{
     base::{id::NodeName, time::Time},
     node::{
         evidence::{Condition, Node, Taint},

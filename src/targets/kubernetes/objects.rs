@@ -15,12 +15,10 @@ use super::{
     access::Access,
     client::{late, silence},
 };
-use crate::{
-    domain::{
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::http::{Silence, retry_after},
+use crate::http::{Silence, retry_after};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Longest name of an object that there may be.

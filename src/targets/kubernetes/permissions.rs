@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use serde_json::json;
 
 use super::objects::{Refusal, Server, find};
-use crate::domain::{
+use quorate_domain::{
     etcd::capability::{Capability, Finding},
     inventory::Cluster,
     rules::{
@@ -19,7 +19,7 @@ use crate::domain::{
 const REVIEWS: &str = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
 
 /// The permissions that one step needs.
-pub(crate) fn of_call<'c>(
+pub fn of_call<'c>(
     call: &'c ActionCall,
     catalogue: &'c Catalogue,
 ) -> impl Iterator<Item = Verbs> + 'c {
@@ -38,7 +38,7 @@ fn is_ruled_out(verbs: &Verbs, spec: &ActionSpec, call: &ActionCall) -> bool {
 }
 
 /// The permissions needed by the `kubernetes.*` steps of every playbook that a response can start.
-pub(crate) fn of_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Verbs> {
+pub fn of_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Verbs> {
     let rungs = rules.responses.values().flat_map(|response| &response.ladder);
     let playbooks = rungs.filter_map(|rung| rules.playbooks.get(&rung.playbook));
     // A `StatefulSet` is repaired in its hosting cluster, whose role is checked separately.
@@ -53,7 +53,7 @@ pub(crate) fn of_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Ver
 
 /// Asks the API server whether each permission is granted. Returns `None` if it cannot be asked, which another
 /// finding reports.
-pub(crate) async fn review(cluster: &Cluster, needed: &BTreeSet<Verbs>) -> Option<Finding> {
+pub async fn review(cluster: &Cluster, needed: &BTreeSet<Verbs>) -> Option<Finding> {
     cluster.kubernetes.as_ref().filter(|_| !needed.is_empty())?;
     let (server, installed) = find(cluster, "/apis").await.ok()?;
     let is_installed = |group: &str| {

@@ -16,7 +16,7 @@ use super::{
     objects::{Server, find_by, name},
     statefulset::volume,
 };
-use crate::domain::{
+use quorate_domain::{
     inventory::Kubernetes,
     rules::action::{ErrorKind, Failure},
 };

@@ -3,7 +3,7 @@
 use futures::future::{join_all, try_join};
 
 use super::{access::Access, actions, client::Way, objects, servers};
-use crate::domain::{
+use quorate_domain::{
     etcd::capability::{Capability, Finding},
     inventory::Cluster,
 };

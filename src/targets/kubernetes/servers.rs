@@ -6,12 +6,10 @@ use kube::{Client, client::Body};
 use tokio::time::timeout;
 
 use super::client::{Now, Way, late, reading, silence};
-use crate::{
-    domain::{
-        api_server::evidence::{Readiness, Server},
-        etcd::reading::{Cause, Reading},
-    },
-    targets::http::Silence,
+use crate::http::Silence;
+use quorate_domain::{
+    api_server::evidence::{Readiness, Server},
+    etcd::reading::{Cause, Reading},
 };
 
 const READY: &str = "/readyz?verbose";

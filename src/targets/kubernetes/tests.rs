@@ -20,7 +20,7 @@ use futures::{StreamExt as _, stream};
 use tokio::{net::TcpListener, time::timeout};
 
 use super::*;
-use crate::domain::{
+use quorate_domain::{
     base::{id::NodeName, time::Time},
     etcd::reading::Cause,
     inventory::{self, sample},

@@ -2,12 +2,12 @@
 
 use std::borrow::Cow;
 
-use crate::domain::base::id::{ClusterName, PlaybookName, ResponseName};
+use quorate_domain::base::id::{ClusterName, PlaybookName, ResponseName};
 
 /// Labels as pairs; values of any kind that has a text.
 macro_rules! labels {
     ($($key:ident: $value:expr),*) => {
-        vec![$((stringify!($key), $crate::telemetry::metrics::labels::Value::text(&$value))),*]
+        vec![$((stringify!($key), $crate::metrics::labels::Value::text(&$value))),*]
     };
 }
 pub(super) use labels;

@@ -3,7 +3,7 @@
 //! They are here so that every series can exist from the start; the enums that they name live where
 //! they are decided.
 
-pub use crate::domain::rules::vocabulary::RUN_STATES;
+pub use quorate_domain::rules::vocabulary::RUN_STATES;
 
 /// Who posted a webhook.
 pub const SOURCES: &[&str] = &["alertmanager", "grafana", "prometheus"];

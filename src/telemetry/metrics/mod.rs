@@ -26,7 +26,7 @@ use self::{
     scrape::{Counts, Declared, Shared},
     table::Events,
 };
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, PlaybookName, ResponseName},
         time::Time,

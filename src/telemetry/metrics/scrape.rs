@@ -17,7 +17,7 @@ use super::{
     },
     table::{Labels, Scraped, Series},
 };
-use crate::domain::{
+use quorate_domain::{
     base::{
         id::{ClusterName, MemberName, PlaybookName, ResponseName},
         time::Time,

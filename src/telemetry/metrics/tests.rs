@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::*;
-use crate::domain::journal::routine::{Figures, Routine};
+use quorate_domain::journal::routine::{Figures, Routine};
 
 fn prod() -> ClusterName {
     "prod".into()

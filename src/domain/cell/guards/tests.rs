@@ -1,7 +1,7 @@
 //! Which guards a playbook's declarations come to.
 
 use super::{super::tests, *};
-use crate::domain::{
+use crate::{
     etcd::{
         evidence::Remembered,
         verdict::fixtures::{

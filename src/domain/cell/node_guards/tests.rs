@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{super::tests, *};
-use crate::domain::{
+use crate::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     cell::input::{Input, NodesLooked},
     etcd::{

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::{AGE_MAX, Draft, Moved, cancel::gives_back};
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName, RunId},
         time::Time,
@@ -166,7 +166,7 @@ impl Draft {
     }
 
     /// Goes on as after a restart: all that was about to begin, in any iteration, is asked about anew.
-    pub(in crate::domain::cell) fn take_up(&mut self) {
+    pub(in crate::cell) fn take_up(&mut self) {
         self.forget_readings();
         let driving = &mut self.cell.driving;
         driving.is_taken_up = true;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{Draft, Moved, cancel::gives_back, gist, listing};
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName},
         time::Time,

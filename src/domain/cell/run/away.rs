@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{Draft, Waiting, step::entry_of};
-use crate::domain::{
+use crate::{
     base::{
         id::{HostName, RunId},
         time::Time,

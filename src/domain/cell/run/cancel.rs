@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Draft, Moved, UnderWay};
-use crate::domain::{
+use crate::{
     api_server::verdict::Verdict,
     base::id::RunId,
     cell::{
@@ -58,7 +58,7 @@ const OTHER: &str =
 
 impl Cell {
     /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
-    pub(in crate::domain::cell) fn has_called_hook(&self, run: &Run) -> bool {
+    pub(in crate::cell) fn has_called_hook(&self, run: &Run) -> bool {
         self.aim_of(run).always_asks(&run.plan) && run.has_changed(|what| what == Changes::Service)
     }
 }
@@ -78,7 +78,7 @@ impl Draft {
     /// Before the point of no return a run is cancelled once its subject is back in two looks in a
     /// row, or another response goes first for as long; at once where the voters that ran when it stopped
     /// them and those that live now are a majority: then it is the run that keeps them without a quorum.
-    pub(in crate::domain::cell) fn cancel_if_back(&mut self) {
+    pub(in crate::cell) fn cancel_if_back(&mut self) {
         let Some(run) = self.cell.state.open_run() else {
             self.cell.sight.needless = 0;
             return;
@@ -256,7 +256,7 @@ impl Draft {
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not
     /// the one to repair. Past it a run may wait for just that.
-    pub(in crate::domain::cell) fn cancel_if_replaced(&mut self) {
+    pub(in crate::cell) fn cancel_if_replaced(&mut self) {
         let Some(run) = self.cell.state.open_run() else { return };
         if !run.is_active() || run.past_return.is_some() || run.unwind.is_some() {
             return;
@@ -271,7 +271,7 @@ impl Draft {
         }
     }
 
-    pub(in crate::domain::cell) fn cancel(&mut self, id: RunId, reason: &str) {
+    pub(in crate::cell) fn cancel(&mut self, id: RunId, reason: &str) {
         let failure = Failure::new(ErrorKind::RefusedByGuard, reason);
         self.turn_back(id, Outcome::Cancelled, failure);
     }

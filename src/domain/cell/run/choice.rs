@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::Draft;
-use crate::domain::{
+use crate::{
     base::id::MemberName,
     etcd::{evidence::Observed, observation::Observation},
     journal::record::FollowUpKind,
@@ -138,7 +138,7 @@ impl Draft {
     }
 
     /// What was chosen in this run.
-    pub(in crate::domain::cell) fn chosen(run: &Run) -> Option<Choice> {
+    pub(in crate::cell) fn chosen(run: &Run) -> Option<Choice> {
         run.steps.iter().find_map(|(path, row)| {
             let StepKind::Action(action) = &run.plan.step(path)?.kind else { return None };
             action.traits.choice(&Value::from_json(row.output()?)?)

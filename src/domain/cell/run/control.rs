@@ -6,7 +6,7 @@ use super::{
     Draft, Moved, POLL, Wait, Waiting,
     readings::{reads_nodes, reads_the_cluster},
 };
-use crate::domain::{
+use crate::{
     base::{id::PlaybookName, time::Time},
     cell::{effect::Place, variables::missing},
     rules::{

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::domain::{
+use crate::{
     base::{id::RunId, time::Time},
     cell::effect::Place,
     etcd::observation::Observation,

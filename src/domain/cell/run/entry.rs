@@ -4,7 +4,7 @@ use super::{
     Draft, Moved, UnderWay,
     step::{args_json, entry_of, released},
 };
-use crate::domain::{
+use crate::{
     base::id::RunId,
     cell::{
         effect::{Ask, CallKey, CallWanted, Place},

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::listing::{foreseen, one_line};
-use crate::domain::{
+use crate::{
     base::time::Time,
     cell::{Cell, variables::missing},
     rules::{

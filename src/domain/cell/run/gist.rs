@@ -2,7 +2,7 @@
 //!
 //! It leaves out only members that serve, the survivor, which has a line of its own, and words that the verdict has already.
 
-use crate::domain::{
+use crate::{
     base::id::MemberName,
     etcd::verdict::{Judgement, MemberState},
     rules::playbook::model::Destroys,

@@ -1,7 +1,7 @@
 //! Calls that are only about what people hear: notes and silences.
 
 use super::Draft;
-use crate::domain::{
+use crate::{
     base::id::RunId,
     cell::effect::Place,
     rules::{

@@ -1,7 +1,7 @@
 //! Safety checks for runs and playbooks written before today's fencing rules.
 
 use super::{Draft, Moved};
-use crate::domain::{
+use crate::{
     cell::effect::Place,
     rules::{
         action::{Call, ErrorKind, Failure},

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::step::args_of;
-use crate::domain::{
+use crate::{
     base::{id::RunId, time::Time},
     cell::{
         Cell,
@@ -88,7 +88,7 @@ fn steps_of<'p>(plan: &'p Plan, scope: &Path) -> &'p [Step] {
 }
 
 /// What the plan does, past its point of no return, to one member that is not in yet.
-pub(in crate::domain::cell) fn member_commands(
+pub(in crate::cell) fn member_commands(
     run: &Run,
     cell: &Cell,
     member: &str,
@@ -112,7 +112,7 @@ pub(in crate::domain::cell) fn member_commands(
 
 /// What starts a member of the cluster that the run left: what passed the point of no return, of
 /// this member. Empty where that started nothing.
-pub(in crate::domain::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> Vec<String> {
+pub(in crate::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> Vec<String> {
     let step = run.past_return.as_ref().and_then(|path| run.plan.step(path));
     let Some(StepKind::Action(action)) = step.map(|step| &step.kind) else { return Vec::new() };
     if !action.traits.releases {
@@ -127,7 +127,7 @@ pub(in crate::domain::cell) fn start_commands(run: &Run, cell: &Cell, member: &s
 }
 
 /// The commands of one entry of `undo` or `finally`: as it was started, else as it would be.
-pub(in crate::domain::cell) fn entry_commands(
+pub(in crate::cell) fn entry_commands(
     run: &Run,
     cell: &Cell,
     key: &EntryKey,

@@ -2,7 +2,7 @@
 //! when the run is given up past the point of no return, if that comes first.
 
 use super::{Draft, Moved, step::entry_of};
-use crate::domain::{
+use crate::{
     base::id::{EtcdId, LossId, RunId},
     cell::{follow_ups, variables::missing},
     etcd::{
@@ -115,7 +115,7 @@ impl Draft {
 
     /// Whether the cluster that a run built answers although the run never started it: people have passed its point
     /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
-    pub(in crate::domain::cell) fn is_built_in_use(&self, run: &Run) -> bool {
+    pub(in crate::cell) fn is_built_in_use(&self, run: &Run) -> bool {
         let Some((chosen, look)) = Self::chosen(run).zip(self.cell.look()) else { return false };
         let answers = look.evidence.members.iter();
         let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
@@ -130,7 +130,7 @@ impl Draft {
     }
 
     /// A run that is given up past the point of no return lost what it lost all the same.
-    pub(in crate::domain::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
+    pub(in crate::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
         let Some(run) = self.cell.state.runs.get(&run).cloned() else { return };
         let is_recorded = self.cell.state.losses.values().any(|loss| loss.run == run.id);
         if is_recorded || run.plan.destroys != Destroys::Data {

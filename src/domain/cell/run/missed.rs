@@ -13,7 +13,7 @@ use super::{
     driving::{Missed, Need},
     readings::MaybeLook,
 };
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     cell::effect::Place,
     etcd::{

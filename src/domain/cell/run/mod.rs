@@ -36,7 +36,7 @@ use super::{
     follow_ups,
     input::{Answer, Answered},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::RunId,
         time::{Time, format_duration},

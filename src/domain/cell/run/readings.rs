@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{AGE_MAX, RunObservation, step::args_of};
-use crate::domain::{
+use crate::{
     base::time::Time,
     cell::{
         Draft, NodesObservation,
@@ -61,7 +61,7 @@ impl Draft {
         None
     }
 
-    pub(in crate::domain::cell) fn take_run_look(&mut self, looked: &RunLooked) {
+    pub(in crate::cell) fn take_run_look(&mut self, looked: &RunLooked) {
         self.cell.driving.looking = None;
         let Some(run) = self.cell.state.open_run().filter(|run| run.is_active()).cloned() else {
             return;

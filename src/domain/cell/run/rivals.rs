@@ -1,7 +1,7 @@
 //! A rebuilt cluster that has not come up. The outage goes on while its run is parked, so people may build another.
 
 use super::{Draft, Moved};
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     etcd::{evidence::DataState, observation::Observation},
     rules::action::{ErrorKind, Failure},

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use serde_json::Value as Json;
 
 use super::{AGE_MAX, Draft, Moved, POLL, UnderWay, Wait, Waiting};
-use crate::domain::{
+use crate::{
     base::{
         id::{MemberName, RunId},
         time::Time,

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use crate::domain::base::id::MemberName;
+use crate::base::id::MemberName;
 
 /// From whom, to whom.
 pub(super) type Pair = (MemberName, MemberName);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::domain::{etcd::certificate::Certificate, inventory::sample};
+use crate::{etcd::certificate::Certificate, inventory::sample};
 
 const DAY: i64 = 86_400_000;
 const NOW: Time = Time(20_000 * DAY);

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use super::pairs::Group;
-use crate::domain::{
+use crate::{
     base::{
         id::MemberName,
         time::{Time, format_duration},

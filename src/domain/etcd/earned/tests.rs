@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::domain::{
+use crate::{
     base::{id::EtcdId, small::SmallMap},
     etcd::{
         evidence::{HostEvidence, Remembered},

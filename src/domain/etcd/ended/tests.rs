@@ -1,7 +1,7 @@
 //! Which readings end the writes, and what makes them begin again.
 
 use super::*;
-use crate::domain::etcd::{
+use crate::etcd::{
     evidence::{DataState, PeerView},
     reading::Cause,
     verdict::fixtures::{

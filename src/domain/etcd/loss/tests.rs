@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::domain::{
+use crate::{
     base::small::SmallMap,
     etcd::{
         end::Ended,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Loss, Unbound, Upper};
-use crate::domain::base::{
+use crate::base::{
     id::MemberName,
     time::{Time, format_duration},
 };

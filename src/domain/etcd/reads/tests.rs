@@ -1,7 +1,7 @@
 //! The row of reads: what begins an epoch, what is believed, what is kept.
 
 use super::*;
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     etcd::verdict::fixtures::{CLUSTER, NOW, observed, voters},
     inventory::sample,

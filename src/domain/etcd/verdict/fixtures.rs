@@ -2,11 +2,12 @@
 //!
 //! A member `mN` stands on host `hN` and has the id `N`. Every state begins with all three vantage
 //! groups asked; `no_host` and `no_prometheus` take one away.
+#![expect(clippy::return_self_not_must_use, reason = "builders for tests")]
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Judgement, judge};
-use crate::domain::{
+use crate::{
     base::{
         id::{ClusterName, EtcdId, HostName, MemberName},
         small::SmallMap,
@@ -23,24 +24,24 @@ use crate::domain::{
 };
 
 /// The moment at which every test takes place.
-pub(crate) const NOW: Time = Time(1_000_000_000);
+pub const NOW: Time = Time(1_000_000_000);
 /// The cluster's id.
-pub(crate) const CLUSTER: EtcdId = EtcdId(0xc1);
+pub const CLUSTER: EtcdId = EtcdId(0xc1);
 
 /// `m2` has the id 2.
-pub(crate) fn id(name: &str) -> EtcdId {
+pub fn id(name: &str) -> EtcdId {
     EtcdId(name.trim_start_matches(|c: char| !c.is_ascii_digit()).parse().unwrap_or(0xff))
 }
 
 /// One member's readings.
-#[derive(Clone)]
-pub(crate) struct Readings(pub(crate) MemberEvidence);
+#[derive(Clone, Debug)]
+pub struct Readings(pub(crate) MemberEvidence);
 
 fn known<T>(value: T) -> Reading<T> {
     Reading::known(value, NOW, 3)
 }
 
-pub(crate) fn unknown<T>(cause: Cause) -> Reading<T> {
+pub fn unknown<T>(cause: Cause) -> Reading<T> {
     Reading::unknown(cause, "", NOW, 8000)
 }
 
@@ -55,7 +56,7 @@ fn data(state: DataState, mark: Option<&str>) -> Reading<Data> {
 }
 
 /// Where every member's data lies.
-pub(crate) fn volume() -> Volume {
+pub fn volume() -> Volume {
     Volume { mount: "/".into(), file_system: FileSystem::Lasting("ext:1".into()) }
 }
 
@@ -71,7 +72,7 @@ fn process(pid: u32) -> Reading<Option<Process>> {
 }
 
 /// Answers everywhere, knows no leader.
-pub(crate) fn up(revision: i64) -> Readings {
+pub fn up(revision: i64) -> Readings {
     let status = Status {
         member_id: EtcdId(0),
         cluster_id: CLUSTER,
@@ -92,7 +93,7 @@ pub(crate) fn up(revision: i64) -> Readings {
 }
 
 /// Its process runs and its data is there, but no port answers (a lone member that was restarted).
-pub(crate) fn silent() -> Readings {
+pub fn silent() -> Readings {
     let mut readings = unreachable();
     readings.0.process = process(100);
     readings.0.data = data(DataState::Present, None);
@@ -101,7 +102,7 @@ pub(crate) fn silent() -> Readings {
 }
 
 /// No process, its data is there.
-pub(crate) fn stopped() -> Readings {
+pub fn stopped() -> Readings {
     let mut readings = silent();
     readings.0.client = unknown(Cause::Refused);
     readings.0.process = known(None);
@@ -110,21 +111,21 @@ pub(crate) fn stopped() -> Readings {
 }
 
 /// No process, and its data is not there.
-pub(crate) fn gone(state: DataState) -> Readings {
+pub fn gone(state: DataState) -> Readings {
     let mut readings = stopped();
     readings.0.data = data(state, None);
     readings
 }
 
 /// Neither port nor host answers, and Prometheus cannot scrape it.
-pub(crate) fn unreachable() -> Readings {
+pub fn unreachable() -> Readings {
     let mut readings = nothing();
     readings.0.up = known(false);
     readings
 }
 
 /// Nothing is known of it.
-pub(crate) fn nothing() -> Readings {
+pub fn nothing() -> Readings {
     Readings(MemberEvidence {
         host: HostName::from(""),
         client: unknown(Cause::Timeout),
@@ -145,66 +146,66 @@ impl Readings {
         self
     }
 
-    pub(crate) fn leader(self, name: &str) -> Self {
+    pub fn leader(self, name: &str) -> Self {
         self.status(|status| status.leader = Some(id(name)))
     }
 
     /// Tells an alarm, as every member does whoever raised it.
-    pub(crate) fn alarm(self, kind: &str) -> Self {
+    pub fn alarm(self, kind: &str) -> Self {
         self.status(|status| status.errors.push(format!("memberID:7 alarm:{kind} ")))
     }
 
-    pub(crate) fn learner(self) -> Self {
+    pub fn learner(self) -> Self {
         self.status(|status| status.learner = true)
     }
 
-    pub(crate) fn version(self, version: &str) -> Self {
+    pub fn version(self, version: &str) -> Self {
         self.status(|status| status.version = version.into())
     }
 
     /// Answers under another id.
-    pub(crate) fn with_id(self, member: EtcdId) -> Self {
+    pub fn with_id(self, member: EtcdId) -> Self {
         self.status(|status| status.member_id = member)
     }
 
-    pub(crate) fn of_cluster(self, cluster: EtcdId) -> Self {
+    pub fn of_cluster(self, cluster: EtcdId) -> Self {
         self.status(|status| status.cluster_id = cluster)
     }
 
-    pub(crate) fn mark(mut self, mark: &str) -> Self {
+    pub fn mark(mut self, mark: &str) -> Self {
         let state = self.0.data.value().expect("only a seen directory has a mark").state;
         self.0.data = data(state, Some(mark));
         self
     }
 
-    pub(crate) fn data(mut self, state: DataState) -> Self {
+    pub fn data(mut self, state: DataState) -> Self {
         self.0.data = data(state, None);
         self
     }
 
-    pub(crate) fn pid(mut self, pid: u32) -> Self {
+    pub fn pid(mut self, pid: u32) -> Self {
         self.0.process = process(pid);
         self
     }
 
-    pub(crate) fn client(mut self, cause: Cause) -> Self {
+    pub fn client(mut self, cause: Cause) -> Self {
         self.0.client = unknown(cause);
         self
     }
 
     /// The client port answers, and refuses us.
-    pub(crate) fn refuses(mut self, why: &str) -> Self {
+    pub fn refuses(mut self, why: &str) -> Self {
         self.0.client = Reading::unknown(Cause::Tls, why.to_owned(), NOW, 3);
         self
     }
 
-    pub(crate) fn scraped(mut self, up: bool) -> Self {
+    pub fn scraped(mut self, up: bool) -> Self {
         self.0.up = known(up);
         self
     }
 
     /// The metrics listener answers.
-    pub(crate) fn metrics(mut self, member: EtcdId, revision: i64, has_leader: bool) -> Self {
+    pub fn metrics(mut self, member: EtcdId, revision: i64, has_leader: bool) -> Self {
         self.0.metrics = known(MetricsView {
             member_id: Some(member),
             revision: Some(revision),
@@ -216,7 +217,7 @@ impl Readings {
     }
 
     /// So many leaders were elected since its process began, as its metrics tell.
-    pub(crate) fn elections(self, member: EtcdId, seen: i64) -> Self {
+    pub fn elections(self, member: EtcdId, seen: i64) -> Self {
         let mut readings = self.metrics(member, 100, false);
         let mut metrics = readings.0.metrics.value().expect("it was just set").clone();
         metrics.elections = Some(seen);
@@ -224,13 +225,13 @@ impl Readings {
         readings
     }
 
-    pub(crate) fn no_host(mut self) -> Self {
+    pub fn no_host(mut self) -> Self {
         self.0.process = unknown(Cause::NotConfigured);
         self.0.data = unknown(Cause::NotConfigured);
         self
     }
 
-    pub(crate) fn no_prometheus(mut self) -> Self {
+    pub fn no_prometheus(mut self) -> Self {
         self.0.up = unknown(Cause::NotConfigured);
         self
     }
@@ -247,7 +248,7 @@ impl Readings {
 }
 
 /// A voter set; a name with `+` in front is a learner.
-pub(crate) fn voters(names: &[&str], revision: i64) -> VoterSet {
+pub fn voters(names: &[&str], revision: i64) -> VoterSet {
     let member = |name: &&str| {
         let (plain, learner) = name.strip_prefix('+').map_or((*name, false), |rest| (rest, true));
         let listed = ListedMember {
@@ -271,7 +272,7 @@ pub(crate) fn voters(names: &[&str], revision: i64) -> VoterSet {
 }
 
 /// What was observed 20 s ago; the directory of `mN` was `wal-mN`.
-pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
+pub fn observed(names: &[&str], revision: i64) -> Observed {
     let at = Time(NOW.0 - 20_000);
     let voters = VoterSet { began: at, ..voters(names, revision) };
     Observed {
@@ -295,24 +296,24 @@ pub(crate) fn observed(names: &[&str], revision: i64) -> Observed {
         other: None,
         rolled_back: Vec::new(),
         absent: Vec::new(),
-        timing: crate::domain::etcd::end::Timing::default(),
+        timing: crate::etcd::end::Timing::default(),
         ways: Arc::default(),
         voters,
     }
 }
 
 /// A look and all that is judged with it.
-#[derive(Clone)]
-pub(crate) struct Case {
-    pub(crate) evidence: Evidence,
-    pub(crate) observed: Option<Observed>,
-    pub(crate) attested: BTreeMap<MemberName, Attestation>,
-    pub(crate) quiesced: Quiesced,
-    pub(crate) built: Option<EtcdId>,
+#[derive(Clone, Debug)]
+pub struct Case {
+    pub evidence: Evidence,
+    pub observed: Option<Observed>,
+    pub attested: BTreeMap<MemberName, Attestation>,
+    pub quiesced: Quiesced,
+    pub built: Option<EtcdId>,
 }
 
 /// A look at a cluster that was last seen with voters `m1 m2 m3` at revision 100.
-pub(crate) fn evidence() -> Case {
+pub fn evidence() -> Case {
     Case {
         evidence: Evidence {
             cluster: ClusterName::from("c1"),
@@ -335,52 +336,52 @@ pub(crate) fn evidence() -> Case {
 }
 
 impl Case {
-    pub(crate) fn member(mut self, name: &str, readings: Readings) -> Self {
+    pub fn member(mut self, name: &str, readings: Readings) -> Self {
         self.evidence.members.insert(MemberName::from(name), readings.of(name));
         self
     }
 
     /// Several members with the same readings.
-    pub(crate) fn members(self, names: &[&str], readings: &Readings) -> Self {
+    pub fn members(self, names: &[&str], readings: &Readings) -> Self {
         names.iter().fold(self, |case, name| case.member(name, readings.clone()))
     }
 
     /// The voter set that was last seen.
-    pub(crate) fn seen(mut self, names: &[&str], revision: i64) -> Self {
+    pub fn seen(mut self, names: &[&str], revision: i64) -> Self {
         self.observed = Some(observed(names, revision));
         self
     }
 
-    pub(crate) fn never_seen(mut self) -> Self {
+    pub fn never_seen(mut self) -> Self {
         self.observed = None;
         self
     }
 
     /// A linearizable read succeeds in this look.
-    pub(crate) fn reads(mut self, set: VoterSet) -> Self {
+    pub fn reads(mut self, set: VoterSet) -> Self {
         self.evidence.voters = Some(set);
         self
     }
 
     /// Why a linearizable read failed.
-    pub(crate) fn unread(mut self, why: &str) -> Self {
+    pub fn unread(mut self, why: &str) -> Self {
         self.evidence.unread = Some(why.into());
         self
     }
 
     /// Members that name a leader let nobody of us read.
-    pub(crate) fn refused(mut self, why: &str) -> Self {
+    pub fn refused(mut self, why: &str) -> Self {
         self.evidence.refused = true;
         self.unread(why)
     }
 
     /// Members of two clusters have a leader each.
-    pub(crate) fn rivals(mut self, sets: [VoterSet; 2]) -> Self {
+    pub fn rivals(mut self, sets: [VoterSet; 2]) -> Self {
         (self.evidence.voters, self.evidence.rivals) = (None, sets.into());
         self
     }
 
-    pub(crate) fn control(mut self, reachable: &[bool]) -> Self {
+    pub fn control(mut self, reachable: &[bool]) -> Self {
         let target = |(index, reachable): (usize, &bool)| ControlReading {
             target: format!("control-{index}"),
             reachable: *reachable,
@@ -389,18 +390,18 @@ impl Case {
         self
     }
 
-    pub(crate) fn quiesced(mut self, name: &str, before: Readings) -> Self {
+    pub fn quiesced(mut self, name: &str, before: Readings) -> Self {
         self.quiesced.insert(MemberName::from(name), before.of(name));
         self
     }
 
     /// A run under way restored this cluster.
-    pub(crate) fn built(mut self, cluster: EtcdId) -> Self {
+    pub fn built(mut self, cluster: EtcdId) -> Self {
         self.built = Some(cluster);
         self
     }
 
-    pub(crate) fn attested(mut self, name: &str, until: Time) -> Self {
+    pub fn attested(mut self, name: &str, until: Time) -> Self {
         let word = Attestation {
             by: "ann".into(),
             reason: "burnt".into(),
@@ -416,7 +417,7 @@ impl Case {
         self
     }
 
-    pub(crate) fn judge(&self) -> Judgement {
+    pub fn judge(&self) -> Judgement {
         let observed = self.observed.as_ref();
         let ours = self.built.or_else(|| observed.map(|row| row.voters.cluster_id));
         judge(

@@ -6,7 +6,7 @@
 //! taken as meant, unless it leaves out a voter that still has its data: a bumped revision hides how old the snapshot was.
 //! Nor where half of the voters are left out and unseen: they may only be cut off from us.
 
-use crate::domain::{
+use crate::{
     base::id::MemberName,
     etcd::evidence::{DataState, Evidence, Observed, Status, VoterSet},
 };
@@ -153,7 +153,7 @@ fn unwritten(index: u64, revision: i64) -> i128 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::{
+    use crate::{
         base::id::EtcdId,
         etcd::{
             loss::Writes,

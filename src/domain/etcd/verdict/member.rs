@@ -13,7 +13,7 @@ use super::{
     quiesced::{has_data_back, is_contradicted},
     words::{attested, never_started, unheard},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, HostName, MemberName},
         time::Time,

@@ -1,7 +1,7 @@
 //! Whether a voter still has the data that it voted with. Raft is safe only while that is so: one that has forgotten gives
 //! its vote to a member that lags, and what the others acknowledged is overwritten.
 
-use crate::domain::{
+use crate::{
     base::id::MemberName,
     etcd::evidence::{MemberEvidence, Observed, VoterSet},
 };

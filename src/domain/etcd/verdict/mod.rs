@@ -13,13 +13,13 @@ use super::{
     evidence::{DataState, Evidence, MemberEvidence, Permanence, Quiesced, Remembered},
     standing::Vantages,
 };
-use crate::domain::base::{
+use crate::base::{
     id::{EtcdId, HostName, MemberName},
     small::SmallMap,
 };
 
-#[cfg(test)]
-pub(crate) mod fixtures;
+#[cfg(any(test, feature = "test-support"))]
+pub mod fixtures;
 mod lineage;
 mod member;
 mod memory;

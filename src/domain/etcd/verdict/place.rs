@@ -2,7 +2,7 @@
 //!
 //! Neither is a reason to count it as dead. They only keep a run from going on.
 
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     etcd::{
         evidence::{ListedMember, MemberEvidence, Observed, VoterSet},

@@ -3,7 +3,7 @@
 //! Of such a member the readings from before count, so that what a run did itself proves nothing. What
 //! it did not do does: these tell the two apart.
 
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     etcd::{
         evidence::{DataState, ListedMember, MemberEvidence},

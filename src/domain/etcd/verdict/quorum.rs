@@ -11,7 +11,7 @@ use super::{
     Judgement, Lineage, MemberState, Quorum,
     member::{self, Context, MemberObservation},
 };
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName},
         time::Time,

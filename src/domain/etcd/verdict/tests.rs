@@ -1,7 +1,7 @@
 //! The table of verdicts row by row, the cases of the reference system, and its bugs.
 
 use super::{Judgement, Quorum, fixtures::*};
-use crate::domain::{
+use crate::{
     base::{id::MemberName, time::Time},
     etcd::{
         evidence::{DataState, Permanence},

@@ -1,9 +1,9 @@
 //! What people are told of a member beside how it counts. Nothing is judged here.
 
-use crate::domain::etcd::evidence::{Attestation, ListedMember, MemberEvidence};
+use crate::etcd::evidence::{Attestation, ListedMember, MemberEvidence};
 
 /// What to do about a voter that was added and never came up.
-pub(in crate::domain::etcd) fn never_started(listed: &ListedMember) -> String {
+pub(in crate::etcd) fn never_started(listed: &ListedMember) -> String {
     format!(
         "it was added as a voter and has never started, and it counts against the quorum: start it with \
          --initial-cluster-state=existing, or take it out: etcdctl member remove {}",

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use super::*;
-use crate::domain::{
+use crate::{
     etcd::{
         certificate::Certificate,
         evidence::{Remembered, Status},

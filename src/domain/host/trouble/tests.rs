@@ -1,7 +1,7 @@
 //! Situations of a host, and what is said to be in the way.
 
 use super::*;
-use crate::domain::{
+use crate::{
     api_server::evidence::Readiness,
     etcd::certificate::Certificate,
     host::evidence::{Dated, Disk, Main},

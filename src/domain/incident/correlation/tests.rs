@@ -1,7 +1,7 @@
 //! What is filed, what is refused, and what is forgotten.
 
 use super::*;
-use crate::domain::{
+use crate::{
     alert::{Alerts, Delivery, Incoming, OwnerId, labels::Labels},
     incident::bounds::{CardinalityLimit, INCIDENTS_MAX},
     rules::{self, action::Catalogue},

@@ -3,7 +3,7 @@
 use uuid::Uuid;
 
 use super::*;
-use crate::domain::{
+use crate::{
     base::id::{LossId, RunId},
     incident::ledger::Attempt,
 };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 
-use crate::domain::{
+use crate::{
     base::time::{Time, format_duration, parse_duration},
     etcd::{
         evidence::Observed,
@@ -54,7 +54,7 @@ pub(super) fn record(kind: &str, body: &str) -> Option<String> {
 }
 
 /// Converts a cluster's schema 1 observation. Without it, a cluster that has lost quorum could not be repaired.
-pub(crate) fn observed(body: &str) -> Option<Observed> {
+pub fn observed(body: &str) -> Option<Observed> {
     #[derive(Deserialize)]
     struct Reads {
         at: Time,

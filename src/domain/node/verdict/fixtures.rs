@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::evidence::{Condition, Node};
-use crate::domain::base::time::Time;
+use crate::base::time::Time;
 
 /// A node that is ready, and as old as time.
 pub fn ready() -> Node {

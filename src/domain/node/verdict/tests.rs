@@ -4,7 +4,7 @@ use super::{
     fixtures::{condition, ready},
     *,
 };
-use crate::domain::node::evidence::{Lease, Taint};
+use crate::node::evidence::{Lease, Taint};
 
 const NOW: Time = Time(1_800_000_000_000);
 

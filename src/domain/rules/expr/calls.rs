@@ -10,7 +10,7 @@ use super::{
     near::near,
     tree::{Fold, Function, Loop, NodeKind, Pattern},
 };
-use crate::domain::base::time::{DURATION_MAX, DurationError, format_duration, parse_duration};
+use crate::base::time::{DURATION_MAX, DurationError, format_duration, parse_duration};
 
 /// Names written `name(…)`.
 const FUNCTIONS: [&str; 8] =

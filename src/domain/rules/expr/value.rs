@@ -5,7 +5,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::domain::base::time::{Time, format_duration};
+use crate::base::time::{Time, format_duration};
 
 /// A value. Cloning is cheap.
 #[derive(Clone, Debug)]

@@ -10,7 +10,7 @@ use super::{
     params::{Param, ParamType},
     traits::{ActionTraits, Shape},
 };
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     rules::{
         action::ActionSpec,

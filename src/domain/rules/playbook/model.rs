@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use super::{params::Param, traits::ActionTraits};
-use crate::domain::{
+use crate::{
     base::{
         id::{MemberName, PlaybookName},
         time,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::domain::{
+use crate::{
     base::time::parse_duration,
     rules::expr::{Type, Value, stored::exact},
 };

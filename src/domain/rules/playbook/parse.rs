@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use sha2::{Digest, Sha256};
 
 use super::model::{Destroys, Outline, Playbook, Step};
-use crate::domain::{
+use crate::{
     base::id::PlaybookName,
     rules::{
         action::Catalogue,
@@ -34,9 +34,9 @@ mod steps;
 
 use call::Callees;
 use laws::Laws;
-pub(in crate::domain) use params::literal;
+pub(crate) use params::literal;
 use scope::Scope;
-pub(in crate::domain) use steps::FenceGuard;
+pub(crate) use steps::FenceGuard;
 
 /// Limits of one try, of a whole run, and of a wait: a run that takes a day is no repair.
 const SPAN: Bounds<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
@@ -136,7 +136,7 @@ pub fn expression(node: &Node, schema: &Schema, sink: &mut Sink<'_>) -> Option<E
 fn compiled(
     node: &Node,
     sink: &mut Sink<'_>,
-    compile: impl FnOnce(&str) -> Result<Expr, Vec<crate::domain::rules::expr::Problem>>,
+    compile: impl FnOnce(&str) -> Result<Expr, Vec<crate::rules::expr::Problem>>,
 ) -> Option<Expr> {
     let source = match &node.kind {
         Kind::Scalar(ScalarValue::Bool(flag), _) => {

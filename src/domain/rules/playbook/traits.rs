@@ -8,7 +8,7 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::domain::{
+use crate::{
     base::small::SmallMap,
     rules::{
         action::{ActionSpec, ArgType, Changes, OnResume},

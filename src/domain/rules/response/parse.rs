@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::{About, Approval, Grace, Quarantine, Response, Role, Rung};
-use crate::domain::{
+use crate::{
     alert::labels::Matchers,
     base::id::{PlaybookName, ResponseName},
     inventory::Mode,

@@ -7,7 +7,7 @@ use super::{
     Expectation, Fact, Modelled, Reading, Series,
     names::{Loaded, TIME, document, named, response},
 };
-use crate::domain::{
+use crate::{
     base::id::ResponseName,
     incident::{Closed, reason::Reason},
     rules::{

@@ -8,7 +8,7 @@ use super::{
     state::{API_WORDS, FULL_WORDS, MEMBER_WORDS, NODE_WORDS, PLANE_WORDS},
     timeline::{COPIES, REVISIONS_MAX, TIMES},
 };
-use crate::domain::{
+use crate::{
     inventory::Mode,
     rules::{
         action::ErrorKind,

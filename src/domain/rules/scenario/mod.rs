@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use self::state::Change;
 use super::{action::ErrorKind, expr::Expr};
-use crate::domain::{
+use crate::{
     alert::labels::{Labels, Matchers},
     base::id::{ClusterName, ResponseName},
     inventory::{LossBudget, Mode},

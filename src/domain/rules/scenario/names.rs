@@ -2,7 +2,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use crate::domain::{
+use crate::{
     base::id::ResponseName,
     rules::{
         action::Catalogue,
@@ -21,7 +21,7 @@ pub(super) const TIME: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(
 
 /// The names that a scenario may use.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::domain::rules) struct Loaded<'l> {
+pub(in crate::rules) struct Loaded<'l> {
     pub responses: &'l [&'l str],
     pub playbooks: &'l [&'l str],
     pub unread: &'l Unread,

@@ -7,7 +7,7 @@ use super::{
     names::{Loaded, TIME, named, one_of, response},
     timeline,
 };
-use crate::domain::{
+use crate::{
     inventory::Mode,
     rules::{
         codes,
@@ -26,7 +26,7 @@ use crate::domain::{
 pub(super) const HEALTHY_FOR: Duration = Duration::from_mins(10);
 
 /// Reads the spec of a scenario. The result may be there although problems were reported; it must not be used then.
-pub(in crate::domain::rules) fn scenario(
+pub(in crate::rules) fn scenario(
     head: &Head<'_>,
     loaded: Loaded<'_>,
     sink: &mut Sink<'_>,

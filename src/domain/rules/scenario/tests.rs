@@ -1,6 +1,6 @@
 //! What is wrong with a scenario is told at its place, above all what would make it pass for ever.
 
-use crate::domain::rules::{load, tests::catalogue};
+use crate::rules::{load, tests::catalogue};
 
 const RESPONSE: &str = "apiVersion: quorate/v1
 kind: Response

@@ -5,7 +5,7 @@ use super::{
     names::{TIME, is_known, named, one_of},
     state::{API_WORDS, Change, FULL_WORDS, MEMBER_WORDS, NODE_WORDS, PLANE_WORDS, State},
 };
-use crate::domain::{
+use crate::{
     alert::labels::Labels,
     rules::{
         action::{Catalogue, ErrorKind},

@@ -1,7 +1,7 @@
 //! Playbooks that call others.
 
 use super::{catalogue, check, playbooks::with_steps};
-use crate::domain::rules::{
+use crate::rules::{
     expr::Type,
     load,
     playbook::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{check, playbooks::with_steps};
-use crate::domain::{alert::labels::Labels, rules::response::Role};
+use crate::{alert::labels::Labels, rules::response::Role};
 
 const GOOD: &str = r#"apiVersion: quorate/v1
 kind: Response
@@ -98,7 +98,7 @@ fn a_rung_runs_unasked_only_where_it_destroys_nothing() {
     let playbook = with_steps("    - {name: look, etcd.look: {}}\n");
     let response = GOOD.replace("after: 3m", "after: 3m, mode: auto");
     let rules = check(&format!("{response}---\n{playbook}"), &[]);
-    assert_eq!(rules.responses["r"].ladder[0].mode, Some(crate::domain::inventory::Mode::Auto));
+    assert_eq!(rules.responses["r"].ladder[0].mode, Some(crate::inventory::Mode::Auto));
     let harmful = playbook.replace("destroys: nothing", "destroys: member\n  verify: 'true'");
     check(&format!("{response}---\n{harmful}"), &[("Q306", 12, 38)]);
 }

@@ -12,7 +12,7 @@ use super::{
     hints::{self, Hint},
     scalar,
 };
-use crate::domain::rules::{
+use crate::rules::{
     codes::{self, Code},
     diagnostic::position,
 };
@@ -26,7 +26,7 @@ pub fn documents(text: &str) -> (Vec<Document>, Vec<Found>) {
 }
 
 /// Like [`documents`], with size limits that are `scale` times the usual ones.
-pub(crate) fn documents_within(text: &str, scale: usize) -> (Vec<Document>, Vec<Found>) {
+pub fn documents_within(text: &str, scale: usize) -> (Vec<Document>, Vec<Found>) {
     let limit = FILE_BYTES_MAX * scale;
     if text.len() > limit {
         let message = format!("the file has {} bytes, more than {limit}", text.len());

@@ -13,7 +13,8 @@ mod place;
 pub mod read;
 mod scalar;
 
-pub(crate) use build::documents_within;
+#[doc(hidden)]
+pub use build::documents_within;
 pub use build::{Found, documents};
 pub use place::locate;
 

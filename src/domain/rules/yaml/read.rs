@@ -6,7 +6,7 @@
 use std::{cell::OnceCell, ops::Range, time::Duration};
 
 use super::{Key, Kind, Node, ScalarValue, locate};
-use crate::domain::{
+use crate::{
     base::time::{DurationError, format_duration, parse_duration},
     rules::{
         codes::{self, Code},

@@ -1,7 +1,7 @@
 //! Values and places of YAML texts, well-formed and hostile.
 
 use super::{Kind, Node, ScalarValue, documents, locate};
-use crate::domain::rules::diagnostic::position;
+use crate::rules::diagnostic::position;
 
 fn root(text: &str) -> Node {
     let (documents, problems) = documents(text);

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use serde_json::json;
 
 use super::{approved, asked, at, begin, breaks, does, journal, parked, resumed, started};
-use crate::domain::{
+use crate::{
     base::time::Time,
     journal::routine::{Figures, Routine},
     rules::playbook::model::{Destroys, StepKind},

@@ -9,7 +9,7 @@ use super::{
     called, denied, done, entry_done, entry_failed, entry_started, failed, failure, is_action,
     is_loop, items, started, words,
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     rules::playbook::model::StepKind,
     run::{

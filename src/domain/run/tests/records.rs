@@ -3,7 +3,7 @@
 use super::{
     asked, at, begin, begin_with, book_with, called, does, done, failed, items, journal, plan_of,
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     etcd::loss::{Loss, Unbound, Upper, Window},
     rules::{expr::Value, playbook::model::Show},
@@ -78,7 +78,7 @@ fn a_question_shows_what_the_step_lists_and_no_more() {
     let (lower, last_seen, ahead) = (1, 2, [].into());
     let loss = Some(Loss { lower, upper, window, closed, last_seen, unread, ahead, clients });
     let whole = Ask { loss, evidence: vec!["e".into()], commands: vec!["c".into()], ..*ask };
-    let whole = Ask { gist: Some(crate::domain::run::event::Gist::default()), ..whole };
+    let whole = Ask { gist: Some(crate::run::event::Gist::default()), ..whole };
     let shown = |show: &[Show]| {
         let ask = whole.clone().showing(show);
         assert_eq!(ask.gist.is_some(), show.contains(&Show::Evidence));

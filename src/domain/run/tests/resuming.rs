@@ -4,7 +4,7 @@ use super::{
     at, begin, breaks, does, done, entry_failed, entry_started, failed, frontier, items, journal,
     key, parked, refused, resumed, started, tidies, todos,
 };
-use crate::domain::run::{
+use crate::run::{
     event::{List, RunEvent},
     resume,
     state::Run,

@@ -7,7 +7,7 @@ use super::{
     entry_done, entry_failed, entry_started, failed, failure, frontier, items, journal, key,
     parked, started, unwind,
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     run::{
         apply::apply,

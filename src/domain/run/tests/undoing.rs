@@ -4,7 +4,7 @@ use super::{
     Driver, at, begin, breaks, denied, disproved, does, doubted, entry_failed, entry_started,
     failed, failure, frontier, journal, key, parked, refused, resumed, started, todos, unwind,
 };
-use crate::domain::{
+use crate::{
     base::time::Time,
     rules::action::Failure,
     run::{

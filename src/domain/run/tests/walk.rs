@@ -3,7 +3,7 @@
 use super::{
     Driver, at, begin, begin_with, called, does, failed, frontier, items, journal, started,
 };
-use crate::domain::run::{event::RunEvent, plan::ITEMS_MAX, state::Stage};
+use crate::run::{event::RunEvent, plan::ITEMS_MAX, state::Stage};
 
 const TWO: &str = "
     - name: a

@@ -4,7 +4,7 @@ use super::{
     table::{Belongs, Filter},
     *,
 };
-use crate::domain::incident::owners::Owner;
+use quorate_domain::incident::owners::Owner;
 
 /// The names on all pages of so many.
 async fn pages(bed: &Bed, limit: usize, filter: &Filter) -> Vec<String> {

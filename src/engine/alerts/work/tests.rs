@@ -10,12 +10,10 @@ use super::{
     },
     *,
 };
-use crate::{
-    domain::alert::Incoming,
-    engine::{clock::Clock, journal::Journal},
-    store::{MemoryStore, Store, StoreError, memory},
-    telemetry::metrics::Metrics,
-};
+use crate::{clock::Clock, journal::Journal};
+use quorate_domain::alert::Incoming;
+use quorate_store::{MemoryStore, Store, StoreError, memory};
+use quorate_telemetry::metrics::Metrics;
 
 async fn intake(store: &Arc<MemoryStore>) -> Intake {
     let parts = Parts {

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Life, look_at, picture};
-use crate::{
-    domain::{inventory::Mode, rules::expr::Value},
-    engine::tests::bed::{Bed, QUORUM, Setup},
-    sim::{FakeTarget, Filled, NodeState, PlaneState, State},
-};
+use crate::bed::{Bed, QUORUM, Setup};
+use quorate_domain::{inventory::Mode, rules::expr::Value};
+use quorate_sim::{FakeTarget, Filled, NodeState, PlaneState, State};
 
 /// One playbook and a world that calls for it.
 #[derive(Clone, Copy, Debug)]

@@ -1,11 +1,9 @@
 //! Commits that are not what they seem: not durable, or nobody knows whether they are.
 
 use super::{CASES, Case, Hurt, effects, instants, outcome};
-use crate::{
-    domain::rules::action::ErrorKind,
-    engine::tests::{bed::three, gate::Outcome as Commit},
-    sim::FakeTarget,
-};
+use crate::{bed::three, gate::Outcome as Commit};
+use quorate_domain::rules::action::ErrorKind;
+use quorate_sim::FakeTarget;
 
 /// What a commit may come to, beside durable and told.
 const OUTCOMES: [Commit; 3] =

@@ -1,11 +1,9 @@
 //! Calls that fail, once or until somebody mends them: taken back, or parked with a way to the end.
 
 use super::{CASES, Case, Hurt, Life, calls, has_applied, instants, outcome};
-use crate::{
-    domain::{rules::action::ErrorKind, run::event::Outcome},
-    engine::tests::bed::three,
-    sim::{Ask, FakeTarget, Fault, Wrong},
-};
+use crate::bed::three;
+use quorate_domain::{rules::action::ErrorKind, run::event::Outcome};
+use quorate_sim::{Ask, FakeTarget, Fault, Wrong};
 
 /// How a call fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

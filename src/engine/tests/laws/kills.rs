@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{CASES, Case, Hurt, calls, effects, instants, is_whole, outcome};
-use crate::{
-    domain::{rules::action::ErrorKind, run::event::Outcome},
-    engine::tests::bed::three,
-    sim::{Ask, FakeTarget, Fault, Wrong},
-};
+use crate::bed::three;
+use quorate_domain::{rules::action::ErrorKind, run::event::Outcome};
+use quorate_sim::{Ask, FakeTarget, Fault, Wrong};
 
 /// How many commits a life makes, and what it does, when nobody disturbs it.
 async fn undisturbed(case: Case) -> (usize, BTreeMap<(String, String), usize>) {

@@ -18,19 +18,17 @@ use super::{
     bed::{Bed, let_pass, said, shipped, three},
     gate,
 };
-use crate::{
-    domain::{
-        cell::order::ByHand,
-        rules::playbook::model::Destroys,
-        run::{
-            event::{List, Outcome},
-            state::Run,
-        },
+use quorate_domain::{
+    cell::order::ByHand,
+    rules::playbook::model::Destroys,
+    run::{
+        event::{List, Outcome},
+        state::Run,
     },
-    engine::commands::{CommandError, Order},
-    sim::FakeTarget,
-    store::{Store, StreamName},
 };
+use quorate_engine::commands::{CommandError, Order};
+use quorate_sim::FakeTarget;
+use quorate_store::{Store, StreamName};
 
 /// Actions that do the same work again when they are run again: they clean up after themselves.
 const REPEATABLE: [&str; 22] = [

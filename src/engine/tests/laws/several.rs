@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{CASES, Hurt, Life, effects, is_whole, outcome};
-use crate::{
-    domain::run::event::Outcome,
-    engine::tests::bed::{QUORUM, three},
-    sim::{FakeTarget, State},
-};
+use crate::bed::{QUORUM, three};
+use quorate_domain::run::event::Outcome;
+use quorate_sim::{FakeTarget, State};
 
 const OTHERS: [&str; 2] = ["c2", "c3"];
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use futures::{FutureExt, executor::block_on};
 
 use super::*;
-use crate::store::embedded::queue::{Queue, Request};
+use crate::embedded::queue::{Queue, Request};
 
-const CHILD: &str = "store::embedded::tests::disk::child_commits_until_a_sync_fails";
+const CHILD: &str = "embedded::tests::disk::child_commits_until_a_sync_fails";
 
 /// Not a test by itself: the child of the next one.
 #[test]

@@ -5,7 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
 use futures::FutureExt;
 
 use super::*;
-use crate::store::embedded::folder::Gone;
+use crate::embedded::folder::Gone;
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().mode() & 0o7777

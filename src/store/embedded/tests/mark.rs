@@ -3,8 +3,12 @@
 use tempfile::TempDir;
 
 use super::*;
-use crate::store::embedded::{
-    folder::Folder, folder::MARK, mark, mark::State, schema, upkeep::COPY_EVERY, write::Write,
+use crate::embedded::{
+    folder::{Folder, MARK},
+    mark::{self, State},
+    schema,
+    upkeep::COPY_EVERY,
+    write::Write,
 };
 
 const LOG: &str = "journal.db-wal";

@@ -1,17 +1,15 @@
 //! `etcd.assess`: a look, for the journal.
 
 use crate::{
-    domain::{
-        base::time::Time,
-        rules::{
-            action::{ActionSpec, Changes, Done, OnResume},
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        Depth,
-        action::{Action, Doing, On, nothing},
-        etcd::{probe, silences::Silent},
+    Depth,
+    action::{Action, Doing, On, nothing},
+    etcd::{probe, silences::Silent},
+};
+use quorate_domain::{
+    base::time::Time,
+    rules::{
+        action::{ActionSpec, Changes, Done, OnResume},
+        expr::{Type, Value},
     },
 };
 

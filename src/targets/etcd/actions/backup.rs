@@ -4,20 +4,18 @@ use std::fs;
 
 use super::{rehearse::tidy, snapshot};
 use crate::{
-    domain::{
-        base::id::RunId,
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On, arg, member, optional},
+    etcd::backups::{Note, Shelf},
+    host::{
+        files::{self, blocking},
+        run::BULK,
     },
-    targets::{
-        action::{Action, Doing, On, arg, member, optional},
-        etcd::backups::{Note, Shelf},
-        host::{
-            files::{self, blocking},
-            run::BULK,
-        },
+};
+use quorate_domain::{
+    base::id::RunId,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
+        expr::{Type, Value},
     },
 };
 

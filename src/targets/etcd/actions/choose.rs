@@ -19,31 +19,29 @@ use tokio::time::timeout;
 
 use super::restore;
 use crate::{
-    domain::{
-        base::id::{MemberName, RunId},
-        inventory::{Cluster, Member},
-        rules::{
-            action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, arg, optional},
+    effect,
+    etcd::{
+        backups::NewestBackup,
+        choose::{self, Candidate, Found, Ground},
+        client::{Api, RAFT, Trouble, within},
+        scratch::{self, Copy},
+        tool::{self, Restore},
     },
-    targets::{
-        action::{Action, Doing, ID, On, arg, optional},
-        effect,
-        etcd::{
-            backups::NewestBackup,
-            choose::{self, Candidate, Found, Ground},
-            client::{Api, RAFT, Trouble, within},
-            scratch::{self, Copy},
-            tool::{self, Restore},
-        },
-        host::{
-            files::{self, blocking, failure},
-            places::Places,
-            questions::named,
-            remote::{Question, ask},
-            run::BULK,
-        },
+    host::{
+        files::{self, blocking, failure},
+        places::Places,
+        questions::named,
+        remote::{Question, ask},
+        run::BULK,
+    },
+};
+use quorate_domain::{
+    base::id::{MemberName, RunId},
+    inventory::{Cluster, Member},
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

@@ -4,14 +4,12 @@
 //! belongs to; a claim of its own needs whoever destroys something.
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, OnResume},
-        expr::Value,
-    },
-    targets::{
-        action::{Action, Doing, On, done, optional},
-        etcd::claims,
-    },
+    action::{Action, Doing, On, done, optional},
+    etcd::claims,
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, OnResume},
+    expr::Value,
 };
 
 /// `etcd.claim`.

@@ -10,22 +10,20 @@ use etcd_client::{GetOptions, KeyValue, SortOrder, SortTarget};
 use futures::future::join_all;
 
 use crate::{
-    domain::{
-        base::id::{EtcdId, MemberName},
-        etcd::evidence::{ListedMember, Status},
-        inventory::Cluster,
-        rules::{
-            action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, optional},
+    etcd::{
+        client::{Api, RAFT, Trouble, within},
+        voice::voice,
     },
-    targets::{
-        action::{Action, Doing, ID, On, optional},
-        etcd::{
-            client::{Api, RAFT, Trouble, within},
-            voice::voice,
-        },
-        host::run::BULK,
+    host::run::BULK,
+};
+use quorate_domain::{
+    base::id::{EtcdId, MemberName},
+    etcd::evidence::{ListedMember, Status},
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

@@ -10,20 +10,18 @@ use std::{
 use futures::future::join_all;
 
 use crate::{
-    domain::{
-        base::{id::MemberName, time::Time},
-        etcd::diagnosis::{Heard, diagnose},
-        inventory::{Cluster, Member},
-        rules::{
-            action::{ActionSpec, Changes, Done, OnResume},
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        action::{Action, Doing, On},
-        effect::apart,
-        etcd::around::{Around, LookAround},
-        host::remote::ask,
+    action::{Action, Doing, On},
+    effect::apart,
+    etcd::around::{Around, LookAround},
+    host::remote::ask,
+};
+use quorate_domain::{
+    base::{id::MemberName, time::Time},
+    etcd::diagnosis::{Heard, diagnose},
+    inventory::{Cluster, Member},
+    rules::{
+        action::{ActionSpec, Changes, Done, OnResume},
+        expr::{Type, Value},
     },
 };
 

@@ -16,29 +16,27 @@ use std::{
 };
 
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::evidence::{ListedMember, Status},
-        inventory::Cluster,
-        rules::{
-            action::{ActionSpec, Call, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::Value,
-        },
+    action::{Action, Doing, On, done, member},
+    etcd::{
+        client::{Api, RAFT},
+        scratch::Copy,
+        tool,
     },
-    targets::{
-        action::{Action, Doing, On, done, member},
-        etcd::{
-            client::{Api, RAFT},
-            scratch::Copy,
-            tool,
-        },
-        host::{
-            copy::copy,
-            files::{self, blocking},
-            force as flag,
-            places::{Part, Places},
-            service, store,
-        },
+    host::{
+        copy::copy,
+        files::{self, blocking},
+        force as flag,
+        places::{Part, Places},
+        service, store,
+    },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::evidence::{ListedMember, Status},
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, Call, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::Value,
     },
 };
 
@@ -86,7 +84,7 @@ impl Action for MayForce {
 /// Refuses a member that has the flag itself: each of its starts would throw out who joined since. `runs` is
 /// where its process has it. Whoever calls may add an argument `forces`, with the `place` where it was when the
 /// member was last seen healthy: a start under its old id is refused for that.
-pub(crate) fn must_not_be_told(call: &Call, runs: Option<String>) -> Result<(), Failure> {
+pub fn must_not_be_told(call: &Call, runs: Option<String>) -> Result<(), Failure> {
     let name = call.text("member").unwrap_or_default();
     let seen = call.args.get("forces").and_then(|forces| forces.get("place"));
     let message = match (runs, seen.and_then(Value::as_str)) {
@@ -206,10 +204,8 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::{
-        domain::base::id::RunId,
-        targets::testing::{mk_cluster, no_tools},
-    };
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::id::RunId;
 
     /// Rows: E6.
     #[test]

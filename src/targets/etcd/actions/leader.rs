@@ -3,20 +3,18 @@
 //! An election would do the same a second later; a transfer loses no write that is under way.
 
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        rules::{
-            action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On, member},
+    etcd::{
+        client::{RAFT, within},
+        probe::status,
+        voice::voice,
     },
-    targets::{
-        action::{Action, Doing, On, member},
-        etcd::{
-            client::{RAFT, within},
-            probe::status,
-            voice::voice,
-        },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

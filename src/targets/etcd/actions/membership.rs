@@ -13,24 +13,20 @@ use futures::future::join_all;
 use self::learner::lives;
 use super::{peers, peers_arg};
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::evidence::ListedMember,
-        inventory::{Cluster, Member},
-        rules::{
-            action::{
-                ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed,
-            },
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, arg, done, member, optional},
+    etcd::{
+        client::{NOT_LEARNER, RAFT, Trouble, listed, within},
+        names::{Ids, Names},
+        voice::{Voice, voice},
     },
-    targets::{
-        action::{Action, Doing, ID, On, arg, done, member, optional},
-        etcd::{
-            client::{NOT_LEARNER, RAFT, Trouble, listed, within},
-            names::{Ids, Names},
-            voice::{Voice, voice},
-        },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::evidence::ListedMember,
+    inventory::{Cluster, Member},
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::{Type, Value},
     },
 };
 
@@ -89,7 +85,7 @@ impl Action for AddLearner {
     }
 }
 
-fn id_argument() -> Vec<crate::domain::rules::action::ArgSpec> {
+fn id_argument() -> Vec<quorate_domain::rules::action::ArgSpec> {
     vec![arg("id", ArgType::Id, "The member's id.")]
 }
 

@@ -6,7 +6,7 @@ mod choose;
 mod claim;
 mod compare;
 mod diagnose;
-pub(crate) mod force;
+pub mod force;
 mod leader;
 pub(crate) mod membership;
 mod rehearse;
@@ -14,17 +14,15 @@ mod restore;
 mod scratch;
 mod snapshot;
 mod space;
-pub(crate) mod turn;
+pub mod turn;
 mod upkeep;
 mod write;
 
 pub(crate) use self::choose::HashSnapshot;
-use crate::{
-    domain::{
-        inventory::Member,
-        rules::action::{ArgSpec, ArgType},
-    },
-    targets::action::{Action, On, optional},
+use crate::action::{Action, On, optional};
+use quorate_domain::{
+    inventory::Member,
+    rules::action::{ArgSpec, ArgType},
 };
 
 /// All of them.

@@ -15,28 +15,26 @@ use futures::future::join_all;
 
 use super::choose::hash_of_copy;
 use crate::{
-    domain::{
-        inventory::Cluster,
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On, arg, done, member},
+    etcd::{
+        choose::Ground,
+        client::{Api, RAFT, Trouble, within},
+        probe::status,
+        scratch::{Copy, Started, peer_url},
+        tool::{self, Restore},
     },
-    targets::{
-        action::{Action, Doing, On, arg, done, member},
-        etcd::{
-            choose::Ground,
-            client::{Api, RAFT, Trouble, within},
-            probe::status,
-            scratch::{Copy, Started, peer_url},
-            tool::{self, Restore},
-        },
-        host::{
-            child::Child,
-            files::{self, blocking},
-            places::Places,
-            run::BULK,
-        },
+    host::{
+        child::Child,
+        files::{self, blocking},
+        places::Places,
+        run::BULK,
+    },
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

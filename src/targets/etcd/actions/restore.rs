@@ -4,25 +4,23 @@ use std::path::Path;
 
 use super::{force, peers, peers_arg};
 use crate::{
-    domain::{
-        inventory::Member,
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, arg, member, optional},
+    etcd::{
+        built::record,
+        tool::{self, Restore},
     },
-    targets::{
-        action::{Action, Doing, ID, On, arg, member, optional},
-        etcd::{
-            built::record,
-            tool::{self, Restore},
-        },
-        host::{
-            files::{self, blocking, exists},
-            places::{Places, place},
-            run::BULK,
-            service::{make_data_dir, must_be_gone},
-        },
+    host::{
+        files::{self, blocking, exists},
+        places::{Places, place},
+        run::BULK,
+        service::{make_data_dir, must_be_gone},
+    },
+};
+use quorate_domain::{
+    inventory::Member,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
+        expr::{Type, Value},
     },
 };
 

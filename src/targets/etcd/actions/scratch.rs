@@ -7,23 +7,21 @@ use std::{
 
 use super::force;
 use crate::{
-    domain::{
-        etcd::evidence::{Process, Status},
-        inventory::Cluster,
-        rules::{
-            action::{ActionSpec, Changes, Done, Failure, OnResume, Probed},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, done, member},
+    etcd::scratch::{Copy, POLL, before_the_start, leading},
+    host::{
+        alone,
+        files::{self, blocking},
+        mounts,
+        run::BULK,
     },
-    targets::{
-        action::{Action, Doing, ID, On, done, member},
-        etcd::scratch::{Copy, POLL, before_the_start, leading},
-        host::{
-            alone,
-            files::{self, blocking},
-            mounts,
-            run::BULK,
-        },
+};
+use quorate_domain::{
+    etcd::evidence::{Process, Status},
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, Changes, Done, Failure, OnResume, Probed},
+        expr::{Type, Value},
     },
 };
 
@@ -201,12 +199,10 @@ mod tests {
 
     use super::*;
     use crate::{
-        domain::{inventory::Tools, rules::action::ErrorKind},
-        targets::{
-            host::places::Places,
-            testing::{mk_call, mk_cluster},
-        },
+        host::places::Places,
+        testing::{mk_call, mk_cluster},
     };
+    use quorate_domain::{inventory::Tools, rules::action::ErrorKind};
 
     /// Rows: E13.
     #[tokio::test]

@@ -10,30 +10,28 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
-    domain::{
-        etcd::{
-            alarm::{Alarm, CORRUPT, alarms},
-            evidence::Status,
-            reading::Cause,
-        },
-        inventory::{Cluster, Member},
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, ID, On, member, optional},
+    etcd::{
+        client::{Api, RAFT, Trouble, within},
+        kept, scratch, tool,
     },
-    targets::{
-        action::{Action, Doing, ID, On, member, optional},
-        etcd::{
-            client::{Api, RAFT, Trouble, within},
-            kept, scratch, tool,
-        },
-        host::{
-            copy::hex,
-            files::{self, blocking},
-            run::BULK,
-        },
-        progress::Progress,
+    host::{
+        copy::hex,
+        files::{self, blocking},
+        run::BULK,
+    },
+    progress::Progress,
+};
+use quorate_domain::{
+    etcd::{
+        alarm::{Alarm, CORRUPT, alarms},
+        evidence::Status,
+        reading::Cause,
+    },
+    inventory::{Cluster, Member},
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
+        expr::{Type, Value},
     },
 };
 

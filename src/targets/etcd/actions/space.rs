@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use crate::{
-    domain::{
-        inventory::Cluster,
-        rules::{
-            action::{ActionSpec, Changes, Done, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On},
+    etcd::{
+        client::{RAFT, within},
+        metrics::whole,
+        voice::voice,
     },
-    targets::{
-        action::{Action, Doing, On},
-        etcd::{
-            client::{RAFT, within},
-            metrics::whole,
-            voice::voice,
-        },
-        http::{self, Trust},
+    http::{self, Trust},
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, Changes, Done, OnResume},
+        expr::{Type, Value},
     },
 };
 

@@ -2,17 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::{
-    domain::{
-        etcd::election::{Election, End, Outvotes},
-        rules::{
-            action::{
-                ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume,
-            },
-            expr::Value,
-        },
+use crate::action::{Action, Doing, On, arg, done, member};
+use quorate_domain::{
+    etcd::election::{Election, End, Outvotes},
+    rules::{
+        action::{ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::Value,
     },
-    targets::action::{Action, Doing, On, arg, done, member},
 };
 
 /// `etcd.may_start`.
@@ -58,7 +54,7 @@ impl Action for MayStart {
 }
 
 /// It asks nobody: all that it needs is in the call.
-pub(crate) fn judge(call: &Call) -> Result<Done, Failure> {
+pub fn judge(call: &Call) -> Result<Done, Failure> {
     let names = |name: &str| -> BTreeSet<&str> {
         let all = call.args.get(name).and_then(Value::as_list).into_iter().flatten();
         all.filter_map(Value::as_str).collect()

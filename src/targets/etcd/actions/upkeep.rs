@@ -9,21 +9,19 @@ use std::time::{Duration, Instant};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
 use crate::{
-    domain::{
-        base::id::MemberName,
-        etcd::alarm::{CORRUPT, NOSPACE},
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On, arg, done, member, optional},
+    etcd::{
+        client::{Api, RAFT, Trouble, within},
+        voice::voice,
     },
-    targets::{
-        action::{Action, Doing, On, arg, done, member, optional},
-        etcd::{
-            client::{Api, RAFT, Trouble, within},
-            voice::voice,
-        },
-        host::run::BULK,
+    host::run::BULK,
+};
+use quorate_domain::{
+    base::id::MemberName,
+    etcd::alarm::{CORRUPT, NOSPACE},
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

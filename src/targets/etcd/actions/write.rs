@@ -7,17 +7,15 @@
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-        expr::Value,
+    action::{Action, Doing, On, done},
+    etcd::{
+        client::{RAFT, within},
+        voice::{Voice, voice},
     },
-    targets::{
-        action::{Action, Doing, On, done},
-        etcd::{
-            client::{RAFT, within},
-            voice::{Voice, voice},
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::Value,
 };
 
 /// The key that is never written.

@@ -1,7 +1,7 @@
 //! Who is chosen, and who is left out.
 
 use super::*;
-use crate::domain::rules::output::Choice;
+use quorate_domain::rules::output::Choice;
 
 fn mk_candidate(member: &str, revision: i64) -> Candidate {
     Candidate {

@@ -95,12 +95,8 @@ fn errors_mean_what_etcd_says() {
 
 #[tokio::test]
 async fn a_closed_port_is_refused_and_a_silent_one_times_out() {
-    let etcd = crate::targets::testing::mk_cluster(
-        Path::new("/nowhere"),
-        &[],
-        crate::targets::testing::no_tools(),
-    )
-    .etcd;
+    let etcd =
+        crate::testing::mk_cluster(Path::new("/nowhere"), &[], crate::testing::no_tools()).etcd;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     for (at, cause) in [(closed, Cause::Refused), (silent.local_addr().unwrap(), Cause::Timeout)] {

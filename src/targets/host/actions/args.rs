@@ -7,18 +7,16 @@ use std::{collections::BTreeMap, path::Path};
 
 use super::mask;
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
-        expr::{Type, Value},
+    action::{Action, Doing, On, arg, done, member},
+    host::{
+        files::{self, blocking},
+        places::Places,
+        service::{self, Verb},
     },
-    targets::{
-        action::{Action, Doing, On, arg, done, member},
-        host::{
-            files::{self, blocking},
-            places::Places,
-            service::{self, Verb},
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::{Type, Value},
 };
 
 /// Makes a cluster of one member, at every start for which it is in force.
@@ -266,10 +264,8 @@ mod tests {
     use std::{fs, sync::Arc};
 
     use super::*;
-    use crate::{
-        domain::inventory::Cluster,
-        targets::testing::{act, act_on, before, mk_call, mk_cluster, no_tools},
-    };
+    use crate::testing::{act, act_on, before, mk_call, mk_cluster, no_tools};
+    use quorate_domain::inventory::Cluster;
 
     struct Bench {
         dir: tempfile::TempDir,

@@ -8,25 +8,23 @@ mod tests;
 use std::{path::PathBuf, sync::atomic::AtomicBool};
 
 use crate::{
-    domain::{
-        etcd::evidence::DataState,
-        rules::{
-            action::{
-                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume,
-                Probed,
-            },
-            expr::{Type, Value},
-        },
+    action::{Action, Doing, On, arg, member},
+    host::{
+        copy::copy,
+        files::{self, blocking, exists},
+        places::{Part, Places, place},
+        run::BULK,
+        service::must_be_gone,
     },
-    targets::{
-        action::{Action, Doing, On, arg, member},
-        host::{
-            copy::copy,
-            files::{self, blocking, exists},
-            places::{Part, Places, place},
-            run::BULK,
-            service::must_be_gone,
+};
+use quorate_domain::{
+    etcd::evidence::DataState,
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume,
+            Probed,
         },
+        expr::{Type, Value},
     },
 };
 

@@ -1,23 +1,21 @@
 //! `host.service.diagnose`: why a service of a host does not do its work, and whether a restart would help.
 
 use crate::{
-    domain::{
-        host::trouble::{self, Trouble},
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
-            expr::{Type, Value},
+    action::{Action, Doing, On, arg},
+    host::{
+        node::{
+            self,
+            look::{LookAtHost, one},
         },
+        remote::Question as _,
+        service::STATUS,
     },
-    targets::{
-        action::{Action, Doing, On, arg},
-        host::{
-            node::{
-                self,
-                look::{LookAtHost, one},
-            },
-            remote::Question as _,
-            service::STATUS,
-        },
+};
+use quorate_domain::{
+    host::trouble::{self, Trouble},
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
+        expr::{Type, Value},
     },
 };
 

@@ -4,17 +4,15 @@ use std::time::Duration;
 
 use super::restart::{args, must_be_no_members, unit_of};
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, OnResume},
-        expr::Value,
+    action::{Action, Doing, On, done},
+    host::{
+        node::unit,
+        service::{POLL, STATUS, systemd::systemctl},
     },
-    targets::{
-        action::{Action, Doing, On, done},
-        host::{
-            node::unit,
-            service::{POLL, STATUS, systemd::systemctl},
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, OnResume},
+    expr::Value,
 };
 
 /// `host.service.halt`.

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 
 use crate::{
-    domain::rules::action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-    domain::rules::expr::{Type, Value},
-    targets::{
-        action::{Action, Doing, On, member},
-        host::{
-            files::blocking,
-            process,
-            service::{POLL, STATUS, must_be_own, seen, status},
-        },
+    action::{Action, Doing, On, member},
+    host::{
+        files::blocking,
+        process,
+        service::{POLL, STATUS, must_be_own, seen, status},
     },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::{Type, Value},
 };
 
 /// How long a process may need to go: at once, unless it waits for a disk.

@@ -1,19 +1,17 @@
 //! `etcd.log`: where a member's log ends, to tell later that nobody wrote since.
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-        expr::{Type, Value},
+    action::{Action, Doing, On, member},
+    host::{
+        files::{blocking, exists},
+        places::Places,
+        tail::{self, Last},
+        wal,
     },
-    targets::{
-        action::{Action, Doing, On, member},
-        host::{
-            files::{blocking, exists},
-            places::Places,
-            tail::{self, Last},
-            wal,
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::{Type, Value},
 };
 
 /// `etcd.log`.

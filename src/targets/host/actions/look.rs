@@ -9,31 +9,29 @@ use std::{path::Path, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::reading::Cause,
-        inventory::{Service, Tls},
-        rules::{
-            action::{ActionSpec, Changes, Done, Failure, OnResume},
-            expr::{Type, Value},
-            vocabulary::DATA,
+    action::{Action, Doing, ID, On, member},
+    host::{
+        files::{self, blocking},
+        force, mounts,
+        places::Places,
+        process::{self, Hang},
+        service::{
+            Found, STATUS, Settings, YOUNG, ends_again, found, found_unless_held, repointed,
+            seen_up, settings, systemd, unstartable,
         },
+        store, wal,
     },
-    targets::{
-        action::{Action, Doing, ID, On, member},
-        host::{
-            files::{self, blocking},
-            force, mounts,
-            places::Places,
-            process::{self, Hang},
-            service::{
-                Found, STATUS, Settings, YOUNG, ends_again, found, found_unless_held, repointed,
-                seen_up, settings, systemd, unstartable,
-            },
-            store, wal,
-        },
-        http::{self, LATE, Trust},
-        knock,
+    http::{self, LATE, Trust},
+    knock,
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::reading::Cause,
+    inventory::{Service, Tls},
+    rules::{
+        action::{ActionSpec, Changes, Done, Failure, OnResume},
+        expr::{Type, Value},
+        vocabulary::DATA,
     },
 };
 

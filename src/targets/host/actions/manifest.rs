@@ -4,20 +4,18 @@
 use std::{path::Path, time::Duration};
 
 use crate::{
-    domain::{
-        inventory::HostService,
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
-            expr::Value,
-        },
+    action::{Action, Doing, On, arg, done},
+    host::{
+        manifests::kept,
+        node::{self, pod},
+        run::typed,
     },
-    targets::{
-        action::{Action, Doing, On, arg, done},
-        host::{
-            manifests::kept,
-            node::{self, pod},
-            run::typed,
-        },
+};
+use quorate_domain::{
+    inventory::HostService,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::Value,
     },
 };
 
@@ -134,16 +132,14 @@ mod tests {
     use std::{fs, path::PathBuf};
 
     use super::*;
-    use crate::{
-        domain::inventory::{Cluster, Host, Transport},
-        targets::testing::{Says, act, before, mk_call, mk_cluster, no_tools, probe},
-    };
+    use crate::testing::{Says, act, before, mk_call, mk_cluster, no_tools, probe};
+    use quorate_domain::inventory::{Cluster, Host, Transport};
 
     /// A host with a manifest of this program, and calls about it.
     fn bed(
         dir: &Path,
         program: &str,
-    ) -> (Cluster, PathBuf, impl Fn(&str) -> crate::domain::rules::action::Call) {
+    ) -> (Cluster, PathBuf, impl Fn(&str) -> quorate_domain::rules::action::Call) {
         let home = dir.join(format!("manifests/{program}.yaml"));
         fs::create_dir(dir.join("manifests")).unwrap();
         fs::write(&home, "kind: Pod").unwrap();

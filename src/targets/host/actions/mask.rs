@@ -5,30 +5,28 @@
 //! is not ours to write again, as with systemd, it notes that, and masking puts that one back.
 
 use crate::{
-    domain::{
-        etcd::evidence::DataState,
-        inventory::Service,
-        rules::{
-            action::{ActionSpec, ArgSpec, ArgType, Changes, Done, Failure, OnResume},
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        action::{Action, Doing, On, member, optional},
-        host::{
-            actions::data::restored,
-            files::{self, blocking},
-            places::Places,
-            service::{
-                self, STATUS, Verb,
-                blank::{self, Peer},
-                systemd,
-            },
+    action::{Action, Doing, On, member, optional},
+    host::{
+        actions::data::restored,
+        files::{self, blocking},
+        places::Places,
+        service::{
+            self, STATUS, Verb,
+            blank::{self, Peer},
+            systemd,
         },
     },
 };
+use quorate_domain::{
+    etcd::evidence::DataState,
+    inventory::Service,
+    rules::{
+        action::{ActionSpec, ArgSpec, ArgType, Changes, Done, Failure, OnResume},
+        expr::{Type, Value},
+    },
+};
 
-pub(crate) use crate::targets::host::service::masked;
+pub(crate) use crate::host::service::masked;
 
 /// `host.service.mask`, or `unmask`.
 #[derive(Debug)]

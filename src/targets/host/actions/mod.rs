@@ -18,7 +18,7 @@ mod stop;
 #[cfg(test)]
 mod tests;
 
-use crate::targets::action::Action;
+use crate::action::Action;
 
 /// All of them.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {

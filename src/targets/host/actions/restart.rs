@@ -5,26 +5,24 @@
 //! start.
 
 use crate::{
-    domain::{
-        base::id::HostName,
-        host::{API_SERVER, KUBELET, evidence::Off},
-        inventory::{HostService, Member, Service},
-        rules::{
-            action::{
-                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed,
-            },
-            expr::{Type, Value},
+    action::{Action, Doing, On, arg},
+    host::{
+        node::{
+            self, api_server, pod,
+            unit::{self, Identity},
         },
+        service::{self, STATUS, systemd::Shown},
     },
-    targets::{
-        action::{Action, Doing, On, arg},
-        host::{
-            node::{
-                self, api_server, pod,
-                unit::{self, Identity},
-            },
-            service::{self, STATUS, systemd::Shown},
+};
+use quorate_domain::{
+    base::id::HostName,
+    host::{API_SERVER, KUBELET, evidence::Off},
+    inventory::{HostService, Member, Service},
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed,
         },
+        expr::{Type, Value},
     },
 };
 
@@ -226,10 +224,8 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::{
-        domain::inventory::{Cluster, Host, Transport},
-        targets::testing::{act, mk_call, mk_cluster, no_tools},
-    };
+    use crate::testing::{act, mk_call, mk_cluster, no_tools};
+    use quorate_domain::inventory::{Cluster, Host, Transport};
 
     fn cluster() -> Cluster {
         let mut cluster = mk_cluster(Path::new("/x"), &[1, 2, 3], no_tools());

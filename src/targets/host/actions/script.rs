@@ -11,17 +11,15 @@ use std::{
 };
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
-        expr::{Type, Value},
+    action::{Action, Doing, On, arg, optional},
+    host::{
+        child::{Bond, Start},
+        run::{Ran, carry_out, typed},
     },
-    targets::{
-        action::{Action, Doing, On, arg, optional},
-        host::{
-            child::{Bond, Start},
-            run::{Ran, carry_out, typed},
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+    expr::{Type, Value},
 };
 
 /// Most bytes kept of each output, the first quarter and the last three: a page or two for people.
@@ -157,13 +155,11 @@ mod tests {
 
     use super::*;
     use crate::{
-        domain::inventory::{Cluster, Host, Transport},
-        targets::{
-            Deadline,
-            cluster::target,
-            testing::{mk_call, mk_cluster, no_tools},
-        },
+        Deadline,
+        cluster::target,
+        testing::{mk_call, mk_cluster, no_tools},
     };
+    use quorate_domain::inventory::{Cluster, Host, Transport};
 
     fn cluster(dir: &Path) -> Cluster {
         let mut cluster = mk_cluster(dir, &[1, 2, 3], no_tools());

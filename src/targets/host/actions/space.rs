@@ -3,18 +3,16 @@
 use std::path::Path;
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
-        expr::{Type, Value},
+    action::{Action, Doing, On, member, optional},
+    host::{
+        files::{self, blocking},
+        mounts::{LOG_MB, is_read_only},
+        places::Places,
     },
-    targets::{
-        action::{Action, Doing, On, member, optional},
-        host::{
-            files::{self, blocking},
-            mounts::{LOG_MB, is_read_only},
-            places::Places,
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume},
+    expr::{Type, Value},
 };
 
 const MB: u64 = 1_000_000;

@@ -8,30 +8,28 @@ use std::time::{Duration, Instant};
 
 use super::{args::args_of, data::restored, mask, stop::ENDINGS};
 use crate::{
-    domain::{
-        base::{
-            id::{EtcdId, RunId},
-            time::Time,
+    action::{Action, Doing, On, member, optional},
+    host::{
+        files::{self, blocking},
+        force, hang_up,
+        places::Places,
+        service::{
+            self, COMMAND, Found, POLL, STATUS, Says, Verb, YOUNG, found, must_be_unused, says,
+            seen, status, unseen,
         },
-        etcd::evidence::{DataState, Process},
-        inventory::{Member, Service},
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
-            expr::{Type, Value},
-        },
+        store, told, wal,
     },
-    targets::{
-        action::{Action, Doing, On, member, optional},
-        host::{
-            files::{self, blocking},
-            force, hang_up,
-            places::Places,
-            service::{
-                self, COMMAND, Found, POLL, STATUS, Says, Verb, YOUNG, found, must_be_unused, says,
-                seen, status, unseen,
-            },
-            store, told, wal,
-        },
+};
+use quorate_domain::{
+    base::{
+        id::{EtcdId, RunId},
+        time::Time,
+    },
+    etcd::evidence::{DataState, Process},
+    inventory::{Member, Service},
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::{Type, Value},
     },
 };
 

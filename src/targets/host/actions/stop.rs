@@ -7,25 +7,23 @@
 use std::time::{Duration, Instant};
 
 use crate::{
-    domain::{
-        etcd::evidence::Process,
-        inventory::Member,
-        rules::{
-            action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Probed},
-            expr::{Type, Value},
+    action::{Action, Doing, On, member},
+    host::{
+        hang_up,
+        places::Places,
+        process,
+        service::{
+            self, Found, POLL, STATUS, Says, Verb, found, must_be_unused, says, seen_up, unseen,
         },
+        told,
     },
-    targets::{
-        action::{Action, Doing, On, member},
-        host::{
-            hang_up,
-            places::Places,
-            process,
-            service::{
-                self, Found, POLL, STATUS, Says, Verb, found, must_be_unused, says, seen_up, unseen,
-            },
-            told,
-        },
+};
+use quorate_domain::{
+    etcd::evidence::Process,
+    inventory::Member,
+    rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::{Type, Value},
     },
 };
 
@@ -238,7 +236,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::targets::testing::{act, mk_call, mk_cluster, no_tools};
+    use crate::testing::{act, mk_call, mk_cluster, no_tools};
 
     /// Its manager knows nothing of it: somebody started it by hand.
     /// Rows: E2.

@@ -5,21 +5,19 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::{
-    domain::{
-        inventory::Cluster,
-        rules::{
-            action::{Call, Done, ErrorKind, Failure, Probed},
-            expr::Value,
-        },
+    action::On,
+    host::{
+        actions::stop::stopped_before,
+        process,
+        service::{STATUS, must_be_gone, status},
     },
-    targets::{
-        action::On,
-        host::{
-            actions::stop::stopped_before,
-            process,
-            service::{STATUS, must_be_gone, status},
-        },
-        testing::{act, act_on, before, mk_call, mk_cluster, no_tools, probe},
+    testing::{act, act_on, before, mk_call, mk_cluster, no_tools, probe},
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::{
+        action::{Call, Done, ErrorKind, Failure, Probed},
+        expr::Value,
     },
 };
 

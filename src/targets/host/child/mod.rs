@@ -32,7 +32,7 @@ use rustix::process::{
 use tokio::sync::oneshot;
 
 pub(crate) use self::refusal::refusal;
-use crate::targets::effect::{UnderWay, held, under_way};
+use crate::effect::{UnderWay, held, under_way};
 
 /// The program that is started in a bound child's place.
 static PROGRAM: OnceLock<PathBuf> = OnceLock::new();

@@ -1,6 +1,6 @@
 //! How a failure that is ours, and not the child's, comes out of the program in the child's place.
 
-use crate::domain::rules::action::Failure;
+use quorate_domain::rules::action::Failure;
 
 /// The exit code where it is we who failed, and not the child; as `docker run` has it.
 pub(super) const OURS: u8 = 125;

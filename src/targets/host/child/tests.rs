@@ -4,12 +4,10 @@ use std::{fs, path::Path, time::Instant};
 
 use super::*;
 use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::{
-        effect::{self, Deadline, whole},
-        host::{files::blocking, lock, process, run::run},
-    },
+    effect::{self, Deadline, whole},
+    host::{files::blocking, lock, process, run::run},
 };
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 fn argv(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()

@@ -7,7 +7,7 @@ use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
 };
 
-use crate::targets::host::process;
+use crate::host::process;
 
 /// What was killed is gone at once, unless it waits for a disk.
 const AGAIN: Duration = Duration::from_millis(5);

@@ -25,12 +25,10 @@ use super::{
     tree,
 };
 use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::{
-        effect::{self, Deadline},
-        host::run::{cannot_run, run},
-    },
+    effect::{self, Deadline},
+    host::run::{cannot_run, run},
 };
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Becomes the child, which ends with its parent; `alone` in a network of its own.
 pub fn end_with(parent: u32, alone: bool, argv: &[String]) -> ExitCode {

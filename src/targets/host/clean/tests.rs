@@ -6,13 +6,11 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    domain::{journal::kept::folders, rules::action::Keeps},
-    targets::{
-        Deadline,
-        cluster::target,
-        testing::{mk_cluster, no_tools},
-    },
+    Deadline,
+    cluster::target,
+    testing::{mk_cluster, no_tools},
 };
+use quorate_domain::{journal::kept::folders, rules::action::Keeps};
 
 const RUN: RunId = RunId(uuid::Uuid::from_u128(7));
 

@@ -13,10 +13,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::{
-    domain::{api_server::evidence::Readiness, etcd::evidence::Process},
-    targets::{expiry::Shown, papers},
-};
+use crate::{expiry::Shown, papers};
+use quorate_domain::{api_server::evidence::Readiness, etcd::evidence::Process};
 
 /// Without its etcd it takes four seconds for its no.
 const ANSWER: Duration = Duration::from_secs(6);

@@ -17,30 +17,28 @@ use super::{
     unit::{self, flag, values},
 };
 use crate::{
-    domain::{
-        base::{
-            id::{HostName, MemberName},
-            time::Time,
-        },
-        etcd::{
-            evidence::Process,
-            reading::{Cause, Reading},
-        },
-        host::{
-            API_SERVER, KUBELET,
-            evidence::{Dated, Disk, HostObservation, Hosts, ServiceObservation},
-        },
-        inventory::{Cluster, HostService},
-        rules::action::{ErrorKind, Failure},
+    expiry::in_file,
+    host::{
+        files, process,
+        remote::{Question, ask},
     },
-    targets::{
-        expiry::in_file,
-        host::{
-            files, process,
-            remote::{Question, ask},
-        },
-        http,
+    http,
+};
+use quorate_domain::{
+    base::{
+        id::{HostName, MemberName},
+        time::Time,
     },
+    etcd::{
+        evidence::Process,
+        reading::{Cause, Reading},
+    },
+    host::{
+        API_SERVER, KUBELET,
+        evidence::{Dated, Disk, HostObservation, Hosts, ServiceObservation},
+    },
+    inventory::{Cluster, HostService},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Where the services of a node write.
@@ -223,7 +221,7 @@ fn cause(kind: ErrorKind) -> Cause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::inventory::sample;
+    use quorate_domain::inventory::sample;
 
     #[test]
     fn a_disk_without_inodes_is_full_and_a_root_that_is_an_image_is_not() {

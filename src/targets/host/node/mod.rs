@@ -8,7 +8,7 @@ pub(crate) mod look;
 pub(crate) mod pod;
 pub(crate) mod unit;
 
-use crate::domain::{
+use quorate_domain::{
     base::id::HostName,
     inventory::{Cluster, HostService},
     rules::action::{ErrorKind, Failure},

@@ -14,20 +14,18 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::unit::last_lines;
-use crate::{
-    domain::{
-        base::id::RunId,
-        etcd::evidence::Process,
-        host::evidence::{Main, Off, ServiceObservation},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{self, blocking, exists, failure, make_dir, rename},
-        manifests::{NOTICES, kept, must_have_no_twin},
-        process::{self, signal_that},
-        runtime,
-        service::POLL,
-    },
+use crate::host::{
+    files::{self, blocking, exists, failure, make_dir, rename},
+    manifests::{NOTICES, kept, must_have_no_twin},
+    process::{self, signal_that},
+    runtime,
+    service::POLL,
+};
+use quorate_domain::{
+    base::id::RunId,
+    etcd::evidence::Process,
+    host::evidence::{Main, Off, ServiceObservation},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Where the kubelet has the logs of its containers.

@@ -10,22 +10,20 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::{
-    domain::{
-        host::evidence::{Main, Off, ServiceObservation},
-        inventory::{ArgsBy, Unit},
-        rules::action::{ErrorKind, Failure},
+use crate::host::{
+    child::Bond,
+    files,
+    process::{self, signal_that},
+    run::run,
+    service::{
+        POLL, STATUS,
+        systemd::{Shown, show, systemctl},
     },
-    targets::host::{
-        child::Bond,
-        files,
-        process::{self, signal_that},
-        run::run,
-        service::{
-            POLL, STATUS,
-            systemd::{Shown, show, systemctl},
-        },
-    },
+};
+use quorate_domain::{
+    host::evidence::{Main, Off, ServiceObservation},
+    inventory::{ArgsBy, Unit},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// How many of its last lines are read.
@@ -41,18 +39,18 @@ const LIVES: Duration = Duration::from_secs(2);
 
 /// A process and its start: together no other one's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::targets::host) struct Identity {
-    pub(in crate::targets::host) pid: u32,
-    pub(in crate::targets::host) ticks: u64,
+pub(in crate::host) struct Identity {
+    pub(in crate::host) pid: u32,
+    pub(in crate::host) ticks: u64,
 }
 
 /// The unit of this name.
-pub(in crate::targets::host) async fn shown(name: &str, limit: Duration) -> Result<Shown, Failure> {
+pub(in crate::host) async fn shown(name: &str, limit: Duration) -> Result<Shown, Failure> {
     show(&Unit { name: name.to_owned(), args: ArgsBy::DropIn }, limit).await
 }
 
 /// Its main process.
-pub(in crate::targets::host) async fn main(
+pub(in crate::host) async fn main(
     shown: &Shown,
     limit: Duration,
 ) -> Result<Option<Identity>, Failure> {
@@ -69,7 +67,7 @@ pub(in crate::targets::host) async fn main(
 }
 
 /// What a person did to keep it down.
-pub(in crate::targets::host) fn off(shown: &Shown) -> Option<Off> {
+pub(in crate::host) fn off(shown: &Shown) -> Option<Off> {
     if shown.is_masked() {
         Some(Off::Masked)
     } else {
@@ -99,7 +97,7 @@ pub(super) async fn look(
     Ok((seen, shown.get("ExecStart").to_owned()))
 }
 
-pub(super) fn began(pid: u32) -> Option<crate::domain::base::time::Time> {
+pub(super) fn began(pid: u32) -> Option<quorate_domain::base::time::Time> {
     process::read(pid)?.started_at
 }
 
@@ -122,7 +120,7 @@ pub(super) fn last_lines(text: &str) -> Vec<String> {
 }
 
 /// Has it started anew; its new process.
-pub(in crate::targets::host) async fn restart(
+pub(in crate::host) async fn restart(
     name: &str,
     old: Option<Identity>,
 ) -> Result<Identity, Failure> {

@@ -17,13 +17,11 @@ use std::{
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    domain::{
-        base::id::{ClusterName, HostName, is_name},
-        inventory::{Cluster, Etcd, Host, Transport},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::papers,
+use crate::papers;
+use quorate_domain::{
+    base::id::{ClusterName, HostName, is_name},
+    inventory::{Cluster, Etcd, Host, Transport},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// A cluster, as an agent has to know it.
@@ -150,7 +148,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::domain::inventory::{Auth, Tls, sample};
+    use quorate_domain::inventory::{Auth, Tls, sample};
 
     #[tokio::test]
     async fn what_was_not_told_is_not_taken_from_the_host() {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::rules::action::{ActionSpec, ArgType, Call};
+use quorate_domain::rules::action::{ActionSpec, ArgType, Call};
 
 /// The features of version 0.1.0, whose agent does not advertise any.
 pub(crate) fn baseline() -> BTreeSet<String> {

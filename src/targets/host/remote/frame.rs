@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::briefing::Briefing;
-use crate::domain::{base::time::Time, rules::action::Failure};
+use quorate_domain::{base::time::Time, rules::action::Failure};
 
 /// The version of these messages and of the briefing. Server and agent must agree on it.
 pub(crate) const PROTOCOL: u32 = 2;

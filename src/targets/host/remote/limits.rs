@@ -5,7 +5,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use crate::domain::{
+use quorate_domain::{
     base::id::MemberName,
     inventory::{ArgsBy, Cluster, Commands, HostService, Member, Service},
     rules::action::{ErrorKind, Failure},
@@ -114,7 +114,7 @@ impl Limits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::inventory::{Unit, sample};
+    use quorate_domain::inventory::{Unit, sample};
 
     /// Row: E2. A server that was taken over cannot have more read or changed than the host's keeper allows.
     #[test]

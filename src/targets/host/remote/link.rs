@@ -21,13 +21,11 @@ use super::{
     open::{Heard, Open, connect, greet},
     push,
 };
-use crate::{
-    domain::{
-        base::id::HostName,
-        inventory::{Cluster, Transport},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::effect::UnderWay,
+use crate::effect::UnderWay;
+use quorate_domain::{
+    base::id::HostName,
+    inventory::{Cluster, Transport},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// For how long a host that could not be reached is not tried again: a look asks it several things.
@@ -176,7 +174,7 @@ impl Link {
 }
 
 fn attempt(way: Transport) -> Attempt {
-    let connects = crate::targets::lasting::threads().spawn(async move {
+    let connects = crate::lasting::threads().spawn(async move {
         let mut holds = AGAIN;
         let connected = match &way {
             Transport::Agent(command) | Transport::Pod(command) => {
@@ -205,18 +203,16 @@ fn late(limit: Duration) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        domain::inventory::sample,
-        targets::host::{
-            questions::ReadFree,
-            remote::frame::{MAGIC, SILENCE},
-        },
+    use crate::host::{
+        questions::ReadFree,
+        remote::frame::{MAGIC, SILENCE},
     };
+    use quorate_domain::inventory::sample;
 
     /// The threads of the look that asked are too busy to do anything more.
     #[tokio::test]
     async fn a_connection_does_not_live_on_the_threads_of_a_routine_look() {
-        let asks = crate::targets::lasting::here(async { Some(attempt(Transport::Local)) });
+        let asks = crate::lasting::here(async { Some(attempt(Transport::Local)) });
         let routine = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let begun = std::thread::spawn(move || routine.block_on(asks)).join().unwrap();
         assert_eq!(begun.unwrap().await.1.err().unwrap().message, "it is this machine");

@@ -21,13 +21,11 @@ use uuid::Uuid;
 
 pub(crate) use self::link::Unanswered;
 pub use self::{addresses::addresses, limits::Limits};
-use crate::{
-    domain::{
-        base::id::{HostName, MemberName},
-        inventory::{Cluster, Transport},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::effect::UnderWay,
+use crate::effect::UnderWay;
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    inventory::{Cluster, Transport},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Something that is asked of a host, or done there.

@@ -25,16 +25,14 @@ use super::{
     refusal,
 };
 use crate::{
-    domain::{
-        base::id::ClusterName,
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::{
-        effect::{self, UnderWay, under_way_far},
-        host::run::cannot_run,
-        progress::Progress,
-    },
+    effect::{self, UnderWay, under_way_far},
+    host::run::cannot_run,
+    progress::Progress,
+};
+use quorate_domain::{
+    base::id::ClusterName,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// After how long without a question a connection is closed: its host may have left the inventory.

@@ -21,10 +21,8 @@ use super::{
     open::{Open, connect, drain},
     refusal,
 };
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::host::{copy::hex, run::cannot_run},
-};
+use crate::host::{copy::hex, run::cannot_run};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Where it stands there, under its digest. The package's own folders are quorate's user's.
 pub const DIR: &str = "/var/lib/quorate-agent";

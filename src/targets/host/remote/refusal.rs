@@ -1,9 +1,7 @@
 //! Why a host's agent did not begin, by the last words of what should have started it.
 
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::host::run::last_line,
-};
+use crate::host::run::last_line;
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How ssh begins to say that it cannot read a key.
 const UNREADABLE: &str = "load key";

@@ -13,16 +13,14 @@ use tokio::{
 };
 
 use super::{STATUS, Verb, masked, systemd, typed};
-use crate::{
-    domain::{
-        etcd::evidence::DataState,
-        inventory::{Member, Service},
-        rules::{
-            action::{ErrorKind, Failure},
-            expr::Value,
-        },
+use crate::{action::On, host::files, http, papers, peer};
+use quorate_domain::{
+    etcd::evidence::DataState,
+    inventory::{Member, Service},
+    rules::{
+        action::{ErrorKind, Failure},
+        expr::Value,
     },
-    targets::{action::On, host::files, http, papers, peer},
 };
 
 /// How long etcd waits for each of the others.
@@ -34,7 +32,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 
 /// What stands at a peer URL. Of several the last counts: a stranger's answer hides no survivor that loads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::targets::host) enum Peer {
+pub(in crate::host) enum Peer {
     Closed,
     /// It answers, and lists no member of this name or peer URL that has run: it may be of another cluster.
     Unlisted,
@@ -59,7 +57,7 @@ impl Peer {
 }
 
 /// Where it has no data: whether another member answers it. What cannot be read here must not lift the guard.
-pub(in crate::targets::host) async fn heard(on: On<'_>) -> Option<Peer> {
+pub(in crate::host) async fn heard(on: On<'_>) -> Option<Peer> {
     let began = Instant::now();
     while is_blank(on).await.unwrap_or(true) {
         match best(on).await {
@@ -72,7 +70,7 @@ pub(in crate::targets::host) async fn heard(on: On<'_>) -> Option<Peer> {
 }
 
 /// Fails where it is blocked, has no data, and no other member comes to answer it.
-pub(in crate::targets::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(), Failure> {
+pub(in crate::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(), Failure> {
     let began = Instant::now();
     while is_blocked(&on.member()?.service).await? && is_blank(on).await? {
         let now = best(on).await?;
@@ -197,10 +195,8 @@ mod tests {
     use tokio_rustls::TlsAcceptor;
 
     use super::*;
-    use crate::{
-        domain::inventory::sample,
-        targets::testing::{act_on, mk_call, mk_cluster, no_tools},
-    };
+    use crate::testing::{act_on, mk_call, mk_cluster, no_tools};
+    use quorate_domain::inventory::sample;
 
     const STRANGER: &str = "HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]";
 

@@ -3,18 +3,16 @@
 use std::{path::Path, time::Duration};
 
 use super::{COMMAND, Says};
-use crate::{
-    domain::{
-        base::id::MemberName,
-        inventory::Commands,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        child::Bond,
-        files,
-        process::{self, Shown},
-        run::run,
-    },
+use crate::host::{
+    child::Bond,
+    files,
+    process::{self, Shown},
+    run::run,
+};
+use quorate_domain::{
+    base::id::MemberName,
+    inventory::Commands,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Asks the `status` command once.

@@ -3,14 +3,12 @@
 use std::{path::Path, time::Duration};
 
 use super::STATUS;
-use crate::{
-    domain::{
-        base::id::MemberName,
-        etcd::evidence::Process,
-        inventory::{Member, Service},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{files, process},
+use crate::host::{files, process};
+use quorate_domain::{
+    base::id::MemberName,
+    etcd::evidence::Process,
+    inventory::{Member, Service},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// By then an etcd that was started has locked its database.
@@ -52,7 +50,7 @@ fn may_be_of(service: &Service, process: &Process) -> bool {
 
 /// Fails where a signal would reach somebody else's process. A person's word that the member is gone says
 /// nothing about that one.
-pub(in crate::targets::host) async fn must_be_own(
+pub(in crate::host) async fn must_be_own(
     member: &Member,
     process: &Process,
 ) -> Result<(), Failure> {
@@ -100,7 +98,7 @@ fn is_used(database: &Path) -> std::io::Result<bool> {
 }
 
 /// Fails where a process has the member's database open.
-pub(in crate::targets::host) async fn must_be_unused(member: &Member) -> Result<(), Failure> {
+pub(in crate::host) async fn must_be_unused(member: &Member) -> Result<(), Failure> {
     let (name, database) = (member.name.clone(), member.data_dir.join("member/snap/db"));
     files::blocking(move |_| unused(&name, &database)).await
 }

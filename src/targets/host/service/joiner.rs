@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use crate::{
-    domain::inventory::Member,
-    targets::host::{files, mounts},
-};
+use crate::host::{files, mounts};
+use quorate_domain::inventory::Member;
 
 /// How long a disk is waited for, which may hang.
 const DISK: Duration = Duration::from_secs(3);
 
 /// What speaks against one that has this `--name`, and `--force-new-cluster` at this place.
-pub(in crate::targets::host) fn objection(
+pub(in crate::host) fn objection(
     member: &Member,
     name: Option<String>,
     forces: Option<String>,

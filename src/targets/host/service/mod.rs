@@ -19,7 +19,7 @@ use std::{
 pub(crate) use self::holder::{hidden, stranger};
 pub(super) use self::holder::{must_be_own, must_be_unused};
 use super::{files, process};
-use crate::domain::{
+use quorate_domain::{
     base::id::RunId,
     etcd::evidence::Process,
     inventory::{Member, Service},

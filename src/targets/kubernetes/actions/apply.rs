@@ -11,16 +11,14 @@ use super::{
     subject::{kubectl, partly, word},
 };
 use crate::{
-    domain::rules::{
-        action::{
-            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-        },
-        expr::{Type, Value},
+    action::{Action, Doing, On, arg, optional},
+    kubernetes::objects::{Refusal, Server, TRIES, find},
+};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
     },
-    targets::{
-        action::{Action, Doing, On, arg, optional},
-        kubernetes::objects::{Refusal, Server, TRIES, find},
-    },
+    expr::{Type, Value},
 };
 
 /// Longest diff, as long as a text of an argument may be: a whole new daemon set comes to 40 KB.

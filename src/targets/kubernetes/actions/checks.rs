@@ -10,7 +10,7 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
-use crate::domain::rules::{
+use quorate_domain::rules::{
     action::{Call, ErrorKind, Failure},
     expr::Value,
 };

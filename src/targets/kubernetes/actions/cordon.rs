@@ -6,12 +6,10 @@
 use serde_json::{Value as Json, json};
 
 use super::subject::{Subject, annotation, kubectl, node, uid, word};
-use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, Failure, OnResume, Verbs},
-        expr::{Type, Value},
-    },
-    targets::action::{Action, Doing, On, done},
+use crate::action::{Action, Doing, On, done};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, Failure, OnResume, Verbs},
+    expr::{Type, Value},
 };
 
 /// Whose cordon it is: the run's.

@@ -10,14 +10,12 @@ use super::{
     subject::{Subject, kubectl, node, uid, word},
 };
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed, Verbs},
-        expr::{Type, Value},
-    },
-    targets::{
-        action::{Action, Doing, On, arg},
-        kubernetes::objects::{Refusal, Server, find, find_above},
-    },
+    action::{Action, Doing, On, arg},
+    kubernetes::objects::{Refusal, Server, find, find_above},
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed, Verbs},
+    expr::{Type, Value},
 };
 
 const WHAT: &[&str] = &["node", "machine"];

@@ -21,17 +21,15 @@ use super::{
     subject::{Subject, kubectl, node, partly, uid, word},
 };
 use crate::{
-    domain::rules::{
-        action::{
-            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-        },
-        expr::{Type, Value},
+    action::{Action, Doing, On, optional},
+    effect,
+    kubernetes::objects::{Refusal, Server, name},
+};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
     },
-    targets::{
-        action::{Action, Doing, On, optional},
-        effect,
-        kubernetes::objects::{Refusal, Server, name},
-    },
+    expr::{Type, Value},
 };
 
 /// Evictions at once.

@@ -8,14 +8,12 @@ use super::{
     subject::{Subject, kubectl, node, word},
 };
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, Failure, OnResume},
-        expr::{Type, Value},
-    },
-    targets::{
-        action::{Action, Doing, On},
-        kubernetes::objects::{Server, name},
-    },
+    action::{Action, Doing, On},
+    kubernetes::objects::{Server, name},
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, Failure, OnResume},
+    expr::{Type, Value},
 };
 
 /// Concurrent dry-run evictions.

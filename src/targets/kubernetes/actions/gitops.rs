@@ -13,16 +13,14 @@ use super::{
     workload,
 };
 use crate::{
-    domain::{
-        base::id::RunId,
-        rules::{
-            action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        action::{Action, Doing, On, done},
-        kubernetes::objects::{find, find_above, name},
+    action::{Action, Doing, On, done},
+    kubernetes::objects::{find, find_above, name},
+};
+use quorate_domain::{
+    base::id::RunId,
+    rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+        expr::{Type, Value},
     },
 };
 
@@ -257,10 +255,7 @@ impl Action for Resume {
 }
 
 /// Takes back the pauses of a run, as many as can be; whether there were any.
-pub(in crate::targets::kubernetes) async fn resume(
-    on: On<'_>,
-    run: RunId,
-) -> Result<bool, Failure> {
+pub(in crate::kubernetes) async fn resume(on: On<'_>, run: RunId) -> Result<bool, Failure> {
     let (run, mut all) = (run.to_string(), Vec::new());
     for deployer in &DEPLOYERS {
         match deployer.list(on, "").await {

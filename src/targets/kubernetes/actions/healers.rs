@@ -21,18 +21,16 @@ use super::{
     upgrade,
 };
 use crate::{
-    domain::{
-        node::others::at_work,
-        rules::{
-            action::{
-                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-            },
-            expr::{Type, Value},
+    action::{Action, Doing, On, done, nothing, optional},
+    kubernetes::{node::Object, objects::find},
+};
+use quorate_domain::{
+    node::others::at_work,
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
         },
-    },
-    targets::{
-        action::{Action, Doing, On, done, nothing, optional},
-        kubernetes::{node::Object, objects::find},
+        expr::{Type, Value},
     },
 };
 

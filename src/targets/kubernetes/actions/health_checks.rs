@@ -14,14 +14,12 @@ use super::{
     node_check::{self, KeptBy},
 };
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume, Verbs},
-        expr::{Type, Value},
-    },
-    targets::{
-        action::{Action, Doing, On, done, nothing, optional},
-        kubernetes::objects::find,
-    },
+    action::{Action, Doing, On, done, nothing, optional},
+    kubernetes::objects::find,
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, Failure, OnResume, Verbs},
+    expr::{Type, Value},
 };
 
 const VERBS: &[Verbs] = &[

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
 
-use crate::domain::{base::id::RunId, rules::action::Failure};
+use quorate_domain::{base::id::RunId, rules::action::Failure};
 
 /// Longer than any repair of a node: after that even what nobody took back is over.
 pub(super) const LASTS: Duration = Duration::from_hours(3);

@@ -9,19 +9,17 @@ use serde_json::Value as Json;
 
 use super::subject::{annotation, kubectl, word};
 use crate::{
-    domain::{
-        base::{id::RunId, time::Time},
-        rules::{
-            action::{
-                ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-            },
-            expr::{Type, Value},
+    action::{Action, Doing, On, arg, done, optional},
+    host::remote::{connect, machine},
+    kubernetes::objects::{Server, find, name},
+};
+use quorate_domain::{
+    base::{id::RunId, time::Time},
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
         },
-    },
-    targets::{
-        action::{Action, Doing, On, arg, done, optional},
-        host::remote::{connect, machine},
-        kubernetes::objects::{Server, find, name},
+        expr::{Type, Value},
     },
 };
 

@@ -10,10 +10,8 @@ use super::{
     hold::Hold,
     subject::{Subject, annotation, kubectl, shown},
 };
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::kubernetes::objects::{Server, name},
-};
+use crate::kubernetes::objects::{Server, name};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 const GROUP: &str = "/apis/apps/v1";
 const LOCK: &str = "weave.works/kured-node-lock";

@@ -5,10 +5,8 @@ use jiff::Timestamp;
 use serde_json::{Value as Json, json};
 
 use super::{hold::Hold, subject::Subject};
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::kubernetes::objects::Refusal,
-};
+use crate::kubernetes::objects::Refusal;
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// It is there where one of them is.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/medik8s-leases/leases";

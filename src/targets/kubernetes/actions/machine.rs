@@ -3,12 +3,10 @@
 use serde_json::Value as Json;
 
 use super::subject::{Subject, annotation};
-use crate::{
-    domain::{
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::kubernetes::objects::{Server, find, find_above, name},
+use crate::kubernetes::objects::{Server, find, find_above, name};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
 };
 
 const GROUP: &str = "/apis/cluster.x-k8s.io";

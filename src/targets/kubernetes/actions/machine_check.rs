@@ -13,13 +13,11 @@ use super::{
     marks::{PAUSED, mark, unmark},
     subject::{Subject, annotation, shown},
 };
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::Cluster,
-        rules::action::{ErrorKind, Failure, Verbs},
-    },
-    targets::kubernetes::objects::{Server, find_above},
+use crate::kubernetes::objects::{Server, find_above};
+use quorate_domain::{
+    base::id::RunId,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure, Verbs},
 };
 
 /// What it takes to pause them and to read a machine.

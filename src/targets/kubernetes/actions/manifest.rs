@@ -11,12 +11,10 @@ use serde_json::Value as Json;
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    domain::rules::action::{Call, ErrorKind, Failure},
-    targets::{
-        host::files::{blocking, failure},
-        kubernetes::objects::name,
-    },
+    host::files::{blocking, failure},
+    kubernetes::objects::name,
 };
+use quorate_domain::rules::action::{Call, ErrorKind, Failure};
 
 /// The daemon set and config map of the largest network plugin have 30 KB.
 const BYTES_MAX: u64 = 1 << 20;
@@ -189,7 +187,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{domain::rules::expr::Value, targets::testing::mk_call};
+    use crate::testing::mk_call;
+    use quorate_domain::rules::expr::Value;
 
     const SET: &str = "---\nkind: DaemonSet\nmetadata: {name: a, namespace: b}\n";
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 
 use super::subject::{Subject, annotation, owned, owners};
-use crate::domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Which of the marks are of which run.
 const OURS: &str = "quorate.dev/paused-by";
@@ -35,7 +35,7 @@ fn patch(marks: &[(&str, Option<&str>)], ours: &BTreeMap<String, String>) -> Opt
 }
 
 /// Puts those that are not there, and reads the object back: all are in force on what is returned.
-pub(in crate::targets::kubernetes) async fn mark(
+pub(in crate::kubernetes) async fn mark(
     subject: &Subject,
     marks: &[(&str, &str)],
     run: &str,
@@ -61,10 +61,7 @@ pub(in crate::targets::kubernetes) async fn mark(
 }
 
 /// Takes off those that this run put there.
-pub(in crate::targets::kubernetes) async fn unmark(
-    subject: &Subject,
-    run: &str,
-) -> Result<bool, Failure> {
+pub(in crate::kubernetes) async fn unmark(subject: &Subject, run: &str) -> Result<bool, Failure> {
     let take_off = |object: &Json| {
         let (own, others): (BTreeMap<_, _>, _) =
             owners(object, OURS).into_iter().partition(|(_, owner)| owner == run);

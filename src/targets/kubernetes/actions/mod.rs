@@ -28,7 +28,7 @@ mod upgrade;
 mod workload;
 
 pub(super) use self::{kured::stale_lock as stale_kured_lock, machine_check::overdue};
-use crate::targets::action::Action;
+use crate::action::Action;
 
 /// All of them.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {

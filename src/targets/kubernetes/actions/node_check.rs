@@ -9,10 +9,8 @@ use super::{
     checks::{Check, Doubt, covers},
     subject::Subject,
 };
-use crate::{
-    domain::rules::action::{ErrorKind, Failure, Verbs},
-    targets::kubernetes::objects::{Server, name},
-};
+use crate::kubernetes::objects::{Server, name};
+use quorate_domain::rules::action::{ErrorKind, Failure, Verbs};
 
 /// What it takes to pause them.
 pub(super) const VERBS: Verbs = Verbs {

@@ -10,18 +10,14 @@ use super::{
     workload,
 };
 use crate::{
-    domain::{
-        base::time::Time,
-        rules::{
-            action::{
-                ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-            },
-            expr::{Type, Value},
-        },
-    },
-    targets::{
-        action::{Action, Doing, On, optional},
-        kubernetes::objects::find,
+    action::{Action, Doing, On, optional},
+    kubernetes::objects::find,
+};
+use quorate_domain::{
+    base::time::Time,
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+        expr::{Type, Value},
     },
 };
 

@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    domain::rules::{
-        action::{ArgSpec, ArgType, Call, ErrorKind, Failure},
-        expr::Value,
-    },
-    targets::{
-        action::{On, arg, optional},
-        host::run,
-        kubernetes::objects::{Refusal, Server, find, name},
-    },
+    action::{On, arg, optional},
+    host::run,
+    kubernetes::objects::{Refusal, Server, find, name},
+};
+use quorate_domain::rules::{
+    action::{ArgSpec, ArgType, Call, ErrorKind, Failure},
+    expr::Value,
 };
 
 /// The argument that names the node.
@@ -28,10 +26,10 @@ pub(super) fn uid() -> ArgSpec {
 }
 
 /// A node, or another object, and the server that told of it.
-pub(in crate::targets::kubernetes) struct Subject {
-    pub(in crate::targets::kubernetes) server: Server,
-    pub(in crate::targets::kubernetes) path: String,
-    pub(in crate::targets::kubernetes) object: Json,
+pub(in crate::kubernetes) struct Subject {
+    pub(in crate::kubernetes) server: Server,
+    pub(in crate::kubernetes) path: String,
+    pub(in crate::kubernetes) object: Json,
 }
 
 impl Subject {
@@ -102,10 +100,7 @@ impl Subject {
 }
 
 /// An annotation of an object.
-pub(in crate::targets::kubernetes) fn annotation<'o>(
-    object: &'o Json,
-    key: &str,
-) -> Option<&'o str> {
+pub(in crate::kubernetes) fn annotation<'o>(object: &'o Json, key: &str) -> Option<&'o str> {
     object["metadata"]["annotations"][key].as_str()
 }
 
@@ -128,7 +123,7 @@ pub(super) fn owned(owners: &BTreeMap<String, String>) -> Json {
 }
 
 /// A command of kubectl about what a call names, as a person would type it.
-pub(in crate::targets::kubernetes) fn kubectl(words: &[&str]) -> String {
+pub(in crate::kubernetes) fn kubectl(words: &[&str]) -> String {
     let words = ["kubectl"].iter().chain(words);
     run::typed(&words.map(|word| (*word).to_owned()).collect::<Vec<_>>())
 }

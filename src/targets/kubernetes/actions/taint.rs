@@ -10,14 +10,12 @@ use serde_json::{Value as Json, json};
 use tokio::{net::TcpStream, time::timeout};
 
 use super::subject::{Subject, kubectl, node, owned, owners, uid, word};
-use crate::{
-    domain::rules::{
-        action::{
-            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
-        },
-        expr::{Type, Value},
+use crate::action::{Action, Doing, On, arg, done, optional};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
     },
-    targets::action::{Action, Doing, On, arg, done, optional},
+    expr::{Type, Value},
 };
 
 /// Which taints are of which run, as JSON: `{"KEY:EFFECT": "RUN"}`.

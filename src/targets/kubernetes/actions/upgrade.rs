@@ -4,7 +4,7 @@
 use serde_json::Value as Json;
 
 use super::subject::{Subject, shown};
-use crate::domain::rules::action::Failure;
+use quorate_domain::rules::action::Failure;
 
 /// The plan that is being applied to a node.
 pub(super) async fn applied_to(node: &Subject) -> Result<Option<String>, Failure> {

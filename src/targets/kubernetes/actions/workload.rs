@@ -1,10 +1,8 @@
 //! The daemon set, deployment or stateful set that a call is about.
 
 use super::subject::word;
-use crate::{
-    domain::rules::action::{ArgSpec, ArgType, Call, Failure},
-    targets::{action::arg, kubernetes::objects::name},
-};
+use crate::{action::arg, kubernetes::objects::name};
+use quorate_domain::rules::action::{ArgSpec, ArgType, Call, Failure};
 
 const KINDS: &[&str] = &["daemonset", "deployment", "statefulset"];
 

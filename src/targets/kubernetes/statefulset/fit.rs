@@ -10,7 +10,7 @@ use super::{
     set::{HELD, Set, items, range},
     template::{self, Start},
 };
-use crate::domain::{
+use quorate_domain::{
     base::id::RunId,
     etcd::{
         capability::{Capability, Finding},

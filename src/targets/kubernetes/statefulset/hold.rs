@@ -14,15 +14,13 @@ use super::{
     set::{HELD, Set, items, path, position, range},
     template::{self, FIELDS, Start, merged},
 };
-use crate::{
-    domain::{
-        base::id::RunId,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::kubernetes::actions::{
-        marks::{mark, unmark},
-        subject::{Subject, annotation},
-    },
+use crate::kubernetes::actions::{
+    marks::{mark, unmark},
+    subject::{Subject, annotation},
+};
+use quorate_domain::{
+    base::id::RunId,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// The operator that can be told to keep away, by its API group, and how.

@@ -5,14 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value as Json, json};
 
 use super::set::named;
-use crate::{
-    domain::{
-        base::{id::RunId, time::Time},
-        etcd::claim::Claim,
-        inventory::Cluster,
-        rules::action::{Call, ErrorKind, Failure},
-    },
-    targets::kubernetes::objects::{Server, find},
+use crate::kubernetes::objects::{Server, find};
+use quorate_domain::{
+    base::{id::RunId, time::Time},
+    etcd::claim::Claim,
+    inventory::Cluster,
+    rules::action::{Call, ErrorKind, Failure},
 };
 
 const CLAIM: &str = "quorate.dev/claim";

@@ -15,18 +15,16 @@ use super::{
     lease,
     set::{Set, status_of},
 };
-use crate::{
-    domain::{
-        base::time::Time,
-        etcd::{
-            evidence::{Data, DataState, Members, Process},
-            reading::{Answer, Cause},
-            standing::Volume,
-        },
-        inventory::{Cluster, Member},
-        rules::action::{ErrorKind, Failure},
+use crate::kubernetes::{api, client::late};
+use quorate_domain::{
+    base::time::Time,
+    etcd::{
+        evidence::{Data, DataState, Members, Process},
+        reading::{Answer, Cause},
+        standing::Volume,
     },
-    targets::kubernetes::{api, client::late},
+    inventory::{Cluster, Member},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// A container that has run for less, as it did the time before, is about to end again: it is not alive.

@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    domain::rules::action::{Done, ErrorKind, Failure},
-    targets::Deadline,
-};
+use crate::Deadline;
+use quorate_domain::rules::action::{Done, ErrorKind, Failure};
 
 /// How long an API server may be away.
 const RESTART: Duration = Duration::from_mins(1);

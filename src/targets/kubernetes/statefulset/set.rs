@@ -5,14 +5,12 @@ use std::{ops::Range, path::Path, time::Duration};
 use serde_json::Value as Json;
 
 use crate::{
-    domain::{
-        inventory::{Cluster, Member, StatefulSet},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::{
-        effect,
-        kubernetes::objects::{Server, find, name},
-    },
+    effect,
+    kubernetes::objects::{Server, find, name},
+};
+use quorate_domain::{
+    inventory::{Cluster, Member, StatefulSet},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// The annotation in which a run notes how the set was.
@@ -23,7 +21,7 @@ const POLL: Duration = Duration::from_millis(200);
 const MARGIN: Duration = Duration::from_secs(8);
 
 /// Where the API has it.
-pub(in crate::targets::kubernetes) fn path(named: &StatefulSet) -> String {
+pub(in crate::kubernetes) fn path(named: &StatefulSet) -> String {
     format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", named.namespace, named.name)
 }
 

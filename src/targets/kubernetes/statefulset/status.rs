@@ -6,10 +6,8 @@ use serde_json::{Value as Json, json};
 use tokio::sync::Mutex;
 
 use super::set::{Set, path};
-use crate::{
-    domain::{inventory::Cluster, rules::action::Failure},
-    targets::notice::Recovery,
-};
+use crate::notice::Recovery;
+use quorate_domain::{inventory::Cluster, rules::action::Failure};
 
 /// Between two tries.
 const AGAIN: Duration = Duration::from_secs(5);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::set::items;
-use crate::domain::inventory::Member;
+use quorate_domain::inventory::Member;
 
 /// The fields of a container that say how it is started.
 pub(super) const FIELDS: [&str; 3] = ["command", "args", "env"];

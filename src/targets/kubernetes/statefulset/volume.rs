@@ -6,17 +6,15 @@
 use serde_json::{Value as Json, json};
 
 use super::set::{Set, items, until, why_not};
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::Member,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::action::On,
+use crate::action::On;
+use quorate_domain::{
+    base::id::RunId,
+    inventory::Member,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Where quorate stands in it.
-pub(in crate::targets::kubernetes) const PROGRAM: &str = "/quorate/quorate";
+pub(in crate::kubernetes) const PROGRAM: &str = "/quorate/quorate";
 const RUN: &str = "quorate.dev/run";
 /// What it has as the member's pods have it.
 const ALIKE: [&str; 9] = [
@@ -32,7 +30,7 @@ const ALIKE: [&str; 9] = [
 ];
 
 /// Its name.
-pub(in crate::targets::kubernetes) fn pod_of(member: &str) -> String {
+pub(in crate::kubernetes) fn pod_of(member: &str) -> String {
     format!("quorate-{member}")
 }
 

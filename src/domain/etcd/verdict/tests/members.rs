@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{check, degraded, healthy, lost};
-use crate::domain::{
+use crate::{
     base::{
         id::{EtcdId, MemberName},
         time::Time,

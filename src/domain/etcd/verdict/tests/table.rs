@@ -1,7 +1,7 @@
 //! The table of verdicts: one line per situation, in the order in which its rows are tried.
 
 use super::{FIVE, degraded, healthy, led, lost};
-use crate::domain::{
+use crate::{
     base::id::EtcdId,
     etcd::{
         evidence::{DataState, VoterSet},

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::domain::rules::{
+use crate::rules::{
     action::{
         ActionSpec, ArgSpec, ArgType, Catalogue,
         Changes::{self, Data, Membership, Nothing, OwnFiles, Service},

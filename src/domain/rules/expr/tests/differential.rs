@@ -10,7 +10,7 @@ use proptest::{
 use serde::Serialize;
 
 use super::{Fixed, stored};
-use crate::domain::rules::expr::{EvalError, Expr, Schema, Type, Value};
+use crate::rules::expr::{EvalError, Expr, Schema, Type, Value};
 
 /// Enough for the other parser, which recurses without regard to the stack.
 const LARGE_STACK: usize = 256 << 20;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use super::{Fixed, outcome, stored};
-use crate::domain::rules::{
+use crate::rules::{
     expr::{Expr, Schema, Template, Type, Value},
     vocabulary,
 };

@@ -6,7 +6,7 @@ use super::{
     differential::{Random, on_large_stack, seeds},
     run,
 };
-use crate::domain::rules::expr::{
+use crate::rules::expr::{
     Value,
     ast::{Ast, Kind, Op},
     parse::parse,

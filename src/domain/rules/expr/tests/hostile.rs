@@ -2,7 +2,7 @@
 //! build.
 
 use super::{bindings, run, schema, stored};
-use crate::domain::rules::expr::{Expr, MAX_SOURCE, template::split};
+use crate::rules::expr::{Expr, MAX_SOURCE, template::split};
 
 /// Runs on a stack of its own size; a panic or an exhausted stack fails the test.
 fn on_stack(kib: usize, work: impl FnOnce() + Send + 'static) {

@@ -1,7 +1,7 @@
 //! What is refused when a rule is loaded, where, and with which help.
 
 use super::{expect, schema};
-use crate::domain::rules::expr::{Expr, Problem};
+use crate::rules::expr::{Expr, Problem};
 
 fn problems(source: &str) -> Vec<Problem> {
     Expr::compile(source, &schema()).unwrap_err()

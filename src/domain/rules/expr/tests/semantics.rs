@@ -1,7 +1,7 @@
 //! What expressions mean when readings are absent, and that arithmetic never panics.
 
 use super::{expect, many_bindings, outcome, schema, stored};
-use crate::domain::rules::expr::{EvalError, Expr};
+use crate::rules::expr::{EvalError, Expr};
 
 #[test]
 fn and_and_or_absorb_an_unknown_only_when_the_other_side_decides() {
@@ -185,10 +185,7 @@ fn functions_answer_for_texts_lists_and_maps() {
 fn two_loops_over_five_thousand_nodes_spend_the_fuel_and_one_does_not() {
     let long = "x".repeat(60_000);
     let mut bindings = many_bindings();
-    let params = crate::domain::rules::expr::Value::map([(
-        "long",
-        crate::domain::rules::expr::Value::str(long),
-    )]);
+    let params = crate::rules::expr::Value::map([("long", crate::rules::expr::Value::str(long))]);
     bindings.0.insert("params".into(), params);
     let shared =
         format!("nodes.map(n, n).all(s, [[{0}]].all(x, [{1}] == [{1}]))", "'a', s", "x, x");

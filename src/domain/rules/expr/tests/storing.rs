@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::{bindings, schema, stored};
-use crate::domain::rules::expr::{
+use crate::rules::expr::{
     Expr, Template, Value,
     stored::{exact, exact_map},
 };

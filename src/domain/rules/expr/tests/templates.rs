@@ -1,7 +1,7 @@
 //! Strings with `${…}`: where they are split, what they are filled with, where they fail.
 
 use super::{bindings, outcome, schema, stored};
-use crate::domain::rules::expr::{
+use crate::rules::expr::{
     EvalError, Template, Type, Value,
     template::{MAX_RESULT, Part, split},
 };

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::domain::rules::expr::{Type, Value};
+use crate::rules::expr::{Type, Value};
 
 #[test]
 fn what_json_leaves_null_is_absent() {

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use super::{Around, Parser, control::LOOPS_MAX, scope::Scope, steps::Gives};
-use crate::domain::{
+use crate::{
     base::id::PlaybookName,
     rules::{
         codes,

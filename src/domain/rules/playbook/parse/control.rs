@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Around, Parser, SPAN, condition, expression, scope::Scope, steps::Gives};
-use crate::domain::rules::{
+use crate::rules::{
     codes,
     expr::{Template, Type},
     playbook::model::{Show, StepKind},
@@ -114,7 +114,7 @@ impl Parser<'_, '_> {
     }
 
     /// An expression that gives a list of names.
-    fn names(&mut self, node: &Node, scope: &Scope) -> Option<crate::domain::rules::expr::Expr> {
+    fn names(&mut self, node: &Node, scope: &Scope) -> Option<crate::rules::expr::Expr> {
         let expr = expression(node, &scope.schema(), self.sink)?;
         let fits = match expr.ty() {
             Type::Any => true,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{SPAN, STEPS_MAX, TIMEOUT, control, steps};
-use crate::domain::rules::{
+use crate::rules::{
     action::{ActionSpec, ArgType, Catalogue, ErrorKind},
     form::{Form, Grammar, Key, key, need, one_of},
     playbook::{model::Destroys, params::ParamType},

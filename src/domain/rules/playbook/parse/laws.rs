@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use crate::domain::rules::{
+use crate::rules::{
     codes::{self, Code},
     playbook::{
         model::{Destroys, Show},

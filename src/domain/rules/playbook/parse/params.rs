@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::domain::rules::{
+use crate::rules::{
     codes,
     expr::{Type, Value},
     playbook::params::{Param, ParamType, Pattern},
@@ -78,7 +78,7 @@ fn default_of(param: &Param, node: &Node, sink: &mut Sink<'_>) -> Option<Value> 
 }
 
 /// A value as written; `None` for what no parameter can be.
-pub(in crate::domain) fn literal(node: &Node) -> Option<Value> {
+pub(crate) fn literal(node: &Node) -> Option<Value> {
     match &node.kind {
         Kind::Scalar(ScalarValue::Bool(flag), _) => Some(Value::Bool(*flag)),
         Kind::Scalar(ScalarValue::Int(whole), _) => Some(Value::Int(*whole)),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use crate::domain::rules::{
+use crate::rules::{
     codes,
     expr::{Schema, Type},
     vocabulary,

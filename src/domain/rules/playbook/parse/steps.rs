@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::{Around, Parser, SPAN, condition, scope::Scope};
-use crate::domain::rules::{
+use crate::rules::{
     action::{ActionSpec, ErrorKind},
     codes,
     diagnostic::position,
@@ -427,7 +427,7 @@ fn transpose<T>(read: Option<Option<T>>) -> Option<Option<T>> {
 
 /// What a step's `when` requires of the member that the step fences.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::domain) enum FenceGuard {
+pub(crate) enum FenceGuard {
     /// The member is proven to serve no client.
     Quiet,
     /// The member does not answer quorate. It may still answer others.
@@ -438,7 +438,7 @@ pub(in crate::domain) enum FenceGuard {
 
 impl FenceGuard {
     /// Classifies a condition. `member` is the step's argument as written, such as `${m}`.
-    pub(in crate::domain) fn of(condition: &str, member: &str) -> Self {
+    pub(crate) fn of(condition: &str, member: &str) -> Self {
         let variable = member.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
         let Some(variable) = variable.map(str::trim) else { return Self::Missing };
         if requires(condition, &format!("etcd.members[{variable}].quiet")) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{GRACE, GRACE_OF_APPROVAL, MEMORY, SAMPLES, SPAN, STALE_AFTER, guards};
-use crate::domain::{
+use crate::{
     inventory::Mode,
     rules::{
         form::{Form, Grammar, Key, key, need},

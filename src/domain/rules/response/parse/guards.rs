@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::SPAN;
-use crate::domain::rules::{
+use crate::rules::{
     codes,
     response::{Attempts, Backoff, Guards, MaxUnhealthy, Most},
     yaml::{

@@ -9,22 +9,20 @@ use futures::{
 };
 
 use crate::{
-    domain::{
-        base::id::EtcdId,
-        etcd::evidence::ListedMember,
-        inventory::{Cluster, Member},
-        rules::action::{ErrorKind, Failure},
+    action::On,
+    etcd::{
+        client::{Api, Trouble},
+        names::Names,
+        pages::{may_be_undecided, peer_answers, peer_list},
+        probe::status,
+        voice::Voice,
     },
-    targets::{
-        action::On,
-        etcd::{
-            client::{Api, Trouble},
-            names::Names,
-            pages::{may_be_undecided, peer_answers, peer_list},
-            probe::status,
-            voice::Voice,
-        },
-    },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::evidence::ListedMember,
+    inventory::{Cluster, Member},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// How long a learner has to show what it holds. One that was sent a snapshot is silent, and has what the leader has.

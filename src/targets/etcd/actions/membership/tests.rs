@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use super::*;
-use crate::targets::testing::{
+use crate::testing::{
     Says::{self, Done, NotDone, Unknown},
     mk_cluster, no_tools,
 };

@@ -1,9 +1,7 @@
 //! A place that takes data again and again: each failed join leaves some. Its repeats are numbered.
 
-use crate::{
-    domain::rules::action::Failure,
-    targets::host::{files::exists, places::Places},
-};
+use crate::host::{files::exists, places::Places};
+use quorate_domain::rules::action::Failure;
 
 /// The place that has repeats.
 const REPEATED: &str = "failed";

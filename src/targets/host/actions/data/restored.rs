@@ -3,17 +3,15 @@
 
 use std::sync::atomic::AtomicBool;
 
-use crate::{
-    domain::{
-        inventory::Member,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{blocking, exists, failure, write_atomic},
-        places::Places,
-        service::{STATUS, status},
-        wal,
-    },
+use crate::host::{
+    files::{blocking, exists, failure, write_atomic},
+    places::Places,
+    service::{STATUS, status},
+    wal,
+};
+use quorate_domain::{
+    inventory::Member,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Notes what the restored log holds before it is put in.
@@ -25,13 +23,13 @@ pub(super) fn record_log(places: &Places, stop: &AtomicBool) -> Result<(), Failu
 }
 
 /// Whether what this run restored stands in the place of the member's own data.
-pub(in crate::targets::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
+pub(in crate::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
     Ok(exists(&places.restored_note())? && exists(&places.wal_in("old"))?)
 }
 
 /// Fails where the member runs on what this run restored, and the run is about to take that back: somebody else has
 /// started it, and it may be the cluster by now.
-pub(in crate::targets::host::actions) async fn must_not_run(
+pub(in crate::host::actions) async fn must_not_run(
     member: &Member,
     places: Places,
 ) -> Result<(), Failure> {

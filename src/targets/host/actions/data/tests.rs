@@ -3,10 +3,8 @@
 use std::{fs, sync::Arc};
 
 use super::*;
-use crate::{
-    domain::{inventory::Cluster, rules::action::Call},
-    targets::testing::{act_on, before, mk_call, mk_cluster, no_tools, probe},
-};
+use crate::testing::{act_on, before, mk_call, mk_cluster, no_tools, probe};
+use quorate_domain::{inventory::Cluster, rules::action::Call};
 
 struct Bench {
     dir: tempfile::TempDir,
@@ -232,7 +230,7 @@ async fn a_look_finds_the_log_of_data_that_was_moved_aside_wholly_or_in_part() {
     Arc::make_mut(&mut bench.cluster).etcd.members[0].wal_dir = Some(wal.clone());
     let run = Bench::call("etcd.data_out", "to", "old").run;
     let places = Places::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
-    let look = || crate::targets::host::data::read(&places);
+    let look = || crate::host::data::read(&places);
     let aside = || look().unwrap().aside.into_iter().map(|log| (log.run, log.mark)).next();
     let served_on = Some((run, look().unwrap().mark.unwrap()));
     bench.act("etcd.data_out", "to", "old").await.unwrap();

@@ -10,15 +10,13 @@ use std::{
 };
 
 use super::manifest::{COPY, Manifest};
-use crate::{
-    domain::{
-        base::id::RunId,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{self, exists, failure, remove_own, rename},
-        manifests::{kept, must_have_no_twin},
-    },
+use crate::host::{
+    files::{self, exists, failure, remove_own, rename},
+    manifests::{kept, must_have_no_twin},
+};
+use quorate_domain::{
+    base::id::RunId,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// What the kubelet finds.

@@ -4,10 +4,8 @@ use std::{collections::BTreeMap, path::Path};
 
 use serde_json::Value;
 
-use crate::{
-    domain::rules::action::{ErrorKind, Failure},
-    targets::host::force,
-};
+use crate::host::force;
+use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How a copy of ours begins.
 pub(super) const COPY: &str =

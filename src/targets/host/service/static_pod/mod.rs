@@ -28,19 +28,17 @@ use self::{
     manifest::Manifest,
 };
 use super::{POLL, STATUS, Says, Verb};
-use crate::{
-    domain::{
-        base::id::RunId,
-        etcd::evidence::Process,
-        inventory::{Member, Service},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{self, blocking},
-        force,
-        manifests::{NOTICES, kept},
-        process, runtime,
-    },
+use crate::host::{
+    files::{self, blocking},
+    force,
+    manifests::{NOTICES, kept},
+    process, runtime,
+};
+use quorate_domain::{
+    base::id::RunId,
+    etcd::evidence::Process,
+    inventory::{Member, Service},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// By then a kubelet that was about to start a pod when its manifest went has made the pod's sandbox, and has

@@ -17,16 +17,14 @@ use super::{
     shown::{Shown, show},
     text::{assigned, config_file, word},
 };
-use crate::{
-    domain::{
-        inventory::{ArgsBy, Unit},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{self, blocking},
-        force::variable_of,
-        service::STATUS,
-    },
+use crate::host::{
+    files::{self, blocking},
+    force::variable_of,
+    service::STATUS,
+};
+use quorate_domain::{
+    inventory::{ArgsBy, Unit},
+    rules::action::{ErrorKind, Failure},
 };
 
 type Args = BTreeMap<String, String>;

@@ -11,16 +11,14 @@ use super::{
     shown::{Shown, show, systemctl},
     text::{values, word},
 };
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::Unit,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        files::{self, blocking},
-        service::STATUS,
-    },
+use crate::host::{
+    files::{self, blocking},
+    service::STATUS,
+};
+use quorate_domain::{
+    base::id::RunId,
+    inventory::Unit,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// A drop-in of ours. Each sorts behind whatever else there is: the last one wins.

@@ -16,20 +16,18 @@ mod text;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
-pub(in crate::targets::host) use self::shown::{Shown, show, systemctl};
+pub(in crate::host) use self::shown::{Shown, show, systemctl};
 use self::{
     drop_in::{DropIn, blocks, patience},
     next_start::NextStart,
     running::Last,
 };
 use super::{COMMAND, STATUS, Says, Settings, Verb, joiner};
-use crate::{
-    domain::{
-        base::id::RunId,
-        inventory::{Member, Unit},
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{child::Bond, files, run::run},
+use crate::host::{child::Bond, files, run::run};
+use quorate_domain::{
+    base::id::RunId,
+    inventory::{Member, Unit},
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Asks once whether a process runs.
@@ -71,9 +69,7 @@ pub(super) async fn forces(unit: &Unit) -> Result<Option<String>, Failure> {
 }
 
 /// The same where its files were changed and systemd has not read them: the stop of a repair has it do so.
-pub(in crate::targets::host) async fn forces_unread(
-    unit: &Unit,
-) -> Result<Option<String>, Failure> {
+pub(in crate::host) async fn forces_unread(unit: &Unit) -> Result<Option<String>, Failure> {
     let is_unread = show(unit, STATUS).await?.get("NeedDaemonReload") == "yes";
     if is_unread { forces(unit).await } else { Ok(None) }
 }
@@ -290,10 +286,7 @@ async fn unblock(unit: &Unit) -> Result<bool, Failure> {
 }
 
 /// The same where this run has put it, also beneath a mask of a person.
-pub(in crate::targets::host) async fn unblock_own(
-    unit: &Unit,
-    run: RunId,
-) -> Result<bool, Failure> {
+pub(in crate::host) async fn unblock_own(unit: &Unit, run: RunId) -> Result<bool, Failure> {
     let by = drop_in::blocked_by(&show(unit, STATUS).await?).await?;
     Ok(by.is_none_or(|by| by == run.to_string()) && unblock(unit).await?)
 }

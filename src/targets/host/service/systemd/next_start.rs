@@ -13,7 +13,7 @@ use std::{
 use regex::{Captures, Regex};
 
 use super::shown::Shown;
-use crate::targets::host::{files, force};
+use crate::host::{files, force};
 
 /// What etcd would be started with.
 pub(super) struct NextStart {

@@ -11,10 +11,8 @@ use std::{
 };
 
 use super::shown::Shown;
-use crate::{
-    domain::{inventory::Unit, rules::action::Failure},
-    targets::host::{files::looked, process},
-};
+use crate::host::{files::looked, process};
+use quorate_domain::{inventory::Unit, rules::action::Failure};
 
 /// After this systemd is asked in any case.
 const GOOD_FOR: Duration = Duration::from_mins(1);

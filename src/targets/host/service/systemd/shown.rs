@@ -8,18 +8,16 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 
 use rustix::io::Errno;
 
-use crate::{
-    domain::{
-        inventory::Unit,
-        rules::action::{ErrorKind, Failure},
-    },
-    targets::host::{
-        child::Bond,
-        files::{self, failure},
-        process,
-        run::run,
-        service::Says,
-    },
+use crate::host::{
+    child::Bond,
+    files::{self, failure},
+    process,
+    run::run,
+    service::Says,
+};
+use quorate_domain::{
+    inventory::Unit,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// Where a hierarchy of cgroups may be mounted in which systemd keeps its units.
@@ -47,21 +45,18 @@ const LISTS: [&str; 8] = [
 ];
 
 /// Has systemd do something.
-pub(in crate::targets::host) async fn systemctl(
-    words: &[&str],
-    limit: Duration,
-) -> Result<(), Failure> {
+pub(in crate::host) async fn systemctl(words: &[&str], limit: Duration) -> Result<(), Failure> {
     let argv: Vec<String> = ["systemctl"].iter().chain(words).map(|word| (*word).into()).collect();
     run(&argv, Bond::Command, limit).await?.succeeded(&argv).map(drop)
 }
 
 /// The answers, by name.
 #[derive(Clone, Debug)]
-pub(in crate::targets::host) struct Shown(BTreeMap<String, String>);
+pub(in crate::host) struct Shown(BTreeMap<String, String>);
 
 /// Asks systemd about a unit. One that it does not know and that does not run is a failure: it would be
 /// taken for a member that is down.
-pub(in crate::targets::host) async fn show(unit: &Unit, limit: Duration) -> Result<Shown, Failure> {
+pub(in crate::host) async fn show(unit: &Unit, limit: Duration) -> Result<Shown, Failure> {
     let argv = ["systemctl", "show", "--property", ASKED, "--", &unit.name].map(str::to_owned);
     let ran = run(&argv, Bond::Read, limit).await?.succeeded(&argv)?;
     let shown = Shown::read(&ran.stdout);
@@ -94,7 +89,7 @@ impl Shown {
     }
 
     /// Whether a restart of it starts that unit, which is down, or restarts it, which runs.
-    pub(in crate::targets::host) fn takes_along(&self, other: &Self) -> bool {
+    pub(in crate::host) fn takes_along(&self, other: &Self) -> bool {
         let lists = if matches!(other.get("ActiveState"), "inactive" | "failed") {
             ["Requires", "Wants", "BindsTo"]
         } else {
@@ -104,17 +99,17 @@ impl Shown {
     }
 
     /// One answer; empty where there is none.
-    pub(in crate::targets::host) fn get(&self, name: &str) -> &str {
+    pub(in crate::host) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
     /// The name under which its files stand, which the inventory's may be an alias of.
-    pub(in crate::targets::host) fn id(&self) -> &str {
+    pub(in crate::host) fn id(&self) -> &str {
         self.get("Id")
     }
 
     /// Whether a start is refused because of a mask.
-    pub(in crate::targets::host) fn is_masked(&self) -> bool {
+    pub(in crate::host) fn is_masked(&self) -> bool {
         self.get("LoadState") == "masked"
     }
 
@@ -135,7 +130,7 @@ impl Shown {
     }
 
     /// Why it does not run, in words that may follow a sentence.
-    pub(in crate::targets::host) fn why(&self) -> String {
+    pub(in crate::host) fn why(&self) -> String {
         let id = self.id();
         if self.is_masked() {
             return format!(". {id} is masked");
@@ -197,10 +192,7 @@ impl Shown {
     }
 
     /// All processes in its cgroup.
-    pub(in crate::targets::host) async fn processes(
-        &self,
-        limit: Duration,
-    ) -> Result<Vec<u32>, Failure> {
+    pub(in crate::host) async fn processes(&self, limit: Duration) -> Result<Vec<u32>, Failure> {
         let group = self.get("ControlGroup").to_owned();
         let at = Path::new("/sys/fs/cgroup").join(group.trim_start_matches('/'));
         files::looked(&at, limit, move |_| pids(&group)).await
@@ -218,7 +210,7 @@ impl Shown {
     }
 
     /// Whether a start or a stop was ordered and is not over.
-    pub(in crate::targets::host) fn has_job(&self) -> bool {
+    pub(in crate::host) fn has_job(&self) -> bool {
         !matches!(self.get("Job"), "" | "0")
     }
 }

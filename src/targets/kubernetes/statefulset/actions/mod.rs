@@ -9,14 +9,12 @@ mod whole;
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, Changes, Done, Failure, OnResume},
-        expr::Value,
-    },
-    targets::{
-        action::{Action, Doing, On},
-        kubernetes::actions::subject::kubectl,
-    },
+    action::{Action, Doing, On},
+    kubernetes::actions::subject::kubectl,
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, Failure, OnResume},
+    expr::Value,
 };
 
 /// All of them.

@@ -7,21 +7,19 @@ use std::{ops::Range, time::Duration};
 
 use super::{Verb, row};
 use crate::{
-    domain::{
-        inventory::Member,
-        rules::{
-            action::{ActionSpec, ArgType, Changes, Done, Failure},
-            expr::{Type, Value},
-        },
+    action::{On, done, member, optional},
+    etcd::pages::peer_answers,
+    kubernetes::statefulset::{
+        set::{Set, range, status_of, until, why_not},
+        template::Start,
+        volume,
     },
-    targets::{
-        action::{On, done, member, optional},
-        etcd::pages::peer_answers,
-        kubernetes::statefulset::{
-            set::{Set, range, status_of, until, why_not},
-            template::Start,
-            volume,
-        },
+};
+use quorate_domain::{
+    inventory::Member,
+    rules::{
+        action::{ActionSpec, ArgType, Changes, Done, Failure},
+        expr::{Type, Value},
     },
 };
 

@@ -2,17 +2,15 @@
 
 use super::{Verb, row};
 use crate::{
-    domain::rules::{
-        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure},
-        expr::{Type, Value},
+    action::{On, arg, done, optional},
+    kubernetes::{
+        actions::gitops,
+        statefulset::{fit, hold::Held, set::Set, template::Start},
     },
-    targets::{
-        action::{On, arg, done, optional},
-        kubernetes::{
-            actions::gitops,
-            statefulset::{fit, hold::Held, set::Set, template::Start},
-        },
-    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure},
+    expr::{Type, Value},
 };
 
 fn look_row() -> ActionSpec {

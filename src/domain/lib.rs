@@ -34,6 +34,7 @@ pub mod maintenance;
 pub mod node;
 pub mod rules;
 pub mod run;
-
-#[doc(hidden)]
-pub use crate::compat::domain::*;
+#[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "tests read their seed from the environment")]
+#[path = "../../tests/support/seed.rs"]
+mod test_seed;

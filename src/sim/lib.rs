@@ -6,7 +6,7 @@
 
 mod faults;
 mod kubernetes;
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, feature = "lives"))]
 pub mod lives;
 mod look;
 mod model;
@@ -14,6 +14,9 @@ mod nodes;
 mod planes;
 mod services;
 mod target;
+#[cfg(test)]
+#[path = "../../tests/support/seed.rs"]
+mod test_seed;
 mod work;
 mod world;
 
@@ -27,19 +30,17 @@ use tokio::{sync::watch, time::Instant};
 
 pub use self::faults::{Ask, Fault, Moment, Wrong};
 use self::world::World;
-pub use crate::domain::rules::scenario::state::{ApiState, Filled, NodeState, PlaneState, State};
-use crate::{
-    domain::{
-        base::{
-            id::{MemberName, RunId},
-            time::Time,
-        },
-        etcd::claim::Claim,
-        inventory::{Cluster, sample},
-        rules::{action::ErrorKind, scenario::state::Change},
+pub use quorate_domain::rules::scenario::state::{ApiState, Filled, NodeState, PlaneState, State};
+use quorate_domain::{
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
     },
-    targets::AlertState,
+    etcd::claim::Claim,
+    inventory::{Cluster, sample},
+    rules::{action::ErrorKind, scenario::state::Change},
 };
+use quorate_targets::AlertState;
 
 /// The model; clones share one world, so that a second engine finds what the first one left.
 #[derive(Clone)]
@@ -256,7 +257,6 @@ impl FakeTarget {
     }
 
     /// Somebody has put other data under a member, with its ids.
-    #[cfg(test)]
     pub fn swap_data(&self, member: &str, revision: i64) {
         let mut world = self.world();
         let data = world.machines.get_mut(member).and_then(|machine| machine.data.as_mut());

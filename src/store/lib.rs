@@ -29,12 +29,13 @@ use std::{
 use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
 use tokio::sync::oneshot;
 
-use crate::domain::{
+use quorate_domain::{
     base::{id::ClusterName, time::Time},
     journal::record::{Record, VERSION},
 };
 
-pub(crate) use self::embedded::embedded_exists;
+#[doc(hidden)]
+pub use self::embedded::embedded_exists;
 #[doc(hidden)]
 pub use self::embedded::open_embedded_bounded;
 pub use self::{
@@ -258,8 +259,8 @@ impl NewEntry {
     }
 
     /// The record as it is written.
-    #[cfg(test)]
-    pub(crate) fn body(&self) -> &str {
+    #[doc(hidden)]
+    pub fn body(&self) -> &str {
         &self.body
     }
 

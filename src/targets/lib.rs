@@ -3,27 +3,28 @@
 //! Reading ([`Target::assess`]) and acting ([`Target::act`]) are apart: a look never changes
 //! anything, an action never decides anything. The catalogue of actions is a value.
 
-pub(crate) mod action;
+pub mod action;
 pub(crate) mod actions;
+pub mod agent;
 mod alertmanager;
 pub(crate) mod carry;
 pub mod catalogue;
 pub(crate) mod certificate;
 pub mod cluster;
 mod dns;
-pub(crate) mod effect;
-pub(crate) mod etcd;
-pub(crate) mod expiry;
+pub mod effect;
+pub mod etcd;
+pub mod expiry;
 mod host;
-pub(crate) mod http;
+pub mod http;
 mod knock;
 mod kubernetes;
-pub(crate) mod lasting;
+pub mod lasting;
 pub mod notice;
 pub mod notify;
-pub(crate) mod papers;
+pub mod papers;
 mod peer;
-pub(crate) mod progress;
+pub mod progress;
 mod prometheus;
 pub mod questions;
 #[cfg(test)]
@@ -42,17 +43,15 @@ pub use self::{
         pod::{Agent as AgentInPod, relay as relay_to_pod},
     },
 };
-#[doc(hidden)]
-pub use crate::compat::targets::*;
 
-pub(crate) use self::kubernetes::{check as inspect_kubeconfig, permissions};
+pub use self::kubernetes::{check as inspect_kubeconfig, permissions};
 
 use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use futures::future::BoxFuture;
 
-pub use crate::domain::etcd::versions::{Tool, Toolset, Toolsets};
-use crate::domain::{
+pub use quorate_domain::etcd::versions::{Tool, Toolset, Toolsets};
+use quorate_domain::{
     alert::labels::Matchers,
     api_server::evidence::Evidence as Servers,
     base::{
@@ -70,7 +69,7 @@ use crate::domain::{
 };
 
 /// Whether a kubeconfig leads to a cluster; the error says why not.
-pub fn check_kubeconfig(way: &crate::domain::inventory::Kubernetes) -> Result<(), String> {
+pub fn check_kubeconfig(way: &quorate_domain::inventory::Kubernetes) -> Result<(), String> {
     kubernetes::check(way).map(drop)
 }
 
@@ -198,7 +197,7 @@ pub trait Target: Send + Sync + Debug {
     /// Checks that the Kubernetes role grants these permissions. Returns `None` if there is no API to ask.
     fn review_permissions(
         &self,
-        _needed: BTreeSet<crate::domain::rules::action::Verbs>,
+        _needed: BTreeSet<quorate_domain::rules::action::Verbs>,
     ) -> BoxFuture<'_, Option<Finding>> {
         Box::pin(std::future::ready(None))
     }
@@ -216,7 +215,7 @@ pub trait Target: Send + Sync + Debug {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertState {
     /// Its labels.
-    pub labels: crate::domain::alert::labels::Labels,
+    pub labels: quorate_domain::alert::labels::Labels,
     /// When it started to fire, as that Alertmanager has it.
     pub starts_at: Time,
     /// Whether it is suppressed: silenced, inhibited or muted.

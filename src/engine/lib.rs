@@ -1,6 +1,6 @@
 //! The engine: the shell around the cells.
 //!
-//! Everything that is decided is decided by a cell ([`crate::domain::cell`]), purely. The shell gives
+//! Everything that is decided is decided by a cell ([`quorate_domain::cell`]), purely. The shell gives
 //! each cell its inputs in order, commits the records that come out, takes the next cell over once
 //! they are durable, publishes it for readers, and performs its effects as tasks of its own. It is
 //! the only place that spawns work.
@@ -41,6 +41,8 @@ mod tickets;
 
 use std::{sync::Arc, time::Duration};
 
+#[doc(hidden)]
+pub use self::recover::fold::{Folded, all as fold_journal};
 pub use self::{
     event::Reload,
     handle::Handle,
@@ -48,9 +50,7 @@ pub use self::{
     reload::ReloadError,
     shell::{Engine, Fatal},
 };
-#[doc(hidden)]
-pub use crate::compat::engine::*;
-use crate::domain::rules::{Rules, action::Catalogue};
+use quorate_domain::rules::{Rules, action::Catalogue};
 
 /// What an engine is started with; a reload brings another.
 #[derive(Clone, Debug)]
@@ -86,6 +86,3 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     }
     text
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,4 +1,6 @@
 //! The engine on modelled targets, a memory store and a paused clock.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
+#![expect(clippy::print_stdout, reason = "a failed test prints its incidents and runs")]
 
 mod abandoned;
 mod alive;
@@ -51,6 +53,8 @@ mod snapshots;
 mod space;
 mod stale;
 mod stops;
+#[path = "../../../tests/support/seed.rs"]
+mod test_seed;
 mod unsure;
 mod way_back;
 mod words;

@@ -7,13 +7,11 @@ use tokio::io::{DuplexStream, duplex, split};
 
 use super::*;
 use crate::{
-    domain::rules::{action::Call, expr::Value},
-    targets::{
-        carry::Act,
-        remote::briefing::Briefing,
-        testing::{mk_call, mk_cluster, no_tools},
-    },
+    carry::Act,
+    remote::briefing::Briefing,
+    testing::{mk_call, mk_cluster, no_tools},
 };
+use quorate_domain::rules::{action::Call, expr::Value};
 
 /// The line to an agent that knows a cluster in `dir`, and may touch nothing else.
 async fn create_agent(dir: &Path) -> DuplexStream {

@@ -1,6 +1,6 @@
 //! HTTP: the webhook, the API that the command line speaks, metrics and health.
 //!
-//! It talks to [`Handle`](crate::engine::Handle) and to nothing below it: no store, no target. Who may
+//! It talks to [`Handle`](quorate_engine::Handle) and to nothing below it: no store, no target. Who may
 //! do what is decided here; whether it can be done, by the engine. The one thing to know: nothing that
 //! came in a body or a path is ever a command, a file name or a metric label.
 //!

@@ -22,20 +22,18 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    domain::{
-        base::time::Time,
-        rules::action::{ErrorKind, Failure},
+    Limits, progress,
+    questions::{answer, supported},
+    remote::{
+        addresses, boot_id,
+        briefing::Known,
+        frame::{self, Ask, BEAT, Hello, MAGIC, Reply, SILENCE, Told},
+        machine_id,
     },
-    targets::{
-        Limits, progress,
-        questions::{answer, supported},
-        remote::{
-            addresses, boot_id,
-            briefing::Known,
-            frame::{self, Ask, BEAT, Hello, MAGIC, Reply, SILENCE, Told},
-            machine_id,
-        },
-    },
+};
+use quorate_domain::{
+    base::time::Time,
+    rules::action::{ErrorKind, Failure},
 };
 
 /// How long what was cut off by the end of a connection is waited for. Who comes next finds the locks of
