@@ -29,7 +29,7 @@ use quorate::{
     engine::{
         alerts::{Handed, IntakeHandle, Parts, limits::Limits},
         clock::Clock,
-        journal::Journal,
+        persistence::journal::Journal,
     },
     store::{Store, open_embedded, open_embedded_bounded},
     telemetry::metrics::Metrics,

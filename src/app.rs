@@ -36,10 +36,10 @@ use quorate_domain::{
 use quorate_engine::{Engine, Fatal, Handle, clock::Clock};
 use quorate_http::{
     ApiState,
-    reload::{Asking, WAITING_MAX},
+    routes::reload::{Asking, WAITING_MAX},
 };
 use quorate_store::{Store, embedded_exists, open_embedded};
-use quorate_targets::{Target, catalogue::catalogue, cluster::targets};
+use quorate_targets::{Target, cluster::targets, dispatch::catalogue::catalogue};
 use quorate_telemetry::metrics::Metrics;
 
 /// This program's version.

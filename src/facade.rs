@@ -25,6 +25,22 @@ pub mod domain {
         pub use quorate_domain::alert::labels::fingerprint;
     }
 
+    /// See [`quorate_domain::cell`].
+    pub mod cell {
+        pub use quorate_domain::cell::*;
+
+        #[doc(hidden)]
+        pub use quorate_domain::cell::{commands::types as order, guards::preview};
+
+        #[doc(hidden)]
+        pub mod run {
+            pub use quorate_domain::cell::executor::approval::{
+                command_preview as listing, dry_run as foresight,
+            };
+            pub use quorate_domain::cell::executor::evidence_lines;
+        }
+    }
+
     #[doc(hidden)]
     pub mod cluster {
         pub use quorate_domain::journal::cluster::ClusterState;
@@ -59,7 +75,7 @@ pub mod domain {
 
     #[doc(hidden)]
     pub mod digest {
-        pub use quorate_domain::etcd::digest::{Survivor, digest};
+        pub use quorate_domain::etcd::recovery::digest::{Survivor, digest};
     }
 
     #[doc(hidden)]
@@ -67,9 +83,26 @@ pub mod domain {
         pub use quorate_domain::rules::document::{API_VERSION, DocumentKind, Head, head};
     }
 
+    /// See [`quorate_domain::etcd`].
+    pub mod etcd {
+        pub use quorate_domain::etcd::*;
+
+        #[doc(hidden)]
+        pub use quorate_domain::etcd::{
+            health::{alarm, certificate, diagnosis, preflight as capability, versions, warnings},
+            probe::{
+                continuity as history, evidence, host_report as surroundings, observation,
+                quorum_reads as reads, reading, source_history as standing, source_trust as earned,
+            },
+            recovery::{
+                claim, cutoff_detection as ended, digest, election, loss, write_cutoff as end,
+            },
+        };
+    }
+
     #[doc(hidden)]
     pub mod evidence {
-        pub use quorate_domain::etcd::evidence::{
+        pub use quorate_domain::etcd::probe::evidence::{
             Attestation, ControlReading, Data, DataState, Epoch, Evidence, HostEvidence,
             ListedMember, MemberEvidence, MetricsView, Observed, PeerView, Permanence, Process,
             Quiesced as Held, Remembered, Status, VoterSet,
@@ -108,6 +141,9 @@ pub mod domain {
     pub mod incident {
         pub use quorate_domain::incident::*;
 
+        #[doc(hidden)]
+        pub use quorate_domain::incident::backoff as ledger;
+
         /// See [`quorate_domain::incident::correlation`].
         pub mod correlation {
             pub use quorate_domain::incident::correlation::*;
@@ -124,12 +160,12 @@ pub mod domain {
 
     #[doc(hidden)]
     pub mod ledger {
-        pub use quorate_domain::incident::ledger::{Attempt, Ledger, RECENT_MAX, Subject};
+        pub use quorate_domain::incident::backoff::{Attempt, Ledger, RECENT_MAX, Subject};
     }
 
     #[doc(hidden)]
     pub mod loss {
-        pub use quorate_domain::etcd::loss::{Loss, LossRecord, LossState};
+        pub use quorate_domain::etcd::recovery::loss::{Loss, LossRecord, LossState};
     }
 
     #[doc(hidden)]
@@ -159,7 +195,7 @@ pub mod domain {
 
     #[doc(hidden)]
     pub mod reading {
-        pub use quorate_domain::etcd::reading::{Answer, Cause, Reading, Vantage};
+        pub use quorate_domain::etcd::probe::reading::{Answer, Cause, Reading, Vantage};
     }
 
     #[doc(hidden)]
@@ -243,7 +279,10 @@ pub mod engine {
     pub use quorate_engine::*;
 
     #[doc(hidden)]
-    pub use quorate_domain::cell::run::evidence_lines;
+    pub use quorate_engine::{persistence::journal, report::feed};
+
+    #[doc(hidden)]
+    pub use quorate_domain::cell::executor::evidence_lines;
 
     #[doc(hidden)]
     pub mod intake {
@@ -253,8 +292,9 @@ pub mod engine {
 
     #[doc(hidden)]
     pub mod runner {
-        pub use quorate_domain::cell::run::evidence_lines;
-        pub use quorate_domain::cell::run::listing::commands;
+        pub use quorate_domain::cell::executor::{
+            approval::command_preview::commands, evidence_lines,
+        };
     }
 }
 
@@ -262,12 +302,19 @@ pub mod engine {
 pub mod http {
     pub use quorate_http::*;
 
+    #[doc(hidden)]
+    pub use quorate_http::{
+        auth::{local_token as local, secret, webhook as sender},
+        routes::reload,
+        server::tls,
+    };
+
     /// See [`quorate_http::auth`].
     pub mod auth {
         pub use quorate_http::auth::*;
 
         #[doc(hidden)]
-        pub use quorate_http::secret::{Secret, SecretError};
+        pub use quorate_http::auth::secret::{Secret, SecretError};
     }
 
     /// See [`quorate_http::views`].
@@ -283,8 +330,10 @@ pub mod http {
 pub mod targets {
     pub use quorate_targets::{
         AgentInPod, AlertState, BRIEF, Deadline, Depth, KUBERNETES_ALWAYS, Limits, Target, Tool,
-        Toolset, Toolsets, bind_children_by, catalogue, check_kubeconfig, child, cluster, notice,
-        notify, questions, relay_to_pod, remote,
+        Toolset, Toolsets, bind_children_by, check_kubeconfig, child, cluster,
+        dispatch::{agent_requests as questions, catalogue},
+        monitoring::{notice, notify},
+        relay_to_pod, remote,
     };
 
     #[doc(hidden)]

@@ -67,7 +67,7 @@ find_host_root() {
     host_root="$QUORATE_CACHE/host-$release-$made_of"
     [ ! -d "$host_root" ] || return 0
     if [ "$(id -u)" != 0 ]; then
-        say "  not root: no root file system for the hosts of tests/lab/hosts.rs, which will fail"
+        say "  not root: no root file system for the hosts of tests/lab/assumptions/machines.rs, which will fail"
         host_root=''
         return
     fi

@@ -31,9 +31,9 @@ use quorate_domain::{
 use quorate_engine::{Handle, chain, clock::Clock};
 use quorate_http::{
     ApiState,
-    reload::{Asked, Outcome},
+    routes::reload::{Asked, Outcome},
 };
-use quorate_targets::{Target, expiry};
+use quorate_targets::{Target, net::expiry};
 use quorate_telemetry::metrics::Metrics;
 
 /// Between two looks at the files. A change counts once two looks in a row find the same: a file that

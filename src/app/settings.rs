@@ -12,11 +12,8 @@ use quorate_domain::{
 };
 use quorate_engine::Settings;
 use quorate_http::{
-    auth::{Access, Token},
-    local::LocalToken,
-    secret::Secret,
-    sender::Sender,
-    tls::Tls,
+    auth::{Access, Token, local_token::LocalToken, secret::Secret, webhook::Sender},
+    server::tls::Tls,
 };
 use quorate_targets::Target;
 use quorate_telemetry::metrics::Metrics;

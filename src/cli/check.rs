@@ -14,7 +14,7 @@ use super::{
 };
 use crate::config::{self, Checked};
 use quorate_domain::rules::{diagnostic::Severity, yaml::FILE_BYTES_MAX};
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
     let checked = read(check)?;

@@ -6,7 +6,7 @@ use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url, head
 use serde_json::Value as Json;
 
 use super::{Failed, contexts::Context};
-use quorate_http::{LOOK_WITHIN, local, views::ErrorBody};
+use quorate_http::{LOOK_WITHIN, auth::local_token, views::ErrorBody};
 
 /// A server answers within 9 s or not at all.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -42,7 +42,7 @@ impl Asker {
                 // while it is exchanged, the server's own file has two
                 Some(
                     text.lines()
-                        .rfind(|line| quorate_http::secret::is_secret(line))
+                        .rfind(|line| quorate_http::auth::secret::is_secret(line))
                         .unwrap_or_default()
                         .trim()
                         .to_owned(),
@@ -66,7 +66,7 @@ impl Asker {
         let client = client.build().map_err(|error| usage(error.to_string()))?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| usage(error.to_string()))?;
-        let nonce = is_loopback(&base).then(local::random_hex::<16>).transpose();
+        let nonce = is_loopback(&base).then(local_token::random_hex::<16>).transpose();
         let nonce = nonce.map_err(|error| usage(error.to_string()))?;
         Ok(Self { client, base, token, nonce, runtime })
     }
@@ -106,7 +106,7 @@ impl Asker {
         let mut found = Ok(None);
         if let Some(nonce) = self.nonce.as_deref().filter(|_| is_order && token.is_none()) {
             let question = self.client.post(url).header(CONTENT_TYPE, "application/json");
-            let (_, answer) = self.ask(question.header(local::NONCE, nonce), None)?;
+            let (_, answer) = self.ask(question.header(local_token::NONCE, nonce), None)?;
             found = local_token(base, &answer, nonce);
         }
         // also without a token: the server's audit log is to have who tried
@@ -152,14 +152,14 @@ impl Asker {
 fn local_token(base: &Url, answer: &str, nonce: &str) -> Result<Option<String>, Failed> {
     let Ok(body) = serde_json::from_str::<ErrorBody>(answer) else { return Ok(None) };
     let Some(file) = body.error.token_file else { return Ok(None) };
-    let token = local::read(Path::new(&file)).map_err(|error| {
+    let token = local_token::read(Path::new(&file)).map_err(|error| {
         Failed::Denied(format!(
             "orders need the token in {file}, which cannot be used ({error}): give them as the \
              server's user or root, or with --token-file"
         ))
     })?;
     let port = base.port_or_known_default().unwrap_or_default();
-    if body.error.proof != Some(local::expected_proof(&token, nonce, port)) {
+    if body.error.proof != Some(local_token::expected_proof(&token, nonce, port)) {
         return Err(Failed::Denied(format!(
             "{base} does not know the token in {file}: another server made it, so it is not sent; \
              give the right one with --token-file"

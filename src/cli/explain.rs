@@ -17,7 +17,7 @@ use quorate_domain::{
         glossary,
     },
 };
-use quorate_targets::{catalogue::catalogue, notify};
+use quorate_targets::{dispatch::catalogue::catalogue, monitoring::notify};
 
 const HEAD: &str = "# Rules reference
 

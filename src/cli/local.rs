@@ -30,7 +30,7 @@ use quorate_domain::{
         diagnostic::Diagnostic,
     },
 };
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 use quorate_telemetry::log;
 
 /// Ourselves, also when the file was replaced since we started.

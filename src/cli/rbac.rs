@@ -15,7 +15,7 @@ use quorate_domain::rules::{
     action::{Catalogue, Verbs},
     has_errors, load,
 };
-use quorate_targets::{KUBERNETES_ALWAYS, catalogue::catalogue, permissions};
+use quorate_targets::{KUBERNETES_ALWAYS, dispatch::catalogue::catalogue, permissions};
 
 /// Prints the role.
 pub(super) fn rbac(rbac: &Rbac, out: &mut Out) -> Result<(), Failed> {

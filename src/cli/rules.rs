@@ -4,7 +4,7 @@ use std::{fs, io, path::Path};
 
 use super::{Failed, out::Out};
 use crate::config::builtin;
-use quorate_targets::notify::DEFAULT_RUNBOOK_URL;
+use quorate_targets::monitoring::notify::DEFAULT_RUNBOOK_URL;
 
 /// Writes the files that are missing in `dir`, or nothing if an existing file differs.
 pub(super) fn export(dir: &Path, runbook_url: Option<&str>, out: &mut Out) -> Result<(), Failed> {

@@ -17,7 +17,7 @@ use super::{
 use quorate_domain::{
     alert::Alert,
     base::time::Time,
-    etcd::evidence::Observed,
+    etcd::probe::evidence::Observed,
     journal::{
         record::{DecodeError, Record},
         snapshot::Snapshot,

@@ -6,8 +6,8 @@ use std::{
 };
 
 use super::{
-    field::host_path,
     files::{document, read, unreadable},
+    values::field::host_path,
 };
 use quorate_domain::rules::{
     diagnostic::{Diagnostic, Severity},

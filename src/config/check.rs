@@ -10,8 +10,12 @@ use std::{
 };
 
 use super::{
-    Loaded, builtin, field::real, files, inventory, lints, load::load_asking, names::Names, pace,
-    rules_files, schedule,
+    Loaded, builtin, files,
+    inventory::{self, schedule},
+    lints::{self, probe_interval},
+    load::load_asking,
+    rules_files,
+    values::{dns::Names, field::real},
 };
 use quorate_domain::{
     inventory::Cluster,
@@ -168,7 +172,7 @@ fn check_files(
     found.extend(problems);
     for (name, text, config) in valid {
         if !part_of.contains(&real(Path::new(name))) {
-            found.extend(pace::check(name, text, config.poll.timeout, &all));
+            found.extend(probe_interval::check(name, text, config.poll.timeout, &all));
             if !rules::has_errors(&found) {
                 found.extend(builtin::check_responses(name, text, &config, &all));
             }

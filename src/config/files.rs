@@ -10,7 +10,7 @@ use quorate_domain::rules::{
     diagnostic::Diagnostic,
     yaml::{FILE_BYTES_MAX, Node, documents, read::Sink},
 };
-use quorate_http::secret::read_regular;
+use quorate_http::auth::secret::read_regular;
 
 /// Reads the `*.yaml` and `*.yml` files of folders (one level and below) and single files, by name.
 ///
@@ -103,7 +103,7 @@ pub(super) fn document(sink: &mut Sink<'_>, what: &str) -> Option<Node> {
         sink.add(&codes::WRONG_TYPE, &second.root.span, format!("{what} is one document"));
     }
     let root = documents.into_iter().next().map(|first| first.root).filter(|root| !root.is_null());
-    root.inspect(|root| super::shell_syntax::check(root, sink))
+    root.inspect(|root| super::lints::shell_syntax::check(root, sink))
 }
 
 /// Whether a file's name says that it is YAML.

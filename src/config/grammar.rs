@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Config, builtin, load, notify::PAGER_DUTY};
+use super::{Config, builtin, load, server::notify::PAGER_DUTY};
 use quorate_domain::rules::{
     form::{Form, Grammar, Key, format_size, key, need, one_of},
     response::Role,

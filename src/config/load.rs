@@ -3,15 +3,14 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth, builtin,
-    field::{Folder, plain, real, size, target},
-    files,
-    here::Known,
-    inventory::{self, Inventory},
-    listener,
-    names::Names,
-    notify,
-    shared::Shared,
+    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth, builtin, files,
+    inventory::{self, Inventory, shared::Shared},
+    lints::local_checks::Known,
+    server::{listener, notify},
+    values::{
+        dns::Names,
+        field::{Folder, plain, real, size, target},
+    },
 };
 use quorate_domain::{
     base::time::DURATION_MAX,
@@ -276,7 +275,7 @@ fn store(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::p
     fields.unsupported(&["etcd"], sink);
     let embedded = fields.get("embedded");
     fields.finish(sink);
-    let path = super::field::only(embedded?, "path", sink)?;
+    let path = super::values::field::only(embedded?, "path", sink)?;
     folder.path(path, sink)
 }
 
@@ -304,7 +303,7 @@ fn webhook(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sin
 }
 
 fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {
-    let items = super::field::only(node, "tokens", sink).and_then(|node| list(node, sink));
+    let items = super::values::field::only(node, "tokens", sink).and_then(|node| list(node, sink));
     let mut tokens: Vec<Token> = Vec::new();
     for item in items.unwrap_or_default() {
         let Some(mut fields) = Fields::of(item, sink) else { continue };
@@ -316,7 +315,7 @@ fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {
         let Some(name) = name.and_then(|node| text(node, sink).map(|name| (name, node))) else {
             continue;
         };
-        super::field::name(name.0, &name.1.span, sink);
+        super::values::field::name(name.0, &name.1.span, sink);
         if tokens.iter().any(|token| token.name == name.0) {
             let message = format!("there is a token `{}` already", name.0);
             sink.add(&codes::NOT_UNIQUE, &name.1.span, message);

@@ -14,50 +14,31 @@ use std::{
 #[doc(hidden)]
 pub use self::Poll as Watch;
 use quorate_domain::{inventory::Cluster, rules::response::Role};
-use quorate_http::tls;
-use quorate_targets::notify::{Channel, DEFAULT_RUNBOOK_URL};
+use quorate_http::server::tls;
+use quorate_targets::monitoring::notify::{Channel, DEFAULT_RUNBOOK_URL};
 
 mod agent;
 pub(crate) mod builtin;
 mod check;
-mod cluster;
-mod endpoint;
-mod etcd;
-mod field;
 pub(crate) mod files;
 mod grammar;
-mod here;
-mod hosts;
 mod inventory;
-mod kubernetes;
 mod lints;
-mod listener;
 mod load;
-mod maintenance;
-mod names;
-mod notify;
 mod open;
-mod pace;
-mod reload;
-mod schedule;
-mod service;
-mod services;
-mod shared;
-mod shell_syntax;
-mod sources;
-mod stateful_set;
-mod whereabouts;
+pub(crate) mod reload;
+mod server;
+mod values;
 
 pub use agent::agent;
 pub use check::{Checked, check_paths, check_text};
 pub use files::rules_files;
 pub use grammar::grammar;
 pub use load::{Loaded, load};
-pub(crate) use notify::parse_runbook_url;
 pub use open::{Opened, open, open_without_secrets};
-pub use reload::{Change, Kind, Reloaded, reload, told};
-pub use sources::Sources;
-pub(crate) use whereabouts::{lie, lies};
+pub use reload::{Change, Kind, Reloaded, reload, sources::Sources, told};
+pub(crate) use server::notify::parse_runbook_url;
+pub(crate) use values::resolve_path::{lie, lies};
 
 /// Everything that `serve` needs, valid.
 #[derive(Clone, Debug)]

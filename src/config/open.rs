@@ -4,8 +4,10 @@ use std::path::Path;
 
 use super::{
     Checked, Config, Loaded, builtin, files,
+    inventory::schedule,
+    lints::probe_interval,
     load::{load, load_without_secrets},
-    pace, rules_files, schedule,
+    rules_files,
 };
 use quorate_domain::rules::{self, Rules, action::Catalogue, has_errors};
 
@@ -69,7 +71,7 @@ fn open_by(
     let (rules, found) = rules::load(&texts, catalogue);
     checked.found.extend(found);
     if let Some(name) = file.map(|path| path.display().to_string()) {
-        let slow = pace::check(&name, checked.text(&name), config.poll.timeout, &rules);
+        let slow = probe_interval::check(&name, checked.text(&name), config.poll.timeout, &rules);
         checked.found.extend(slow);
         let others = checked.files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
         let files: Vec<_> =

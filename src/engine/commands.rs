@@ -3,15 +3,15 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::state::State;
-pub use quorate_domain::cell::order::{Order, OrderError, Reply};
+pub use quorate_domain::cell::commands::types::{Order, OrderError, Reply};
 use quorate_domain::{
     base::id::ClusterName,
     cell::{
         Cell,
-        preview::{Guarded, guarded},
-        run::listing,
+        executor::approval::command_preview,
+        guards::preview::{Guarded, guarded},
     },
-    etcd::observation::Observation,
+    etcd::probe::observation::Observation,
     incident::{decision::Decision, each::Asked},
     rules::{expr::Value, playbook::model::Playbook},
     run::plan::Plan,
@@ -117,7 +117,7 @@ pub fn preview(
         cell.plan(&playbook, params).map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
     let now = state.now();
     let Guarded { decision, guards, beside } = guarded(&cell, &plan, now);
-    let commands = listing::commands(&plan, &cell, now);
+    let commands = command_preview::commands(&plan, &cell, now);
     let look = cell.sight.look.clone();
     Ok(Preview { plan, playbook, decision, guards, beside, look, cell, commands })
 }

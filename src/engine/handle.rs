@@ -8,7 +8,7 @@ pub use super::alerts::{ObserveError, Receipt};
 use super::{
     alerts::IntakeHandle,
     commands::{CommandError, Order, Reply, cluster_of},
-    event::Event,
+    shell::event::Event,
     state::State,
 };
 use quorate_domain::{alert::Incoming, base::id::ClusterName};

@@ -16,39 +16,21 @@
 pub mod alerts;
 pub mod clock;
 pub mod commands;
-mod compact;
-mod cuts;
-mod drop;
 mod effects;
-mod event;
-pub mod feed;
 pub mod handle;
-pub mod journal;
-mod lanes;
-mod leash;
-mod narrate;
-mod notices;
-mod recall;
-mod recover;
-mod reload;
-mod scrape;
-mod settle;
+pub mod persistence;
+pub mod report;
 mod shell;
-mod slot;
 pub mod state;
-mod stop;
-mod tickets;
 
 use std::{sync::Arc, time::Duration};
 
 #[doc(hidden)]
-pub use self::recover::fold::{Folded, all as fold_journal};
+pub use self::persistence::recover::fold::{Folded, all as fold_journal};
 pub use self::{
-    event::Reload,
     handle::Handle,
-    recover::StartError,
-    reload::ReloadError,
-    shell::{Engine, Fatal},
+    persistence::recover::StartError,
+    shell::{Engine, Fatal, event::Reload, reload::ReloadError},
 };
 use quorate_domain::rules::{Rules, action::Catalogue};
 

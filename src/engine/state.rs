@@ -13,14 +13,17 @@ use std::{
     time::Duration,
 };
 
-use super::{Settings, alerts::table::AlertTable, clock::Clock, feed::Feed, journal::Journal};
+use super::{
+    Settings, alerts::table::AlertTable, clock::Clock, persistence::journal::Journal,
+    report::feed::Feed,
+};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, LossId, RunId},
         time::Time,
     },
     cell::Cell,
-    etcd::loss::LossRecord,
+    etcd::recovery::loss::LossRecord,
     incident::Incident,
     journal::record::Record,
     rules::response::Response,

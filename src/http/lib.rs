@@ -10,34 +10,13 @@
 //! (its client went away) never takes its alerts with it: what was handed to the engine is waited
 //! for by a task of its own, so that a commit that fails is always noticed.
 
-mod arrivals;
 pub mod audit;
 pub mod auth;
-mod bodies;
-mod bounds;
-mod doctor;
 pub mod error;
-mod gate;
-mod lists;
-pub mod local;
-mod ops;
-mod orders;
-mod payload;
-mod places;
-mod plans;
-mod refusals;
-pub mod reload;
-mod seats;
-pub mod secret;
-pub mod sender;
-mod serve;
+pub mod routes;
+pub mod server;
 mod state;
-mod stream;
-pub mod tls;
 pub mod views;
-mod webhook;
-mod why;
-mod witness;
 
 use std::sync::Arc;
 
@@ -49,32 +28,34 @@ use axum::{
     routing::{get, post},
 };
 
+use self::{error::Refusal, server::request_limits::Class};
 pub use self::{
-    arrivals::HEARTBEAT,
-    bounds::{ANSWER_WITHIN, API_BODY_MAX},
-    payload::recorded,
-    plans::LOOK_WITHIN,
-    serve::{Entrance, serve},
+    routes::{alert_names::HEARTBEAT, payload::recorded, plans::LOOK_WITHIN},
+    server::{
+        limits::{ANSWER_WITHIN, API_BODY_MAX},
+        serve::{Entrance, serve},
+    },
     state::{ApiState, Settings},
 };
-use self::{error::Refusal, places::Class};
 
 /// All routes, each behind the gate of its class.
 pub fn router(api: Arc<ApiState>) -> Router {
     let gated = |class: Class, routes: Router<Arc<ApiState>>| {
-        routes.route_layer(from_fn_with_state((Arc::clone(&api), class), gate::pass))
+        routes.route_layer(from_fn_with_state((Arc::clone(&api), class), auth::middleware::pass))
     };
-    let webhook = post(webhook::receive).put(webhook::receive);
-    let webhook =
-        Router::new().route(webhook::PATH, webhook).route(webhook::POSTED, post(webhook::receive));
-    let probes =
-        Router::new().route("/-/healthy", get(ops::healthy)).route("/-/ready", get(ops::ready));
-    let scrapes = Router::new().route("/metrics", get(ops::metrics));
-    let streams = Router::new().route("/api/v1/stream", get(stream::stream));
+    let webhook = post(routes::webhook::receive).put(routes::webhook::receive);
+    let webhook = Router::new()
+        .route(routes::webhook::PATH, webhook)
+        .route(routes::webhook::POSTED, post(routes::webhook::receive));
+    let probes = Router::new()
+        .route("/-/healthy", get(routes::health::healthy))
+        .route("/-/ready", get(routes::health::ready));
+    let scrapes = Router::new().route("/metrics", get(routes::health::metrics));
+    let streams = Router::new().route("/api/v1/stream", get(routes::stream::stream));
     let plans = Router::new()
-        .route("/api/v1/plans", post(plans::plan))
-        .route("/api/v1/doctor/{cluster}", get(doctor::doctor));
-    let reloads = post(reload::reload).put(reload::reload);
+        .route("/api/v1/plans", post(routes::plans::plan))
+        .route("/api/v1/doctor/{cluster}", get(routes::doctor::doctor));
+    let reloads = post(routes::reload::reload).put(routes::reload::reload);
     let reloads = Router::new().route("/-/reload", reloads);
     Router::new()
         .merge(gated(Class::Webhook, webhook))
@@ -92,31 +73,31 @@ pub fn router(api: Arc<ApiState>) -> Router {
 
 fn reads() -> Router<Arc<ApiState>> {
     Router::new()
-        .route("/api/v1/clusters", get(lists::clusters))
-        .route("/api/v1/clusters/{name}", get(lists::cluster))
-        .route("/api/v1/alerts", get(lists::alerts))
-        .route("/api/v1/alerts/{fingerprint}", get(lists::alert))
-        .route("/api/v1/incidents", get(lists::incidents))
-        .route("/api/v1/incidents/{id}", get(lists::incident))
-        .route("/api/v1/runs", get(lists::runs))
-        .route("/api/v1/runs/{id}", get(lists::run))
-        .route("/api/v1/losses", get(lists::losses))
-        .route("/api/v1/losses/{id}", get(lists::loss))
-        .route("/api/v1/why/{id}", get(why::why))
+        .route("/api/v1/clusters", get(routes::lists::clusters))
+        .route("/api/v1/clusters/{name}", get(routes::lists::cluster))
+        .route("/api/v1/alerts", get(routes::lists::alerts))
+        .route("/api/v1/alerts/{fingerprint}", get(routes::lists::alert))
+        .route("/api/v1/incidents", get(routes::lists::incidents))
+        .route("/api/v1/incidents/{id}", get(routes::lists::incident))
+        .route("/api/v1/runs", get(routes::lists::runs))
+        .route("/api/v1/runs/{id}", get(routes::lists::run))
+        .route("/api/v1/losses", get(routes::lists::losses))
+        .route("/api/v1/losses/{id}", get(routes::lists::loss))
+        .route("/api/v1/why/{id}", get(routes::why::why))
 }
 
 fn orders() -> Router<Arc<ApiState>> {
     Router::new()
-        .route("/api/v1/runs", post(plans::run))
-        .route("/api/v1/runs/{id}/approve", post(orders::approve))
-        .route("/api/v1/runs/{id}/deny", post(orders::deny))
-        .route("/api/v1/runs/{id}/resume", post(orders::resume))
-        .route("/api/v1/runs/{id}/abandon", post(orders::abandon))
-        .route("/api/v1/runs/{id}/clean", post(orders::clean))
-        .route("/api/v1/losses/{id}/ack", post(orders::ack))
-        .route("/api/v1/clusters/{name}/attest", post(orders::attest))
-        .route("/api/v1/clusters/{name}/pause", post(orders::pause))
-        .route("/api/v1/clusters/{name}/unpause", post(orders::unpause))
+        .route("/api/v1/runs", post(routes::plans::run))
+        .route("/api/v1/runs/{id}/approve", post(routes::commands::approve))
+        .route("/api/v1/runs/{id}/deny", post(routes::commands::deny))
+        .route("/api/v1/runs/{id}/resume", post(routes::commands::resume))
+        .route("/api/v1/runs/{id}/abandon", post(routes::commands::abandon))
+        .route("/api/v1/runs/{id}/clean", post(routes::commands::clean))
+        .route("/api/v1/losses/{id}/ack", post(routes::commands::ack))
+        .route("/api/v1/clusters/{name}/attest", post(routes::commands::attest))
+        .route("/api/v1/clusters/{name}/pause", post(routes::commands::pause))
+        .route("/api/v1/clusters/{name}/unpause", post(routes::commands::unpause))
 }
 
 /// What is not there, and what is there but not with this method. Alerts that knock at a wrong door are counted.
@@ -127,7 +108,10 @@ async fn nothing(State(api): State<Arc<ApiState>>, request: Request) -> Response
     if method.is_safe() || !is_alert {
         return Refusal::NotFound(missing).into_response();
     }
-    let right =
-        format!("webhooks go to {}, alerts of Prometheus to {}", webhook::PATH, webhook::POSTED);
-    webhook::refused(&api, Refusal::NotFound(format!("{missing}: {right}")), &request)
+    let right = format!(
+        "webhooks go to {}, alerts of Prometheus to {}",
+        routes::webhook::PATH,
+        routes::webhook::POSTED
+    );
+    routes::webhook::refused(&api, Refusal::NotFound(format!("{missing}: {right}")), &request)
 }

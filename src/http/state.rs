@@ -12,16 +12,20 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::{
-    arrivals::Arrivals,
-    auth::Access,
-    bodies::Bodies,
-    bounds::ANSWER_WITHIN,
+    audit::refusal_log::RefusalLog,
+    auth::{
+        Access,
+        webhook::{Sender, Signatures},
+    },
     error::Refusal,
-    places::Places,
-    refusals::Refusals,
-    sender::{Sender, Signatures},
-    serve::{Client, Entrance},
-    tls::Tls,
+    routes::alert_names::AlertNames,
+    server::{
+        body_budget::BodyBudget,
+        limits::ANSWER_WITHIN,
+        request_limits::RequestLimits,
+        serve::{Client, Entrance},
+        tls::Tls,
+    },
 };
 use quorate_domain::{
     base::{
@@ -72,11 +76,11 @@ pub struct ApiState {
     refusal: Mutex<Option<String>>,
     /// Held while the page of metrics is made: one of thousands of clusters takes much memory.
     pub(super) scraping: Arc<tokio::sync::Mutex<()>>,
-    pub(super) places: Places,
-    pub(super) bodies: Bodies,
-    pub(super) refusals: Refusals,
+    pub(super) request_limits: RequestLimits,
+    pub(super) body_budget: BodyBudget,
+    pub(super) refusal_log: RefusalLog,
     pub(super) signatures: Signatures,
-    pub(super) arrivals: Arrivals,
+    pub(super) alert_names: AlertNames,
     pub(super) tasks: TaskTracker,
 }
 
@@ -89,7 +93,7 @@ impl Entrance for ApiState {
     fn turned_away(&self, from: Option<IpAddr>, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
             let refusal = Refusal::Unauthorized(format!("no TLS came about: {error}"));
-            self.refusals.log("connection", None, from.map(Client), &refusal);
+            self.refusal_log.log("connection", None, from.map(Client), &refusal);
         }
     }
 }
@@ -109,15 +113,15 @@ impl ApiState {
             handle,
             metrics,
             clock,
-            bodies: Bodies::new(settings.webhook_bodies_max),
+            body_budget: BodyBudget::new(settings.webhook_bodies_max),
             settings: RwLock::new(Arc::new(settings)),
             reload,
             refusal: Mutex::default(),
             scraping: Arc::default(),
-            places: Places::default(),
-            refusals: Refusals::default(),
+            request_limits: RequestLimits::default(),
+            refusal_log: RefusalLog::default(),
             signatures: Signatures::default(),
-            arrivals: Arrivals::default(),
+            alert_names: AlertNames::default(),
             tasks: TaskTracker::new(),
         });
         let source = Arc::downgrade(&api);
@@ -136,7 +140,7 @@ impl ApiState {
 
     /// When the last heartbeat came, of each cluster that had one since the start.
     pub fn heartbeats(&self) -> BTreeMap<ClusterName, Time> {
-        self.arrivals.heartbeats(self.handle.state())
+        self.alert_names.heartbeats(self.handle.state())
     }
 
     /// Why the last reload was refused, if it was.
@@ -151,7 +155,7 @@ impl ApiState {
 
     /// These settings are in force from now on; requests under way end as they began.
     pub fn replace_settings(&self, settings: Settings) {
-        self.bodies.resize(settings.webhook_bodies_max);
+        self.body_budget.resize(settings.webhook_bodies_max);
         *self.settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 
@@ -166,7 +170,7 @@ impl ApiState {
                 "the journal does not answer; what came last is not durable"
             );
         }
-        self.refusals.log_rest();
+        self.refusal_log.log_rest();
     }
 
     /// Looks into the engine's state, in no more than [`ANSWER_WITHIN`].

@@ -7,7 +7,7 @@ use super::services::{Services, address, node_on};
 use quorate_domain::{
     api_server::evidence::{Evidence as Servers, Readiness, Server},
     base::{id::NodeName, time::Time},
-    etcd::reading::{Cause, Reading},
+    etcd::probe::reading::{Cause, Reading},
     node::{
         evidence::{Evidence as Nodes, Lease, Node, Taint},
         verdict::fixtures::{condition, ready},

@@ -36,7 +36,7 @@ use quorate_domain::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::claim::Claim,
+    etcd::recovery::claim::Claim,
     inventory::{Cluster, sample},
     rules::{action::ErrorKind, scenario::state::Change},
 };

@@ -10,13 +10,15 @@ use quorate_domain::{
         time::Time,
     },
     etcd::{
-        evidence::{
-            ControlReading, Data as DataReading, DataState, Evidence, HostEvidence, ListedMember,
-            MemberEvidence, MetricsView, PeerView, Process, Status, VoterSet,
+        health::versions::{Tool, Toolset, Toolsets},
+        probe::{
+            evidence::{
+                ControlReading, Data as DataReading, DataState, Evidence, HostEvidence,
+                ListedMember, MemberEvidence, MetricsView, PeerView, Process, Status, VoterSet,
+            },
+            reading::{Cause, Reading},
+            source_history::{FileSystem, Volume},
         },
-        reading::{Cause, Reading},
-        standing::{FileSystem, Volume},
-        versions::{Tool, Toolset, Toolsets},
     },
 };
 

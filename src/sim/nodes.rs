@@ -12,7 +12,7 @@ use quorate_domain::{
     base::{id::NodeName, time::Time},
     node::evidence::Evidence as Nodes,
 };
-use quorate_targets::notice::About;
+use quorate_targets::monitoring::notice::About;
 
 /// Ends with whoever follows.
 struct Following(FakeTarget);

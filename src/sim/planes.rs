@@ -9,7 +9,7 @@ use super::{
 };
 use quorate_domain::{
     base::{id::HostName, time::Time},
-    etcd::reading::{Cause, Reading},
+    etcd::probe::reading::{Cause, Reading},
     host::{
         API_SERVER, KUBELET,
         evidence::{HostObservation, Hosts, Main, ServiceObservation},

@@ -11,7 +11,7 @@ use quorate_domain::{
         id::{HostName, NodeName},
         time::Time,
     },
-    etcd::reading::{Cause, Reading},
+    etcd::probe::reading::{Cause, Reading},
     host::trouble::Trouble,
     rules::scenario::state::PlaneState,
 };

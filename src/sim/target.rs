@@ -17,7 +17,7 @@ use quorate_domain::{
         id::{HostName, RunId},
         time::Time,
     },
-    etcd::evidence::Evidence,
+    etcd::probe::evidence::Evidence,
     host::evidence::Hosts,
     journal::kept::Aside,
     node::evidence::Evidence as Nodes,
@@ -28,10 +28,12 @@ use quorate_domain::{
 };
 use quorate_targets::{
     AlertState, BRIEF, Deadline, Depth, Target, Toolsets,
-    action::locks,
-    catalogue::catalogue,
-    effect::{self, under_way},
-    notice::Notice,
+    dispatch::{
+        action::locks,
+        catalogue::catalogue,
+        deadline::{self, under_way},
+    },
+    monitoring::notice::Notice,
 };
 
 /// How long what an earlier call has at work is waited for.
@@ -203,7 +205,7 @@ impl Target for FakeTarget {
         _before: &'a Value,
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<Done, Failure>> {
-        Box::pin(effect::whole(deadline, self.carry_out(call)))
+        Box::pin(deadline::whole(deadline, self.carry_out(call)))
     }
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {

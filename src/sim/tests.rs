@@ -10,7 +10,7 @@ use quorate_domain::{
         expr::Value,
     },
 };
-use quorate_targets::{Deadline, Depth, Target as _, catalogue::catalogue};
+use quorate_targets::{Deadline, Depth, Target as _, dispatch::catalogue::catalogue};
 
 fn mk_call(action: &str, args: &[(&str, Value)]) -> Call {
     let args: BTreeMap<String, Value> =

@@ -13,13 +13,13 @@ use quorate_domain::{
         id::{ClusterName, EtcdId, MemberName, RunId},
         time::Time,
     },
-    etcd::claim::Claim,
+    etcd::recovery::claim::Claim,
     rules::{
         action::{Call, Done, Failure},
         scenario::state::{Filled, State},
     },
 };
-use quorate_targets::{AlertState, effect::UnderWay, notice::Notice};
+use quorate_targets::{AlertState, dispatch::deadline::UnderWay, monitoring::notice::Notice};
 
 /// The version of every member, and of the tools unless a test says otherwise.
 pub(super) const VERSION: &str = "3.5.16";

@@ -8,19 +8,23 @@ use futures::future::{BoxFuture, join};
 
 use super::{
     AlertState, Deadline, Depth, Target, Toolsets,
-    action::{Action, On},
-    alertmanager, carry, effect,
-    etcd::{self, claims, silences::Silences, user::Tokens},
-    expiry::Certificates,
-    host::{clean::Clean, node::look::look_at, remote},
-    http,
+    dispatch::{
+        action::{Action, On},
+        agent_requests, deadline, route,
+    },
+    etcd::{self, claims, client::auth::Tokens, probe::unresponsive::Unresponsive},
+    host::{node::look::look_at, remote, storage::cleanup::Clean},
     kubernetes::{
         self, Kubernetes,
         forward::Forward,
         statefulset::{self, patience, status::Status},
     },
-    notice::{Notice, Recovery},
-    prometheus, questions,
+    monitoring::{
+        alertmanager,
+        notice::{Notice, Recovery},
+        prometheus,
+    },
+    net::{expiry::Certificates, http},
 };
 use quorate_domain::{
     alert::labels::Matchers,
@@ -30,8 +34,8 @@ use quorate_domain::{
         time::Time,
     },
     etcd::{
-        capability::{Capability, Finding},
-        evidence::Evidence,
+        health::preflight::{Capability, Finding},
+        probe::evidence::Evidence,
     },
     host::evidence::Hosts,
     inventory::Cluster,
@@ -49,7 +53,7 @@ pub struct HostsTarget {
     cluster: Arc<Cluster>,
     kubernetes: Option<Kubernetes>,
     certificates: Certificates,
-    silences: Silences,
+    silences: Unresponsive,
     tokens: Tokens,
     forward: Forward,
     status: Status,
@@ -67,7 +71,7 @@ pub fn targets() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Sync {
     move |cluster| {
         let (kubernetes, certificates) = (Kubernetes::of(&cluster), Certificates::default());
         let (tokens, forward, status) = (tokens.clone(), Forward::of(&cluster), Status::default());
-        let silences = Silences::default();
+        let silences = Unresponsive::default();
         Arc::new(HostsTarget {
             cluster,
             kubernetes,
@@ -87,13 +91,13 @@ impl HostsTarget {
     }
 
     async fn run(&self, call: &Call, before: &Value, deadline: &Deadline) -> Result<Done, Failure> {
-        let spec = carry::action(call)?.spec();
+        let spec = route::action(call)?.spec();
         // where nothing may delay it, the claims were read with what allows it
         let (changes, _) = spec.effect(|name| call.text(name));
         if changes.is_of_cluster() && !deadline.is_urgent() {
             claims::must_not_be_anothers(&self.cluster, call).await?;
         }
-        let done = carry::act(&self.cluster, call, before, deadline).await?;
+        let done = route::act(&self.cluster, call, before, deadline).await?;
         if spec.releases && done.changed {
             let on = On { cluster: &self.cluster, call };
             self.tokens.forget(&on.member()?.client); // it was started anew
@@ -108,7 +112,7 @@ async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
         let host = HostName::from(finding.of.as_str());
         if remote::elsewhere(cluster, &host).is_some()
             && let Err(failure) =
-                remote::require_features(cluster, &host, questions::supported()).await
+                remote::require_features(cluster, &host, agent_requests::supported()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
         }
@@ -177,11 +181,11 @@ impl Target for HostsTarget {
     }
 
     fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>> {
-        Box::pin(self.with(carry::before(&self.cluster, call)))
+        Box::pin(self.with(route::before(&self.cluster, call)))
     }
 
     fn reach<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, ()> {
-        Box::pin(carry::reach(&self.cluster, call))
+        Box::pin(route::reach(&self.cluster, call))
     }
 
     fn act<'a>(
@@ -192,14 +196,14 @@ impl Target for HostsTarget {
     ) -> BoxFuture<'a, Result<Done, Failure>> {
         let once = move || self.run(call, before, deadline);
         let may_repeat = self.cluster.hosting.is_some()
-            && carry::action(call).is_ok_and(Action::outlasts_restarts);
+            && route::action(call).is_ok_and(Action::outlasts_restarts);
         let patient = patience::with_restarts(may_repeat, deadline, once);
-        Box::pin(effect::whole(deadline, self.with(patient)))
+        Box::pin(deadline::whole(deadline, self.with(patient)))
     }
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {
         Box::pin(self.with(async move {
-            let probed = carry::probe(&self.cluster, call, before).await;
+            let probed = route::probe(&self.cluster, call, before).await;
             probed.unwrap_or_else(|failure| Probed::Unknown(failure.message))
         }))
     }
@@ -221,11 +225,14 @@ impl Target for HostsTarget {
         deadline: &'a Deadline,
     ) -> BoxFuture<'a, Result<u64, Failure>> {
         let (question, limit) = (Clean(run, aside.clone()), deadline.left());
-        Box::pin(effect::whole(deadline, remote::ask(&self.cluster, &aside.host, question, limit)))
+        Box::pin(deadline::whole(
+            deadline,
+            remote::ask(&self.cluster, &aside.host, question, limit),
+        ))
     }
 
     fn commands(&self, call: &Call) -> Vec<String> {
-        let Ok(action) = carry::action(call) else { return Vec::new() };
+        let Ok(action) = route::action(call) else { return Vec::new() };
         let (spec, on) = (action.spec(), On { cluster: &self.cluster, call });
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != Changes::Nothing {
@@ -247,13 +254,14 @@ impl Target for HostsTarget {
         if self.cluster.hosting.is_some() {
             return Box::pin(statefulset::fit::tools(&self.cluster));
         }
-        Box::pin(etcd::capable::tools(&self.cluster))
+        Box::pin(etcd::preflight::hosts::tools(&self.cluster))
     }
 
     fn examine(&self, at_rest: Vec<MemberName>) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(self.with(async move {
             let certificates = self.certificates.of(&self.cluster).await;
-            let of_etcd = Box::pin(etcd::examine::examine(&self.cluster, &certificates, &at_rest));
+            let of_etcd =
+                Box::pin(etcd::preflight::examine(&self.cluster, &certificates, &at_rest));
             let (mut all, api) = join(of_etcd, Box::pin(kubernetes::examine(&self.cluster))).await;
             all.extend(api);
             if self.cluster.hosting.is_none() {

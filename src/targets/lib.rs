@@ -3,39 +3,24 @@
 //! Reading ([`Target::assess`]) and acting ([`Target::act`]) are apart: a look never changes
 //! anything, an action never decides anything. The catalogue of actions is a value.
 
-pub mod action;
 pub(crate) mod actions;
 pub mod agent;
-mod alertmanager;
-pub(crate) mod carry;
-pub mod catalogue;
-pub(crate) mod certificate;
 pub mod cluster;
-mod dns;
-pub mod effect;
+pub mod dispatch;
 pub mod etcd;
-pub mod expiry;
 mod host;
-pub mod http;
-mod knock;
 mod kubernetes;
-pub mod lasting;
-pub mod notice;
-pub mod notify;
-pub mod papers;
-mod peer;
-pub mod progress;
-mod prometheus;
-pub mod questions;
+pub mod monitoring;
+pub mod net;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
 pub use self::{
-    effect::Deadline,
+    dispatch::deadline::Deadline,
     host::{
-        child::{bind_children_by, verb as child},
+        process::{child::bind_children_by, supervisor as child},
         remote::{self, Limits},
     },
     kubernetes::{
@@ -50,7 +35,7 @@ use std::{collections::BTreeSet, fmt::Debug, time::Duration};
 
 use futures::future::BoxFuture;
 
-pub use quorate_domain::etcd::versions::{Tool, Toolset, Toolsets};
+pub use quorate_domain::etcd::health::versions::{Tool, Toolset, Toolsets};
 use quorate_domain::{
     alert::labels::Matchers,
     api_server::evidence::Evidence as Servers,
@@ -58,7 +43,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    etcd::{capability::Finding, evidence::Evidence},
+    etcd::{health::preflight::Finding, probe::evidence::Evidence},
     host::evidence::Hosts,
     journal::kept::Aside,
     node::evidence::Evidence as Nodes,
@@ -178,13 +163,17 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// Tells people beside what it is about, where that can be: it may take long, and fails in silence.
-    fn announce<'a>(&'a self, _notice: &'a notice::Notice) -> BoxFuture<'a, ()> {
+    fn announce<'a>(&'a self, _notice: &'a monitoring::notice::Notice) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 
     /// Has the object that holds the members say how their repair stands, where there is one. Of two the one with
     /// the higher version stays.
-    fn show<'a>(&'a self, _version: u64, _recovery: &'a notice::Recovery) -> BoxFuture<'a, ()> {
+    fn show<'a>(
+        &'a self,
+        _version: u64,
+        _recovery: &'a monitoring::notice::Recovery,
+    ) -> BoxFuture<'a, ()> {
         Box::pin(std::future::ready(()))
     }
 

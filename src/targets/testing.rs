@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{
+use super::dispatch::{
     action::{On, nothing},
     catalogue::registry,
 };

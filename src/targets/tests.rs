@@ -3,9 +3,9 @@
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
 use super::{
-    action::On,
     cluster::target,
-    host::lock,
+    dispatch::action::On,
+    host::storage::lock,
     testing::{
         Says::{self, Done, NotDone, Unknown},
         mk_call, mk_cluster, no_tools,

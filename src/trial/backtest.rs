@@ -12,8 +12,8 @@ use quorate_domain::{
     },
     incident::{
         IncidentEvent, IncidentRecord,
+        backoff::Subject,
         basis::{Answer, Basis},
-        ledger::Subject,
         reason::Reason,
     },
     journal::{

@@ -6,7 +6,7 @@ use super::stage::{Stage, TrialError, ZERO};
 use quorate_domain::{
     base::time::{Time, format_duration},
     cell::response_bindings,
-    incident::{Incident, IncidentEvent, ledger::Subject},
+    incident::{Incident, IncidentEvent, backoff::Subject},
     journal::{cluster::ClusterState, record::Record},
     rules::scenario::{Event, Expectation, Fact, Reading, Series},
     run::{

@@ -12,7 +12,7 @@ use super::{
 };
 use quorate_domain::{
     alert::Incoming,
-    cell::order::{Order, Terms},
+    cell::commands::types::{Order, Terms},
     journal::record::Attribution,
     rules::{
         Rules,

@@ -19,7 +19,7 @@ use quorate_domain::{
 use quorate_engine::{Engine, Fatal, Handle, Settings, chain, clock::Clock};
 use quorate_sim::{FakeTarget, NodeState, PlaneState};
 use quorate_store::{MemoryStore, Store as _, StreamName, memory};
-use quorate_targets::{Target, catalogue::catalogue};
+use quorate_targets::{Target, dispatch::catalogue::catalogue};
 use quorate_telemetry::metrics::Metrics;
 
 /// 2030-01-01T00:00:00Z, where a scenario begins, so that a time in a decision reads as the time since zero.

@@ -2,27 +2,11 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod api;
-mod app;
-mod auth;
-mod builtin;
-mod child;
 mod cli;
-mod config_files;
-mod crowd;
-mod deletions;
-mod deploy;
-mod documents;
-mod explained;
+mod config;
+mod docs;
+mod harness;
+mod intake;
 mod notices;
-mod pages;
-mod question;
 mod releases;
-mod reload;
-mod roles;
-mod schemas;
-mod senders;
 mod serve;
-mod store;
-mod stream;
-mod trial;
-mod webhook;

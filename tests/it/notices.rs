@@ -18,7 +18,7 @@ use quorate::{
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc};
 
-use crate::app::{TestApp, alert, quorum_alert};
+use crate::harness::{TestApp, alert, quorum_alert};
 
 /// The URL of one that refuses the first request, and the bodies of those after it.
 async fn receiver() -> (String, mpsc::UnboundedReceiver<Value>) {

@@ -9,7 +9,7 @@ use tokio::{
     process::{Child, ChildStderr, Command},
 };
 
-use crate::app::said;
+use crate::harness::said;
 
 fn config(dir: &Path) -> String {
     let file = dir.join("quorate.yaml");

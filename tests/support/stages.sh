@@ -46,7 +46,7 @@ stage_unit() {
 
 # The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
 stage_laws() {
-    bounded cargo test --locked --profile full --lib --test engine -- --include-ignored laws:: outcomes:: lives::
+    bounded cargo test --locked --profile full --lib --test engine -- --include-ignored properties:: commit_outcomes:: lives::
 }
 
 install_lab() {

@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use quorate_domain::base::{id::ClusterName, time::Time};
-use quorate_targets::notify::{KINDS, Notification};
+use quorate_targets::monitoring::notify::{KINDS, Notification};
 
 /// Its file in the folder of the store.
 const FILE: &str = "notices.json";

@@ -22,7 +22,7 @@ use self::{memory::Memory, outbox::Outbox};
 use crate::config::Config;
 use quorate_engine::Handle;
 use quorate_http::ApiState;
-use quorate_targets::notify::{Channel, DeliveryError};
+use quorate_targets::monitoring::notify::{Channel, DeliveryError};
 use quorate_telemetry::metrics::Metrics;
 
 /// Between two looks at all clusters.

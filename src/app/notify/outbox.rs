@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use quorate_targets::notify::{DeliveryError, Notification};
+use quorate_targets::monitoring::notify::{DeliveryError, Notification};
 
 /// Requests to one channel at once.
 const UNDER_WAY_MAX: usize = 16;

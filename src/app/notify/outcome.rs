@@ -8,7 +8,7 @@ use quorate_domain::{
     rules::playbook::model::Destroys,
     run::{event::Outcome, state::Run},
 };
-use quorate_targets::notify::{FINISHED, Notification};
+use quorate_targets::monitoring::notify::{FINISHED, Notification};
 
 /// How long an outcome is offered to the channels. A failure stays active for longer while its incident waits.
 const ANNOUNCED_FOR: Duration = Duration::from_mins(10);

@@ -3,11 +3,11 @@
 use quorate_domain::{
     base::id::{IncidentId, LossId, RunId},
     cell::Cell,
-    etcd::loss::LossState,
+    etcd::recovery::loss::LossState,
     run::state::Run,
 };
 use quorate_engine::state::State;
-use quorate_targets::notify::Notification;
+use quorate_targets::monitoring::notify::Notification;
 
 /// Describes why a notification is no longer active. Events keep their text.
 pub(super) fn describe(state: &State, told: &Notification) -> Option<String> {

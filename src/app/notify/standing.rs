@@ -6,8 +6,8 @@ use quorate_domain::{
     alert::Alert,
     base::{id::ClusterName, time::Time},
     cell::Cell,
-    etcd::capability::Capability,
-    incident::{Incident, ledger::Subject, reason::Reason},
+    etcd::health::preflight::Capability,
+    incident::{Incident, backoff::Subject, reason::Reason},
     inventory::Mode,
     rules::{
         playbook::model::{ActionCall, Destroys, StepKind},
@@ -21,7 +21,7 @@ use quorate_domain::{
 };
 use quorate_engine::state::State;
 use quorate_http::views::{LossView, Question, RunView, WhyView, advice};
-use quorate_targets::notify::{NOTE, Notification};
+use quorate_targets::monitoring::notify::{NOTE, Notification};
 
 /// How long what may pass by itself has to stand.
 const PASSING: Duration = Duration::from_mins(2);

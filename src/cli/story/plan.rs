@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Page, cluster, loss};
-use quorate_domain::cell::run::foresight::{Condition, Foreseen};
+use quorate_domain::cell::executor::approval::dry_run::{Condition, Foreseen};
 use quorate_http::views::{Explanation, GuardView, PlanView};
 
 pub(in crate::cli) fn text(view: &PlanView) -> String {

@@ -24,7 +24,7 @@ use crate::{
 };
 use quorate_domain::rules::{Rules, diagnostic::Severity};
 use quorate_engine::chain;
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 fn failed(error: &TrialError) -> Failed {
     Failed::No(chain(error))

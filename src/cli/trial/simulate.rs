@@ -27,7 +27,7 @@ use quorate_domain::{
     rules::scenario::Modelled,
 };
 use quorate_engine::clock::Clock;
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Failed> {
     let file = local::configuration(args.config.as_deref());

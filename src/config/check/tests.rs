@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use super::{check_asking, check_paths};
-use crate::config::{Loaded, names::Names, open};
+use crate::config::{Loaded, open, values::dns::Names};
 use quorate_domain::{
     rules::{
         self,
@@ -13,7 +13,7 @@ use quorate_domain::{
     },
     run::plan::Plan,
 };
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 const INVENTORY: &str = r#"
 clusters:

@@ -1,7 +1,7 @@
 //! The keys of a cluster's entry, and what each means.
 
 use super::values::{ADDRESS, FILE, HOST_PATH, LABEL, NAME, NAMES, UNIT, URL, WORD};
-use crate::config::{etcd, hosts, schedule};
+use crate::config::inventory::{etcd, hosts, schedule};
 use quorate_domain::{
     inventory::{Backups, Mode},
     rules::{
@@ -35,7 +35,7 @@ fn entry() -> Vec<Key> {
     ];
     let mut kubernetes = way();
     kubernetes.extend([
-        key("api_port", Form::count(crate::config::kubernetes::PORTS), "The port on which each control plane's API server listens. Default: the kubeconfig's port if it points at a control plane, otherwise 6443."),
+        key("api_port", Form::count(crate::config::inventory::kubernetes::PORTS), "The port on which each control plane's API server listens. Default: the kubeconfig's port if it points at a control plane, otherwise 6443."),
         key("management", Form::Keys(way()), "The cluster from which Cluster API and Argo CD manage this one, where that is another."),
         key("services", services(), "Units and static pods of all hosts, where `kubelet`, `runtime`, `api_server`, `controller_manager` and `scheduler` are not as kubeadm has them."),
     ]);

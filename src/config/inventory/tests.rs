@@ -5,7 +5,7 @@ use std::{fmt::Write, fs, path::Path, time::Duration};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::config::{Loaded, check_paths, load, open};
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 /// An entry named `name` whose members have ports of their own.
 fn entry(name: &str, port: usize) -> String {

@@ -11,8 +11,8 @@ use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use super::nodes::items;
 use crate::config::{
-    field::plain,
-    here::{self, Known},
+    lints::local_checks::{self, Known},
+    values::field::plain,
 };
 use quorate_domain::rules::{
     codes,
@@ -20,10 +20,10 @@ use quorate_domain::rules::{
 };
 use quorate_engine::chain;
 use quorate_http::{
-    secret::{Secret, is_open_to_all, read_regular},
-    tls::{Files, Tls},
+    auth::secret::{Secret, is_open_to_all, read_regular},
+    server::tls::{Files, Tls},
 };
-use quorate_targets::{http::last_secret, papers};
+use quorate_targets::net::{http::last_secret, tls_files};
 
 /// More than any URL or key.
 const BYTES_MAX: u64 = 64 << 10;
@@ -90,7 +90,7 @@ pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
         useless(&path, "it holds no certificate", node, sink);
     }
     if let Some(((cert, ..), (key, path, node))) = cert.zip(key)
-        && let Err(why) = papers::config(None, Some(&(cert, key)))
+        && let Err(why) = tls_files::config(None, Some(&(cert, key)))
     {
         useless(&path, &why, node, sink);
     }
@@ -171,7 +171,7 @@ fn unfit(path: &Path, is_url: bool) -> Option<String> {
 fn tls(nodes: [Option<&Node>; 3], folder: &Path, sink: &mut Sink<'_>) {
     let found = nodes.map(|node| Some((readable(node?, folder, sink)?, node?)));
     if let Some((path, node)) = &found[0] {
-        here::lives(path, &Known::default(), "no sender delivers an alert", node, sink);
+        local_checks::lives(path, &Known::default(), "no sender delivers an alert", node, sink);
     }
     if let Some((path, node)) = &found[1] {
         warn_if_open(path, node, sink);

@@ -5,7 +5,7 @@ use std::fs;
 use super::{Alerts, check};
 use crate::config::check_paths;
 use quorate_domain::rules::{self, diagnostic::Diagnostic};
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 const PLAYBOOK: &str = "apiVersion: quorate/v1
 kind: Playbook

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use super::{Change, Kind, Reloaded, reload, told};
 use crate::config::{Checked, Config, open};
 use quorate_domain::rules::Rules;
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 const CLUSTER: &str = r#"
 match: '{cluster="NAME"}'

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{base::id::HostName, etcd::reading::Reading};
+use crate::{base::id::HostName, etcd::probe::reading::Reading};
 
 /// Checks that are kept of one answer: a server has some forty.
 const CHECKS_MAX: usize = 50;

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use super::evidence::{Evidence, Readiness, Server};
 use crate::{
     base::id::HostName,
-    etcd::reading::{Answer, Reading},
+    etcd::probe::reading::{Answer, Reading},
     host::{API_SERVER, evidence::Hosts},
 };
 

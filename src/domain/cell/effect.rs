@@ -3,15 +3,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::order::{OrderError, Reply, Ticket};
+use super::commands::types::{OrderError, Reply, Ticket};
 use crate::{
     alert::labels::Labels,
     base::{
         id::{EtcdId, HostName, MemberName, ResponseName, RunId},
         time::Time,
     },
-    etcd::warnings::Warning,
-    incident::{decision::Reason, ledger::Subject},
+    etcd::health::warnings::Warning,
+    incident::{backoff::Subject, decision::Reason},
     journal::{kept::Aside, record::FollowUp},
     rules::{action::Call, expr::Value},
     run::{event::EntryKey, path::Path},

@@ -7,7 +7,8 @@
 use std::fmt::Debug;
 
 use super::{
-    Cell, NodesObservation, node_guards,
+    Cell, NodesObservation,
+    guards::nodes,
     variables::{add_look, response_bindings, signals},
 };
 use crate::{
@@ -16,8 +17,8 @@ use crate::{
         id::{MemberName, NodeName},
         time::Time,
     },
-    etcd::observation::Observation,
-    incident::{guard::Guard, ledger::Subject},
+    etcd::probe::observation::Observation,
+    incident::{backoff::Subject, guard::Guard},
     node::verdict::{self as node, NodeState},
     rules::{
         playbook::model::Destroys,
@@ -249,7 +250,7 @@ impl FaultDomain for Node {
         by_person: bool,
     ) -> Vec<Guard> {
         let name = subject.node().unwrap_or_default();
-        node_guards::guards(cell, name, limits.max_unhealthy_nodes, by_person)
+        nodes::guards(cell, name, limits.max_unhealthy_nodes, by_person)
     }
 
     fn came_back(&self) -> &'static str {
@@ -297,7 +298,7 @@ impl FaultDomain for Api {
     }
 
     fn guards(&self, cell: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
-        vec![node_guards::etcd(cell)]
+        vec![nodes::etcd(cell)]
     }
 
     fn came_back(&self) -> &'static str {
@@ -360,7 +361,7 @@ impl FaultDomain for Network {
     }
 
     fn guards(&self, cell: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
-        vec![node_guards::etcd(cell)]
+        vec![nodes::etcd(cell)]
     }
 
     fn came_back(&self) -> &'static str {

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{
     Setup,
+    commands::types::{Order, Ticket},
     effect::CallKey,
-    order::{Order, Ticket},
 };
 use crate::{
     alert::Alert,
@@ -14,7 +14,10 @@ use crate::{
         id::{MemberName, RunId},
         time::Time,
     },
-    etcd::{capability::Finding, evidence::Evidence, versions::Toolsets},
+    etcd::{
+        health::{preflight::Finding, versions::Toolsets},
+        probe::evidence::Evidence,
+    },
     host::evidence::Hosts,
     journal::{record::FollowUp, snapshot::Rested},
     node::evidence::Evidence as Nodes,

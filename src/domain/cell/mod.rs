@@ -25,7 +25,7 @@
 //! | `decide`, `guards` | decides, dispatches |
 //! | `aim` | what a run repairs, by an alert or by hand |
 //! | `quarantine` | what goes first, and for a while after |
-//! | [`order`], `orders` | what people want |
+//! | [`commands::types`], `orders` | what people want |
 //! | `words` | what people say of members |
 //! | `windows` | what a maintenance window holds back |
 //! | `others` | who else is at work on the cluster |
@@ -35,45 +35,22 @@
 //! | `cleaning` | what runs keep on the hosts, and when that goes |
 //! | `blocked` | a parked run in the way of a graver repair |
 //! | `fault`, `node_guards` | the fault domains, and what holds the repair of a node back |
-//! | [`run`] | drives a run |
+//! | [`executor`] | drives a run |
 
-mod aim;
-mod alerts;
-mod blocked;
-mod by_hand;
-mod cleaning;
-mod decide;
+mod cleanup;
+pub mod commands;
 pub mod effect;
-mod examination;
+pub mod executor;
 pub mod fault;
-mod follow_ups;
 pub mod guards;
-mod health;
-mod hosts;
 mod incidents;
 pub mod input;
-mod leftovers;
-mod looks;
-mod marks;
-mod node_guards;
-mod nodes;
-pub mod order;
-mod orders;
-mod others;
-mod precedence;
-mod preemption;
-pub mod preview;
-mod quarantine;
+mod observe;
 mod reload;
-pub mod run;
-mod schedule;
 mod setup;
 #[cfg(test)]
 mod tests;
-mod unseen;
 mod variables;
-mod windows;
-mod words;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,17 +58,17 @@ use std::{
     time::Duration,
 };
 
-use self::{
-    effect::{Effect, Note},
-    input::Input,
-    order::Ticket,
-    run::driving::Driving,
-};
 pub use self::{
-    leftovers::Leftover,
-    nodes::{NodeSight, NodesObservation},
+    cleanup::leftovers::Leftover,
+    observe::nodes::{NodeSight, NodesObservation},
     setup::{Commands, Setup},
     variables::response_bindings,
+};
+use self::{
+    commands::types::Ticket,
+    effect::{Effect, Note},
+    executor::in_flight::InFlight,
+    input::Input,
 };
 use crate::{
     base::{
@@ -101,12 +78,12 @@ use crate::{
         time::Time,
     },
     etcd::{
-        capability::Findings,
-        evidence::{Observed, Quiesced, Ways},
-        loss::{LossRecord, Writes},
-        observation::{Known, Observation},
-        versions::Toolsets,
-        warnings::Warning,
+        health::{preflight::Findings, versions::Toolsets, warnings::Warning},
+        probe::{
+            evidence::{Observed, Quiesced, Ways},
+            observation::{Known, Observation},
+        },
+        recovery::loss::{LossRecord, Writes},
     },
     incident::{Incident, Streaks, bounds::CardinalityLimit, correlation::Correlation},
     inventory::Cluster,
@@ -129,7 +106,7 @@ pub struct Cell {
     /// What samples said, per open incident.
     pub streaks: SharedMap<IncidentId, Streaks>,
     /// What its run has under way.
-    pub driving: Driving,
+    pub driving: InFlight,
     /// When it wants to be stepped again, whatever comes in.
     pub wake: Option<Time>,
     /// Whether quorate stops: its run stays where it is.
@@ -290,7 +267,7 @@ impl Cell {
             sight,
             signals: Correlation::default(),
             streaks: SharedMap::new_sync(),
-            driving: Driving::default(),
+            driving: InFlight::default(),
             wake: Some(now),
             is_stopping: false,
             skew: 0,

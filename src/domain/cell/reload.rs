@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::{Draft, Setup, Sight};
 use crate::{
     base::{id::IncidentId, time::Time},
-    etcd::earned::ways,
+    etcd::probe::source_trust::ways,
     incident::{Closed, Streaks, correlation::Correlation},
     inventory::Cluster,
     journal::record::Record,

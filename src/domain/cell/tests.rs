@@ -4,9 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use super::{
     Cell, Commands, Setup,
+    commands::types::{Order, OrderError, Reply, Terms},
     effect::{Effect, Note},
     input::{Input, Looked},
-    order::{Order, OrderError, Reply, Terms},
 };
 use crate::{
     base::{
@@ -14,8 +14,8 @@ use crate::{
         time::Time,
     },
     etcd::{
-        evidence::VoterSet,
-        loss::Kept,
+        probe::evidence::VoterSet,
+        recovery::loss::Kept,
         verdict::{
             Quorum,
             fixtures::{Case, NOW, evidence, observed, stopped, up, voters},

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{Cell, NodesObservation};
 use crate::{
     base::time::Time,
-    etcd::observation::Observation,
-    incident::{correlation::Signal, ledger::Subject},
+    etcd::probe::observation::Observation,
+    incident::{backoff::Subject, correlation::Signal},
     rules::{
         bindings::{self, Bindings},
         expr::{EvalError, Value},

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     api_server::evidence::Readiness,
     base::{id::HostName, time::Time},
-    etcd::{certificate::Certificate, reading::Reading},
+    etcd::{health::certificate::Certificate, probe::reading::Reading},
 };
 
 /// What was read of hosts, by name.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::ledger::Subject;
+use super::backoff::Subject;
 use crate::base::id::ResponseName;
 
 /// Subjects with labels that one response may have in one cluster at once.

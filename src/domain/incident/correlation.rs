@@ -10,8 +10,8 @@ use std::{
 };
 
 use super::{
+    backoff::Subject,
     bounds::{SUBJECTS_MAX, is_bounded},
-    ledger::Subject,
 };
 use crate::{
     alert::Alert,

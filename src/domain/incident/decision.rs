@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 pub use super::reason::{Action, Decision, Reason};
-use super::{guard::Guard, ledger::Ledger};
+use super::{backoff::Ledger, guard::Guard};
 use crate::{
     base::time::Time,
     rules::response::{Attempts, Backoff, Guards, MaxUnhealthy},

@@ -3,9 +3,9 @@
 //! No guard is written twice for that. Each is put to [`decide`] among facts that hold nothing else back.
 
 use super::{
+    backoff::Ledger,
     decision::{Decision, Facts, GraceFacts, Reason, decide, no_guards},
     guard::Guard,
-    ledger::Ledger,
 };
 use crate::{base::time::Time, rules::response::Guards};
 

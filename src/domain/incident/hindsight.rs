@@ -4,11 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Incident,
+    backoff::Ledger,
     basis::{Answer, Basis},
     decision::{Action, Facts, GraceFacts, Reason, decide},
     each::clear,
     grace::Progress,
-    ledger::Ledger,
 };
 use crate::{
     alert::labels::Labels,

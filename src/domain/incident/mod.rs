@@ -4,6 +4,7 @@
 //! streak of samples, so that a restart of the responder is a gap like any other. Alerts open an
 //! incident; only samples of the verdict confirm or close it.
 
+pub mod backoff;
 pub mod basis;
 pub mod bounds;
 pub mod correlation;
@@ -12,13 +13,12 @@ pub mod each;
 pub mod grace;
 pub mod guard;
 mod hindsight;
-pub mod ledger;
 pub mod owners;
 pub mod reason;
 
 use serde::{Deserialize, Serialize};
 
-use self::{basis::Basis, grace::Streak, ledger::Subject};
+use self::{backoff::Subject, basis::Basis, grace::Streak};
 use super::{
     alert::labels::Labels,
     base::{

@@ -15,12 +15,12 @@ use crate::{
         time::Time,
     },
     etcd::{
-        evidence::Attestation,
-        loss::{LossRecord, LossState},
+        probe::evidence::Attestation,
+        recovery::loss::{LossRecord, LossState},
     },
     incident::{
         Incident, IncidentEvent, IncidentRecord,
-        ledger::{Ledger, Subject},
+        backoff::{Ledger, Subject},
     },
     run::{
         apply::{Illegal, apply},

@@ -14,10 +14,10 @@ use crate::{
         kinds,
         time::Time,
     },
-    etcd::{evidence::Attestation, loss::LossRecord},
+    etcd::{probe::evidence::Attestation, recovery::loss::LossRecord},
     incident::{
         IncidentEvent, IncidentRecord,
-        ledger::{Attempt, Subject},
+        backoff::{Attempt, Subject},
     },
     run::event::{RunEvent, RunRecord},
 };

@@ -20,10 +20,10 @@ use crate::{
         id::{IncidentId, MemberName, PlaybookName, RunId},
         time::Time,
     },
-    etcd::{evidence::Attestation, loss::LossRecord},
+    etcd::{probe::evidence::Attestation, recovery::loss::LossRecord},
     incident::{
         Incident,
-        ledger::{Ledger, Subject},
+        backoff::{Ledger, Subject},
     },
     run::{state::Run, summary::Summary},
 };

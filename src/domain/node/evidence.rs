@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::{
     base::{id::NodeName, shared::SharedMap, time::Time},
-    etcd::reading::Reading,
+    etcd::probe::reading::Reading,
 };
 
 /// A node, without what nobody here asks for: a whole one takes 20 KB, this one less than one.

@@ -10,12 +10,12 @@ use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{id::EtcdId, time::Time},
     etcd::{
-        evidence::Evidence,
-        loss::Loss,
+        probe::evidence::Evidence,
+        recovery::loss::Loss,
         verdict::{Judgement, MemberState},
     },
     host::evidence::Hosts,
-    incident::ledger::Ledger,
+    incident::backoff::Ledger,
     inventory::Cluster,
     node::verdict::{Judgement as Nodes, NodeState, Verdict},
 };

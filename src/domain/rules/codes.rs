@@ -142,7 +142,7 @@ mod tests {
             include_str!("../../config/load/tests.rs"),
             include_str!("../../config/check/tests.rs"),
             include_str!("../../config/lints/tests.rs"),
-            include_str!("../../../tests/it/config_files.rs"),
+            include_str!("../../../tests/it/config/files.rs"),
             include_str!("../../../tests/it/releases/stores.rs"),
         ];
         let shown = |id: &str| cases.iter().any(|text| text.contains(&format!("\"{id}\"")));

@@ -1,7 +1,7 @@
 //! What a file may hold, key by key, with what each means: JSON Schemas and reference pages are made from it.
 //!
 //! It decides nothing: the readers do. The table of each kind of file stands beside its reader and takes bounds,
-//! defaults and closed lists from there, and `tests/it/schemas/drift.rs` asks the readers whether they know the same
+//! defaults and closed lists from there, and `tests/it/config/schemas/drift.rs` asks the readers whether they know the same
 //! keys. A form takes all that its reader takes; what depends on another key, or on types, only the reader finds.
 
 use std::time::Duration;

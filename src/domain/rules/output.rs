@@ -18,7 +18,7 @@ use crate::{
         id::{EtcdId, MemberName},
         time::Time,
     },
-    etcd::loss::Kept,
+    etcd::recovery::loss::Kept,
 };
 
 /// What an action that chooses the survivor chose.

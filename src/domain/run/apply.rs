@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     base::{id::MemberName, time::Time},
-    etcd::{evidence::MemberEvidence, loss::Loss},
+    etcd::{probe::evidence::MemberEvidence, recovery::loss::Loss},
     rules::{action::Failure, playbook::model::StepKind},
 };
 

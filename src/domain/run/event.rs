@@ -18,7 +18,7 @@ use crate::{
         kinds,
         time::Time,
     },
-    etcd::{evidence::MemberEvidence, loss::Loss},
+    etcd::{probe::evidence::MemberEvidence, recovery::loss::Loss},
     inventory::Mode,
     rules::{
         action::Failure,

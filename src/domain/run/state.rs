@@ -16,7 +16,7 @@ use crate::{
         shared::SharedMap,
         time::Time,
     },
-    etcd::{evidence::Quiesced, loss::Loss},
+    etcd::{probe::evidence::Quiesced, recovery::loss::Loss},
     rules::{
         action::{Changes, ErrorKind, Failure},
         expr::Value,

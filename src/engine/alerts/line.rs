@@ -15,7 +15,7 @@ use super::{
     request::{ObserveError, Receipt},
     table::AlertTable,
 };
-use crate::journal::{Commit, CommitError};
+use crate::persistence::journal::{Commit, CommitError};
 use quorate_domain::alert::Alert;
 
 /// A change of memory, and what takes it back.

@@ -2,7 +2,7 @@
 
 use tokio::sync::oneshot;
 
-use crate::journal::CommitError;
+use crate::persistence::journal::CommitError;
 use quorate_domain::alert::Incoming;
 
 /// The answer to a delivery.

@@ -6,7 +6,7 @@ use super::table::AlertTable;
 use quorate_domain::{
     alert::{Alert, OwnerId},
     base::time::Time,
-    etcd::capability::{Capability, Finding},
+    etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
     rules::Rules,
 };

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{limits::Limits, *};
-use crate::{clock::Clock, journal::Journal};
+use crate::{clock::Clock, persistence::journal::Journal};
 use quorate_domain::{
     alert::{
         Alert, Incoming,
@@ -28,7 +28,7 @@ use quorate_telemetry::metrics::Metrics;
 pub(super) const EPOCH: Time = Time(1_000_000);
 
 /// An intake and the other end of its queue.
-struct Bed {
+struct TestBed {
     store: Arc<MemoryStore>,
     intake: IntakeHandle,
     handed: mpsc::Receiver<Handed>,
@@ -43,7 +43,7 @@ pub(super) fn owners(clusters: &[&str]) -> Arc<Owners> {
     Arc::new(Owners::new(clusters.iter().map(|name| ((*name).into(), matches(name)))))
 }
 
-impl Bed {
+impl TestBed {
     async fn start() -> Self {
         Self::with(memory(), Limits::default(), 1000).await
     }

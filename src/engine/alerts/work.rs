@@ -22,7 +22,7 @@ use super::{
 use crate::{
     chain,
     clock::Clock,
-    journal::{CommitError, Journal},
+    persistence::journal::{CommitError, Journal},
 };
 use quorate_domain::{
     alert::Alert,

@@ -11,7 +11,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::Performer;
-use crate::{clock::Clock, cuts::Cut, event::Event, leash::Leash};
+use crate::{
+    clock::Clock,
+    effects::{call_cancel::CallCancel, cell_cancel::CellCancel},
+    shell::event::Event,
+};
 use quorate_domain::{
     base::time::{Time, format_duration},
     cell::{
@@ -24,7 +28,7 @@ use quorate_domain::{
         playbook::model::Destroys,
     },
 };
-use quorate_targets::{Deadline, Target, progress};
+use quorate_targets::{Deadline, Target, dispatch::progress};
 
 impl Performer {
     /// One call of a run. A step that acts waits for its turn first; its limit counts from then on.
@@ -33,12 +37,12 @@ impl Performer {
         cell: &Cell,
         target: Arc<dyn Target>,
         wanted: CallWanted,
-        leash: &Leash,
+        cell_cancel: &CellCancel,
     ) {
         let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
         let (events, name, metrics) =
             (self.events.clone(), cell.name().clone(), self.metrics.clone());
-        let cut = self.cuts.register(&key);
+        let cut = self.call_cancels.register(&key);
         let is_chore = cell
             .state
             .open_run()
@@ -47,14 +51,14 @@ impl Performer {
         let turn = Turn {
             share: (is_chore && !is_down).then(|| self.chores.clone()),
             permits: self.acting.clone(),
-            stops: leash.looks.clone(),
+            stops: cell_cancel.looks.clone(),
             clock: self.clock.clone(),
             begin_by: begin_by.or(stale_at),
         };
         let cancel = match &what {
-            Ask::Act(_) => leash.calls.clone(),
+            Ask::Act(_) => cell_cancel.calls.clone(),
             // what only asks is asked again after a restart
-            Ask::Before | Ask::Probe(_) => leash.looks.clone(),
+            Ask::Before | Ask::Probe(_) => cell_cancel.looks.clone(),
         };
         self.begin(&self.calls, async move {
             let work = async {
@@ -145,7 +149,7 @@ async fn answered(
     target: &dyn Target,
     call: &Call,
     what: &Ask,
-    (limit, cut): (Duration, &Cut),
+    (limit, cut): (Duration, &CallCancel),
     is_urgent: bool,
 ) -> Answered {
     if let Ask::Act(before) = what {

@@ -9,7 +9,10 @@ use futures::{FutureExt as _, future::join};
 use tokio_util::sync::DropGuard;
 
 use super::Performer;
-use crate::{lanes::Last, leash::Leash, narrate::count_nodes};
+use crate::{
+    effects::{cell_cancel::CellCancel, probe_limits::Last},
+    report::logs::count_nodes,
+};
 use quorate_domain::{
     base::id::ClusterName,
     cell::{
@@ -36,11 +39,11 @@ impl Performer {
         target: Arc<dyn Target>,
         wanted: NodeLookWanted,
         limit: Duration,
-        leash: &Leash,
+        cell_cancel: &CellCancel,
     ) {
         let NodeLookWanted { hosts, leases, was_silent } = wanted;
         let last = if was_silent { Last::Silent } else { Last::Other };
-        let (lanes, hurry) = (self.node_lanes.clone(), leash.hurry.clone());
+        let (probe_limits, hurry) = (self.node_lanes.clone(), cell_cancel.hurry.clone());
         let (clock, metrics) = (self.clock.clone(), self.metrics.clone());
         let work = async move {
             let look = || async {
@@ -53,9 +56,11 @@ impl Performer {
                 Some(Box::new(NodesLooked { began, servers, nodes, hosts }))
             };
             let look = || tokio::time::timeout(limit, look());
-            Input::NodesLooked(lanes.pass(last, &hurry, look).await.ok().flatten())
+            Input::NodesLooked(probe_limits.pass(last, &hurry, look).await.ok().flatten())
         };
-        self.spawn(name, leash.looks.clone(), Duration::MAX, work, |_| Input::NodesLooked(None));
+        self.spawn(name, cell_cancel.looks.clone(), Duration::MAX, work, |_| {
+            Input::NodesLooked(None)
+        });
     }
 
     /// Takes off what a run left. One call that fails keeps no other from being made.
@@ -65,7 +70,7 @@ impl Performer {
         target: Arc<dyn Target>,
         follow_up: FollowUp,
         calls: Vec<Call>,
-        leash: &Leash,
+        cell_cancel: &CellCancel,
     ) {
         let (untold, cluster) = (follow_up.clone(), name.clone());
         let work = async move {
@@ -78,7 +83,7 @@ impl Performer {
             }
             Input::Unmarked(follow_up, is_done)
         };
-        self.spawn(name, leash.looks.clone(), UNMARK, work, move |_| {
+        self.spawn(name, cell_cancel.looks.clone(), UNMARK, work, move |_| {
             Input::Unmarked(untold, false)
         });
     }
@@ -88,11 +93,11 @@ impl Performer {
         &self,
         cluster: &Cluster,
         target: &Arc<dyn Target>,
-        leash: &Leash,
+        cell_cancel: &CellCancel,
     ) -> Option<DropGuard> {
         cluster.kubernetes.as_ref()?;
         let (target, name, cancel) =
-            (target.clone(), cluster.name.clone(), leash.looks.child_token());
+            (target.clone(), cluster.name.clone(), cell_cancel.looks.child_token());
         let end = cancel.clone().drop_guard();
         self.begin(&self.tasks, async move {
             let work = async {

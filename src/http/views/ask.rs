@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::LossBounds;
 use quorate_domain::{
     base::{id::MemberName, time::Time},
-    cell::{Cell, run::listing},
-    etcd::loss::Loss,
+    cell::{Cell, executor::approval::command_preview},
+    etcd::recovery::loss::Loss,
     rules::playbook::model::Show,
     run::{
         event::{Ask, Gist},
@@ -89,7 +89,7 @@ impl AskView {
         }
         let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
         Self {
-            no_return_at: listing::no_return_at(&run.plan, &self.commands),
+            no_return_at: command_preview::no_return_at(&run.plan, &self.commands),
             takes: Some(found.text),
             takes_seconds: found.takes.map(|takes| takes.as_secs()),
             ..self

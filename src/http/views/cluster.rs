@@ -15,8 +15,10 @@ use quorate_domain::{
     },
     cell::Cell,
     etcd::{
-        evidence::MemberEvidence,
-        reading::{Answer, Reading, Vantage},
+        probe::{
+            evidence::MemberEvidence,
+            reading::{Answer, Reading, Vantage},
+        },
         verdict::MemberState,
     },
 };

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    etcd::capability::{Capability, Finding},
+    etcd::health::preflight::{Capability, Finding},
 };
 use quorate_engine::state::State;
 

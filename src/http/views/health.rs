@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use quorate_domain::{
     base::{id::NodeName, time::Time},
     cell::Cell,
-    incident::ledger::{Ledger, Subject},
+    incident::backoff::{Ledger, Subject},
     journal::health::Part,
     rules::response::About,
     run::event::Outcome,

@@ -9,7 +9,7 @@ use quorate_domain::{
         id::{ClusterName, LossId, MemberName, RunId},
         time::Time,
     },
-    etcd::loss::{Loss, LossRecord, LossState, Upper},
+    etcd::recovery::loss::{Loss, LossRecord, LossState, Upper},
 };
 
 /// What may have been lost.

@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::{ClusterView, DecisionView, LossBounds};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
-    cell::run::foresight::{self, Foreseen},
+    cell::executor::approval::dry_run::{self, Foreseen},
     incident::{decision::Action, each::Asked},
     rules::playbook::model::Destroys,
 };
@@ -81,7 +81,7 @@ impl Explanation {
     /// Of a preview.
     pub fn new(state: &State, preview: &Preview) -> Self {
         Self {
-            steps: foresight::steps(&preview.plan, &preview.cell, state.now()),
+            steps: dry_run::steps(&preview.plan, &preview.cell, state.now()),
             guards: preview.guards.iter().map(GuardView::from).collect(),
             beside: preview.beside.iter().map(GuardView::from).collect(),
         }

@@ -18,7 +18,7 @@ use quorate_domain::{
     },
     rules::action::{Done, ErrorKind, Failure, Probed},
 };
-use quorate_targets::{BRIEF, action::locks};
+use quorate_targets::{BRIEF, dispatch::action::locks};
 
 /// After which a look counts as hung.
 const LOOK_LIMIT: Duration = Duration::from_secs(38);

@@ -9,7 +9,7 @@ use quorate_domain::{
         Step,
         effect::{CallWanted, Place},
     },
-    incident::{Closed, IncidentEvent, ledger::Ledger},
+    incident::{Closed, IncidentEvent, backoff::Ledger},
     journal::{cluster::ClusterState, record::Record},
     rules::action::{ActionSpec, OnResume},
     run::{

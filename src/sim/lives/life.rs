@@ -23,7 +23,7 @@ use quorate_domain::{
         effect::{CallWanted, LookWanted},
         input::Input,
     },
-    etcd::evidence::Observed,
+    etcd::probe::evidence::Observed,
     journal::record::FollowUp,
     rules::action::Call,
 };

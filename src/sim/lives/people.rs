@@ -9,8 +9,8 @@ use quorate_domain::{
     base::id::{EtcdId, MemberName},
     cell::{
         Setup,
+        commands::types::{ByHand, Order, Terms},
         input::Input,
-        order::{ByHand, Order, Terms},
     },
     etcd::verdict::MemberState,
     incident::decision::Reason,

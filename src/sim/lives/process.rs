@@ -20,7 +20,7 @@ use quorate_domain::{
     },
     rules::{Rules, action::Call},
 };
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 /// Before a step whose commit did not become durable is made again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

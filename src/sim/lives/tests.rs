@@ -13,7 +13,7 @@ use std::{
 
 use super::{Fault, Report, Sabotage, Script, live, shrink};
 use quorate_domain::rules::{self, Rules};
-use quorate_targets::catalogue::catalogue;
+use quorate_targets::dispatch::catalogue::catalogue;
 
 /// Lives that a failing script may cost while it is made smaller.
 const SHRINKS: u32 = 150;

@@ -6,7 +6,7 @@ use super::{done, idle, machine, name, path, place, refused};
 use crate::world::{Data, Entry, VERSION, World};
 use quorate_domain::{
     base::id::{EtcdId, MemberName},
-    etcd::claim::Claim,
+    etcd::recovery::claim::Claim,
     rules::{
         action::{Call, Done, ErrorKind, Failure, Probed},
         expr::Value,
@@ -14,7 +14,7 @@ use quorate_domain::{
 };
 use quorate_targets::etcd::{
     actions::force,
-    choose::{self, Found},
+    snapshot::choose::{self, Found},
 };
 
 pub(super) fn hash(data: &Data) -> i64 {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{done, idle, machine, membership, name, path, place, refused, was};
 use crate::world::{Data, Machine, World};
 use quorate_domain::{
-    etcd::evidence::DataState,
+    etcd::probe::evidence::DataState,
     rules::{
         action::{Call, Done, ErrorKind, Failure, Probed},
         expr::Value,

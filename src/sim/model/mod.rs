@@ -233,7 +233,7 @@ fn path(call: &Call) -> Value {
 mod tests {
     use super::*;
     use quorate_domain::rules::action::OnResume;
-    use quorate_targets::catalogue::catalogue;
+    use quorate_targets::dispatch::catalogue::catalogue;
 
     #[test]
     fn the_model_has_every_action_of_the_catalogue_and_no_other() {

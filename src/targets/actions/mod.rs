@@ -4,7 +4,7 @@ mod notify;
 mod request;
 mod silence;
 
-use super::action::Action;
+use super::dispatch::action::Action;
 
 /// All of them.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {

@@ -3,7 +3,7 @@
 //! It sends nothing. That it was done stands in the journal, and whoever calls people finds it there: so no
 //! receiver is ever waited for.
 
-use crate::action::{Action, Doing, On, arg, done, optional};
+use crate::dispatch::action::{Action, Doing, On, arg, done, optional};
 use quorate_domain::rules::{
     action::{ActionSpec, ArgType, Changes, Done, OnResume},
     expr::Value,

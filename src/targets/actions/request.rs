@@ -11,11 +11,15 @@ use reqwest::{
 };
 
 use crate::{
-    action::{Action, Doing, On, arg, optional},
-    effect,
-    host::run::typed,
-    http::{self, Trust},
-    papers,
+    dispatch::{
+        action::{Action, Doing, On, arg, optional},
+        deadline,
+    },
+    host::process::command::typed,
+    net::{
+        http::{self, Trust},
+        tls_files,
+    },
 };
 use quorate_domain::rules::{
     action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
@@ -135,7 +139,7 @@ fn url(call: &Call) -> Result<Url, Failure> {
 }
 
 async fn secret(file: &str) -> Result<Vec<u8>, Failure> {
-    papers::read(file.as_ref()).await.map_err(invalid)
+    tls_files::read(file.as_ref()).await.map_err(invalid)
 }
 
 async fn filled(mut request: RequestBuilder, call: &Call) -> Result<RequestBuilder, Failure> {
@@ -168,7 +172,7 @@ async fn request(call: &Call, changed: bool) -> Result<Done, Failure> {
     let method =
         Method::from_bytes(method.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let what = format!("{method} {}{}", url.origin().ascii_serialization(), url.path());
-    let limit = effect::left().map_or(LIMIT, |left| left.saturating_sub(MARGIN));
+    let limit = deadline::left().map_or(LIMIT, |left| left.saturating_sub(MARGIN));
     let told = |silence: http::Silence| silence.failure(&what);
     let client =
         http::client(Trust::of([&String::from(url.clone())]), limit).await.map_err(told)?;

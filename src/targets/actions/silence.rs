@@ -9,9 +9,9 @@ use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    action::{Action, Doing, On, arg, done, optional},
-    host::run::typed,
-    http,
+    dispatch::action::{Action, Doing, On, arg, done, optional},
+    host::process::command::typed,
+    net::http,
 };
 use quorate_domain::{
     base::time::format_duration,

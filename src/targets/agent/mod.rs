@@ -22,8 +22,11 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Limits, progress,
-    questions::{answer, supported},
+    Limits,
+    dispatch::{
+        agent_requests::{answer, supported},
+        progress,
+    },
     remote::{
         addresses, boot_id,
         briefing::Known,

@@ -7,7 +7,7 @@ use tokio::io::{DuplexStream, duplex, split};
 
 use super::*;
 use crate::{
-    carry::Act,
+    dispatch::route::Act,
     remote::briefing::Briefing,
     testing::{mk_call, mk_cluster, no_tools},
 };

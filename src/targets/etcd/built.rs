@@ -11,10 +11,9 @@ use futures::{StreamExt as _, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
 
 use crate::host::{
-    files,
-    places::Places,
     questions::named,
     remote::{Question, Unanswered, reach},
+    storage::{files, paths::Paths},
 };
 use quorate_domain::{
     base::id::{EtcdId, MemberName, RunId},
@@ -23,12 +22,12 @@ use quorate_domain::{
 };
 
 /// Where a run notes the id.
-fn note_of(places: &Places) -> PathBuf {
+fn note_of(places: &Paths) -> PathBuf {
     places.beside("cluster_id")
 }
 
 /// Notes it.
-pub(crate) fn record(places: &Places, id: EtcdId) -> Result<(), Failure> {
+pub(crate) fn record(places: &Paths, id: EtcdId) -> Result<(), Failure> {
     files::write_atomic(&note_of(places), &format!("{id}\n"))
 }
 
@@ -46,7 +45,7 @@ impl Question for ReadBuilt {
 
     async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Self::Answer, Failure> {
         let member = named(cluster, &self.0)?;
-        let note = note_of(&Places::new(cluster, member, self.1));
+        let note = note_of(&Paths::new(cluster, member, self.1));
         files::looked(&member.data_dir, limit, move |_| noted(&note)).await
     }
 }
@@ -102,7 +101,7 @@ mod tests {
         cluster.probe_timeout = Duration::from_millis(200);
         let call = mk_call("etcd.member_promote", &[]);
         assert_eq!(built(&cluster, &call).await, Ok(None));
-        let places = |n: usize| Places::new(&cluster, &cluster.etcd.members[n], call.run);
+        let places = |n: usize| Paths::new(&cluster, &cluster.etcd.members[n], call.run);
         let hangs = note_of(&places(0));
         fs::create_dir_all(hangs.parent().unwrap()).unwrap();
         // nobody writes to it: opening it waits

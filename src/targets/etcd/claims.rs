@@ -13,13 +13,15 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    effect,
+    dispatch::deadline,
     host::{
-        claim::{self, Taken},
-        files::looked,
-        places::Places,
         questions::named,
         remote::{Question, ask},
+        storage::{
+            claim::{self, Taken},
+            files::looked,
+            paths::Paths,
+        },
     },
     kubernetes::statefulset::lease,
 };
@@ -28,7 +30,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    etcd::claim::Claim,
+    etcd::recovery::claim::Claim,
     inventory::{Cluster, Member},
     rules::{
         action::{Call, ErrorKind, Failure},
@@ -89,7 +91,7 @@ impl Question for AboutClaim {
             Work::Take(claim) | Work::Renew(claim) => claim.run,
             Work::GiveBack(run) => *run,
         };
-        let places = Places::new(cluster, member, run);
+        let places = Paths::new(cluster, member, run);
         let done = looked(&member.data_dir, limit, move |given_up| match self.work {
             Work::Read => claim::read(&places).map(Found::Claim),
             Work::Take(own) => {
@@ -103,7 +105,7 @@ impl Question for AboutClaim {
             Work::GiveBack(run) => claim::give_back(&places, run).map(Found::Given),
         });
         // One disk that hangs vetoes no repair: the claims beside the others stand.
-        effect::apart(done).await
+        deadline::apart(done).await
     }
 }
 
@@ -208,7 +210,7 @@ pub(crate) fn files(cluster: &Cluster, run: RunId) -> Vec<String> {
     if cluster.hosting.is_some() {
         return vec![lease::shown(cluster)];
     }
-    let places = cluster.etcd.members.iter().map(|member| Places::new(cluster, member, run));
+    let places = cluster.etcd.members.iter().map(|member| Paths::new(cluster, member, run));
     places.map(|places| claim::file(&places).display().to_string()).collect()
 }
 

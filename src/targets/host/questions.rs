@@ -5,13 +5,17 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    actions::mask::masked, clients, data, files, force, places::Places, port, remote::Question,
+    actions::fencing::mask::masked,
+    connections::{clients, port},
+    process::member_flags,
+    remote::Question,
     service,
+    storage::{data, files, paths::Paths},
 };
-use crate::http;
+use crate::net::http;
 use quorate_domain::{
     base::id::{MemberName, RunId},
-    etcd::evidence::{Data, Process},
+    etcd::probe::evidence::{Data, Process},
     inventory::{Cluster, Member},
     rules::action::{ErrorKind, Failure},
 };
@@ -25,8 +29,8 @@ pub(crate) fn named<'c>(cluster: &'c Cluster, name: &MemberName) -> Result<&'c M
 }
 
 /// Its places of no run: only where its data stands is asked.
-fn places(cluster: &Cluster, member: &Member) -> Places {
-    Places::new(cluster, member, RunId(uuid::Uuid::nil()))
+fn places(cluster: &Cluster, member: &Member) -> Paths {
+    Paths::new(cluster, member, RunId(uuid::Uuid::nil()))
 }
 
 /// What stands in its data directory.
@@ -85,7 +89,8 @@ impl Question for ReadProcess {
         let Some(process) = service::status_again(member, limit).await? else { return Ok(None) };
         // its configuration file may lie on a disk that hangs
         let at = member.data_dir.join("member");
-        let mut process = files::looked(&at, limit, move |_| Ok(force::flagged(process))).await?;
+        let mut process =
+            files::looked(&at, limit, move |_| Ok(member_flags::flagged(process))).await?;
         if self.clients {
             process.clients = clients::of(cluster, member, process.pid).await;
         }

@@ -14,9 +14,9 @@ use super::{
     client::{ControlPlanes, Way, Ways, late},
     credentials::Cache,
 };
-use crate::http::Silence;
+use crate::net::http::Silence;
 use quorate_domain::{
-    etcd::reading::Cause,
+    etcd::probe::reading::Cause,
     inventory::{Cluster, Kubernetes},
 };
 

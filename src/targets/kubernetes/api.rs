@@ -10,8 +10,8 @@ use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
 use super::client::{late, silence};
-use crate::http::Silence;
-use quorate_domain::etcd::reading::Cause;
+use crate::net::http::Silence;
+use quorate_domain::etcd::probe::reading::Cause;
 
 /// Pages of one list: two hundred times the largest cluster that there may be.
 const PAGES_MAX: usize = 5_000;

@@ -36,13 +36,13 @@ use super::{
     error_chain::chain,
     proxy::{Proxies, ProxyError},
 };
-use crate::http::{Silence, cause};
+use crate::net::http::{Silence, cause};
 use quorate_domain::{
     base::{
         id::HostName,
         time::{Time, format_duration},
     },
-    etcd::reading::{Cause, Reading},
+    etcd::probe::reading::{Cause, Reading},
     inventory::Kubernetes,
 };
 
@@ -181,7 +181,7 @@ fn connect(
     credential: &Credential,
     proxy: Option<&Intercept>,
 ) -> kube::Result<Client> {
-    let mut tcp = crate::dns::connector();
+    let mut tcp = crate::net::dns::connector();
     tcp.set_keepalive(Some(ALIVE));
     tcp.set_keepalive_interval(Some(ALIVE));
     tcp.set_keepalive_retries(Some(2));

@@ -12,7 +12,7 @@ use super::{
     objects::{Refusal, Server, find, name},
     statefulset,
 };
-use crate::notice::{About, Notice};
+use crate::monitoring::notice::{About, Notice};
 use quorate_domain::{
     base::time::Time,
     inventory::Cluster,

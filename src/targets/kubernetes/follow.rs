@@ -25,8 +25,8 @@ use super::{
     client::{late, silence},
     node::Object,
 };
-use crate::http::Silence;
-use quorate_domain::{etcd::reading::Cause, node::evidence::Nodes};
+use crate::net::http::Silence;
+use quorate_domain::{etcd::probe::reading::Cause, node::evidence::Nodes};
 
 const NODES: &str = "/api/v1/nodes";
 /// Nodes of one page: with five thousand a larger one costs more memory than all that is kept.

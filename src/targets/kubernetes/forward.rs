@@ -20,8 +20,8 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio_rustls::TlsConnector;
 
 use super::{access::Access, client::silence};
-use crate::http::{self, Silence};
-use quorate_domain::{etcd::reading::Cause, inventory::Cluster};
+use crate::net::http::{self, Silence};
+use quorate_domain::{etcd::probe::reading::Cause, inventory::Cluster};
 
 /// How every failure begins that is none of the pod's.
 pub(crate) const UNASKED: &str = "Kubernetes does not lead to its pod";

@@ -9,7 +9,7 @@ use kube::Client;
 use serde::Deserialize;
 
 use super::api;
-use crate::http::Silence;
+use crate::net::http::Silence;
 use quorate_domain::node::evidence::Lease;
 
 const PATH: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";

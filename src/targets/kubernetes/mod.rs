@@ -41,10 +41,10 @@ use self::{
     client::{Now, Ways, late, reading},
     follow::Following,
 };
-use super::{http::Silence, notice::Notice};
+use super::{monitoring::notice::Notice, net::http::Silence};
 use quorate_domain::{
     api_server::evidence::{Evidence as Servers, Server},
-    etcd::reading::Reading,
+    etcd::probe::reading::Reading,
     inventory::Cluster,
     node::evidence::{Evidence as Nodes, Lease},
     rules::action::Verbs,

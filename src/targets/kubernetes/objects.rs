@@ -15,7 +15,7 @@ use super::{
     access::Access,
     client::{late, silence},
 };
-use crate::http::{Silence, retry_after};
+use crate::net::http::{Silence, retry_after};
 use quorate_domain::{
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::objects::{Refusal, Server, find};
 use quorate_domain::{
-    etcd::capability::{Capability, Finding},
+    etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
     rules::{
         Rules,

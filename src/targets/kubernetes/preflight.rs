@@ -4,7 +4,7 @@ use futures::future::{join_all, try_join};
 
 use super::{access::Access, actions, client::Way, objects, servers};
 use quorate_domain::{
-    etcd::capability::{Capability, Finding},
+    etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
 };
 

@@ -6,10 +6,10 @@ use kube::{Client, client::Body};
 use tokio::time::timeout;
 
 use super::client::{Now, Way, late, reading, silence};
-use crate::http::Silence;
+use crate::net::http::Silence;
 use quorate_domain::{
     api_server::evidence::{Readiness, Server},
-    etcd::reading::{Cause, Reading},
+    etcd::probe::reading::{Cause, Reading},
 };
 
 const READY: &str = "/readyz?verbose";

@@ -22,7 +22,7 @@ use tokio::{net::TcpListener, time::timeout};
 use super::*;
 use quorate_domain::{
     base::{id::NodeName, time::Time},
-    etcd::reading::Cause,
+    etcd::probe::reading::Cause,
     inventory::{self, sample},
     node::evidence::Nodes as Map,
 };

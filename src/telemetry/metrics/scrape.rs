@@ -22,7 +22,7 @@ use quorate_domain::{
         id::{ClusterName, MemberName, PlaybookName, ResponseName},
         time::Time,
     },
-    etcd::warnings::Concern,
+    etcd::health::warnings::Concern,
     journal::routine::Routine,
 };
 

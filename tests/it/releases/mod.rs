@@ -15,7 +15,7 @@ use quorate::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::app::{TestApp, repository};
+use crate::harness::{TestApp, repository};
 
 const RELEASES: [&str; 2] = ["35097a75", "f74fbeb2"];
 const STATES: [&str; 3] = ["at-rest", "awaiting-approval", "past-no-return"];

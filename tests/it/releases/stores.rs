@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use super::{Fixture, RELEASES, STATES};
-use crate::app::{TestApp, said};
+use crate::harness::{TestApp, said};
 
 /// Asserts that every recorded alert, incident, run and loss is still there, with the facts that cannot change.
 async fn assert_history_kept(app: &TestApp, recorded: &serde_json::Map<String, Value>) {
@@ -68,7 +68,7 @@ async fn open_run_of_35097a75_rolls_back_or_parks() {
     }
 }
 
-/// `tests/lab/upgrades.rs` follows these runs to their end on real etcd.
+/// `tests/lab/operations/upgrades.rs` follows these runs to their end on real etcd.
 #[tokio::test]
 async fn open_run_of_f74fbeb2_is_resumed() {
     for state in ["awaiting-approval", "past-no-return"] {

@@ -9,7 +9,7 @@ use quorate::sim::State;
 use serde_json::{Value, json};
 
 use super::{Fixture, RELEASES, STATES};
-use crate::app::{TestApp, quorum_alert, repository, said, send};
+use crate::harness::{TestApp, quorum_alert, repository, said, send};
 
 /// The entries of one kind that a release had.
 fn listed(release: &str, kind: &str) -> BTreeSet<String> {

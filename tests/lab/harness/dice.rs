@@ -4,9 +4,9 @@ use std::time::Duration;
 
 /// A small generator.
 #[derive(Debug)]
-pub(crate) struct Dice(u64);
+pub(crate) struct Random(u64);
 
-impl Dice {
+impl Random {
     /// The same seed gives the same numbers; it is shown where the test fails.
     pub(crate) fn of(seed: u64) -> Self {
         eprintln!("seed {seed}");

@@ -27,59 +27,42 @@ use std::{
 use tokio::runtime::Runtime;
 
 pub(crate) use self::{
-    alertmanager::{Alertmanager, Generation},
-    certs::Certs,
-    client::Client,
     daemon::Daemon,
-    dice::Dice,
+    dice::Random,
     dir::TestDir,
-    etcd::{Etcd, Layout, Member, Unit},
-    kubernetes::Kubernetes,
-    machines::Machines,
-    netns::Hosts,
-    planes::{By, Planes},
-    pods::{Pods, SET},
+    hosts::{
+        machines::Machines,
+        netns::Hosts,
+        ssh::Shell,
+        volume::{Disk, Volume},
+    },
     ports::{free_port, free_ports},
-    prometheus::Prometheus,
-    quorate::{AGENT, PROGRAM, Quorate, Setup},
-    relay::Relay,
-    shell::Shell,
-    slow::SlowLine,
-    table::tell,
+    report::table::tell,
+    servers::{
+        alertmanager::{Alertmanager, Generation},
+        certs::Certs,
+        control_planes::{By, Planes},
+        etcd::{Etcd, Layout, Member, Unit},
+        kubernetes::Kubernetes,
+        pods::{Pods, SET},
+        prometheus::Prometheus,
+        quorate::{AGENT, PROGRAM, Quorate, Setup},
+    },
     tools::{Tools, repository},
-    volume::{Disk, Volume},
-    webhook::Webhook,
-    written::Ack,
+    traffic::{
+        acknowledged::Ack, relay::Relay, slow_link::SlowLink, webhook::Webhook, writer::Client,
+    },
 };
 
-mod account;
-mod alertmanager;
-mod certs;
-mod claim;
-mod client;
 mod daemon;
 mod dice;
 mod dir;
-mod etcd;
-mod group;
-pub(crate) mod http;
-mod kubernetes;
-mod machines;
-mod netns;
-mod planes;
-mod pods;
+mod hosts;
 mod ports;
-mod prometheus;
-mod quorate;
-mod relay;
-mod shell;
-mod slow;
-pub(crate) mod store;
-mod table;
+pub(crate) mod report;
+mod servers;
 mod tools;
-mod volume;
-mod webhook;
-mod written;
+pub(crate) mod traffic;
 
 /// Long enough for a slow machine with half a dozen clusters at once; a test that meets it has failed.
 pub(crate) const GENEROUS: Duration = Duration::from_mins(3);

@@ -1,7 +1,7 @@
 //! The table of the verdict on API servers, row by row.
 
 use super::*;
-use crate::{base::time::Time, etcd::reading::Cause, host::evidence::HostObservation};
+use crate::{base::time::Time, etcd::probe::reading::Cause, host::evidence::HostObservation};
 
 fn says(failing: &[&str]) -> Reading<Readiness> {
     let failing = failing.iter().map(|check| (*check).to_owned()).collect();

@@ -3,7 +3,7 @@
 use super::{super::tests, *};
 use crate::{
     etcd::{
-        evidence::Remembered,
+        probe::evidence::Remembered,
         verdict::fixtures::{
             Case, NOW, Readings, evidence, gone, stopped, unreachable, up, voters,
         },

@@ -13,13 +13,13 @@ use crate::{
         small::SmallMap,
         time::Time,
     },
-    etcd::{
+    etcd::probe::{
         evidence::{
             Attestation, Busiest, ControlReading, Data, DataState, Epoch, Evidence, ListedMember,
             MemberEvidence, MetricsView, Observed, Permanence, Process, Quiesced, Status, VoterSet,
         },
         reading::{Cause, Reading},
-        standing::{FileSystem, Volume},
+        source_history::{FileSystem, Volume},
     },
 };
 
@@ -296,7 +296,7 @@ pub fn observed(names: &[&str], revision: i64) -> Observed {
         other: None,
         rolled_back: Vec::new(),
         absent: Vec::new(),
-        timing: crate::etcd::end::Timing::default(),
+        timing: crate::etcd::recovery::write_cutoff::Timing::default(),
         ways: Arc::default(),
         voters,
     }

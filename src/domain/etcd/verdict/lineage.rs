@@ -8,7 +8,7 @@
 
 use crate::{
     base::id::MemberName,
-    etcd::evidence::{DataState, Evidence, Observed, Status, VoterSet},
+    etcd::probe::evidence::{DataState, Evidence, Observed, Status, VoterSet},
 };
 
 const OTHER_LOG: &str = "its raft log is not the old one";
@@ -156,8 +156,8 @@ mod tests {
     use crate::{
         base::id::EtcdId,
         etcd::{
-            loss::Writes,
-            observation::{Known, Observation},
+            probe::observation::{Known, Observation},
+            recovery::loss::Writes,
             verdict::fixtures::*,
         },
     };

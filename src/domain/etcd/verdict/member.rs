@@ -18,7 +18,7 @@ use crate::{
         id::{EtcdId, HostName, MemberName},
         time::Time,
     },
-    etcd::{
+    etcd::probe::{
         evidence::{
             Attestation, Data, DataState, ListedMember, MemberEvidence, Observed, Permanence,
             Status, VoterSet,

@@ -3,7 +3,7 @@
 
 use crate::{
     base::id::MemberName,
-    etcd::evidence::{MemberEvidence, Observed, VoterSet},
+    etcd::probe::evidence::{MemberEvidence, Observed, VoterSet},
 };
 
 /// A voter's readings beside what it was last seen healthy with.

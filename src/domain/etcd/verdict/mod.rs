@@ -9,9 +9,9 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{
+use super::probe::{
     evidence::{DataState, Evidence, MemberEvidence, Permanence, Quiesced, Remembered},
-    standing::Vantages,
+    source_history::Vantages,
 };
 use crate::base::{
     id::{EtcdId, HostName, MemberName},

@@ -4,7 +4,7 @@
 
 use crate::{
     base::id::EtcdId,
-    etcd::{
+    etcd::probe::{
         evidence::{ListedMember, MemberEvidence, Observed, VoterSet},
         reading::Cause,
     },

@@ -5,7 +5,7 @@
 
 use crate::{
     base::id::EtcdId,
-    etcd::{
+    etcd::probe::{
         evidence::{DataState, ListedMember, MemberEvidence},
         reading::Cause,
     },

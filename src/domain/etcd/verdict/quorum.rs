@@ -17,8 +17,8 @@ use crate::{
         time::Time,
     },
     etcd::{
-        alarm,
-        evidence::{
+        health::alarm,
+        probe::evidence::{
             Attestation, ControlReading, DataState, Evidence, Observed, Quiesced, VoterSet,
         },
     },

@@ -3,7 +3,7 @@
 use super::{Judgement, Quorum, fixtures::*};
 use crate::{
     base::{id::MemberName, time::Time},
-    etcd::{
+    etcd::probe::{
         evidence::{DataState, Permanence},
         reading::Cause,
     },

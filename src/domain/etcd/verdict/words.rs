@@ -1,6 +1,6 @@
 //! What people are told of a member beside how it counts. Nothing is judged here.
 
-use crate::etcd::evidence::{Attestation, ListedMember, MemberEvidence};
+use crate::etcd::probe::evidence::{Attestation, ListedMember, MemberEvidence};
 
 /// What to do about a voter that was added and never came up.
 pub(in crate::etcd) fn never_started(listed: &ListedMember) -> String {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     api_server::evidence::Readiness,
-    etcd::certificate::Certificate,
+    etcd::health::certificate::Certificate,
     host::evidence::{Dated, Disk, Main},
 };
 

@@ -5,7 +5,7 @@ use uuid::Uuid;
 use super::*;
 use crate::{
     base::id::{LossId, RunId},
-    incident::ledger::Attempt,
+    incident::backoff::Attempt,
 };
 
 const GUARDS: Guards = Guards {

@@ -13,8 +13,8 @@ use serde_json::{Map, Value as Json, json};
 use crate::{
     base::time::{Time, format_duration, parse_duration},
     etcd::{
-        evidence::Observed,
-        loss::{Kept, Loss, Upper},
+        probe::evidence::Observed,
+        recovery::loss::{Kept, Loss, Upper},
     },
     rules::{
         codes, document,

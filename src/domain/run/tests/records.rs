@@ -5,7 +5,7 @@ use super::{
 };
 use crate::{
     base::time::Time,
-    etcd::loss::{Loss, Unbound, Upper, Window},
+    etcd::recovery::loss::{Loss, Unbound, Upper, Window},
     rules::{expr::Value, playbook::model::Show},
     run::{
         event::{Ask, RunEvent},

@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn a_delivery_is_answered_and_handed_over_only_once_it_is_durable() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.store.hold();
     let intake = bed.intake.clone();
     let delivery = tokio::spawn(async move {
@@ -24,7 +24,7 @@ async fn a_delivery_is_answered_and_handed_over_only_once_it_is_durable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeat_writes_nothing_and_is_handed_over_all_the_same() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.intake.observe(vec![fires("c1", "a")]).await.unwrap();
     let first = bed.next().await.alerts.remove(0);
     tokio::time::advance(Duration::from_mins(1)).await;
@@ -39,7 +39,7 @@ async fn a_repeat_writes_nothing_and_is_handed_over_all_the_same() {
 
 #[tokio::test(start_paused = true)]
 async fn a_repeat_of_what_is_not_durable_yet_waits_for_it_and_fails_with_it() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.store.hold();
     let sends = |intake: &IntakeHandle| {
         let intake = intake.clone();
@@ -61,7 +61,7 @@ async fn a_repeat_of_what_is_not_durable_yet_waits_for_it_and_fails_with_it() {
 /// One failed commit with a thousand deliveries behind it is one failure.
 #[tokio::test(start_paused = true)]
 async fn a_thousand_deliveries_under_way_and_one_failure_hold_the_next_one_up_for_no_time() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     bed.store.hold();
     let mut deliveries = Vec::new();
     for number in 0..1000 {
@@ -86,7 +86,7 @@ async fn a_thousand_deliveries_under_way_and_one_failure_hold_the_next_one_up_fo
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_refuses_what_is_new_and_takes_what_is_known() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.intake.observe(vec![fires("c1", "known")]).await.unwrap();
     bed.store.fail_next(u32::MAX);
     for _ in 0..20 {
@@ -107,12 +107,12 @@ async fn a_full_disk_refuses_what_is_new_and_takes_what_is_known() {
 
 #[tokio::test(start_paused = true)]
 async fn after_a_restart_every_row_that_a_cluster_owns_is_handed_out() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     let all = [fires("c1", "a"), fires("c2", "b"), resolves("c1", "c"), fires("", "lost")];
     bed.intake.observe(all.into()).await.unwrap();
     let store = bed.store.restart();
     bed.stop().await;
-    let mut bed = Bed::with(store, Limits::default(), 10).await;
+    let mut bed = TestBed::with(store, Limits::default(), 10).await;
     assert_eq!((bed.words().await, bed.words().await), ("c1 +a -c".into(), "c2 +b".into()));
     assert!(bed.is_quiet().await);
     let counts = bed.intake.table().counts();
@@ -151,7 +151,7 @@ proptest! {
         let runtime = runtime.enable_all().start_paused(true).build().unwrap();
         runtime.block_on(async move {
             let limits = Limits { alerts_max: 5, ..Limits::default() };
-            let bed = Bed::with(memory(), limits, 10_000).await;
+            let bed = TestBed::with(memory(), limits, 10_000).await;
             let mut under_way = Vec::new();
             for act in acts {
                 match act {
@@ -199,7 +199,7 @@ proptest! {
 /// Rows: A5.
 #[tokio::test(start_paused = true)]
 async fn an_alert_that_its_sender_goes_on_repeating_fires_again_after_a_resolve() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.intake.observe(vec![fires("c1", "a")]).await.unwrap();
     bed.intake.observe(vec![resolves("c1", "a")]).await.unwrap();
     assert_eq!((bed.words().await, bed.words().await), ("c1 +a".into(), "c1 -a".into()));

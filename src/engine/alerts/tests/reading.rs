@@ -7,7 +7,7 @@ use super::{
 use quorate_domain::incident::owners::Owner;
 
 /// The names on all pages of so many.
-async fn pages(bed: &Bed, limit: usize, filter: &Filter) -> Vec<String> {
+async fn pages(bed: &TestBed, limit: usize, filter: &Filter) -> Vec<String> {
     let (mut names, mut after): (Vec<String>, Option<i64>) = (Vec::new(), None);
     loop {
         let page = bed.intake.table().page(after, limit, filter).await;
@@ -24,7 +24,7 @@ async fn pages(bed: &Bed, limit: usize, filter: &Filter) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn pages_show_each_alert_once_by_cluster_and_state() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     let mut all = Vec::new();
     for number in 100..400 {
         let cluster = ["c1", "c2", ""][number % 3];
@@ -53,7 +53,7 @@ async fn pages_show_each_alert_once_by_cluster_and_state() {
 
 #[tokio::test(start_paused = true)]
 async fn an_alert_is_found_by_number_labels_and_fingerprint_with_its_owner() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     bed.intake.observe(vec![fires("c2", "a"), fires("", "b")]).await.unwrap();
     let table = bed.intake.table();
     let alert = table.get(1).unwrap();
@@ -68,7 +68,7 @@ async fn an_alert_is_found_by_number_labels_and_fingerprint_with_its_owner() {
 /// While a reader walks, others have their turn: no page holds the lock or the thread for long.
 #[tokio::test(start_paused = true)]
 async fn a_page_that_looks_at_everything_lets_deliveries_through() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     let many = (0..5_000).map(|number| fires("c1", &format!("a{number}")));
     bed.intake.observe(many.collect()).await.unwrap();
     let table = bed.intake.table().clone();
@@ -84,7 +84,7 @@ async fn a_page_that_looks_at_everything_lets_deliveries_through() {
 
 #[tokio::test(start_paused = true)]
 async fn a_page_of_silenced_alerts_is_full_however_many_others_lie_between() {
-    let bed = Bed::start().await;
+    let bed = TestBed::start().await;
     let names: Vec<String> = (100..300).map(|number| format!("a{number}")).collect();
     bed.intake.observe(names.iter().map(|name| fires("c1", name)).collect()).await.unwrap();
     tokio::time::advance(Duration::from_mins(1)).await;

@@ -7,7 +7,7 @@ fn listed(cluster: &str, name: &str, silenced: bool) -> AlertState {
 }
 
 /// The Alertmanager of `c1` has these.
-async fn list_once<'n>(bed: &Bed, names: impl IntoIterator<Item = &'n str>) {
+async fn list_once<'n>(bed: &TestBed, names: impl IntoIterator<Item = &'n str>) {
     let all = names.into_iter().map(|name| listed("c1", name, false));
     bed.intake.reconcile("c1".into(), bed.clock.now(), all.collect());
     settle().await;
@@ -15,7 +15,7 @@ async fn list_once<'n>(bed: &Bed, names: impl IntoIterator<Item = &'n str>) {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_settles_what_fires_in_its_cluster_and_in_no_other() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     let all = ["gone", "stays", "over"].map(|name| fires("c1", name));
     bed.intake.observe(all.into()).await.unwrap();
     bed.intake.observe(vec![fires("c2", "other"), resolves("c1", "over")]).await.unwrap();
@@ -47,7 +47,7 @@ async fn a_list_settles_what_fires_in_its_cluster_and_in_no_other() {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_of_hundreds_is_settled_piece_by_piece() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     let names: Vec<String> = (0..500).map(|number| format!("a{number}")).collect();
     bed.intake.observe(names.iter().map(|name| fires("c1", name)).collect()).await.unwrap();
     list_once(&bed, names.iter().map(String::as_str)).await;
@@ -66,7 +66,7 @@ async fn a_list_of_hundreds_is_settled_piece_by_piece() {
 
 #[tokio::test(start_paused = true)]
 async fn a_list_that_cannot_be_made_durable_changes_nothing() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     bed.intake.observe(vec![fires("c1", "a")]).await.unwrap();
     list_once(&bed, ["a"]).await;
     while bed.handed.try_recv().is_ok() {}
@@ -82,7 +82,7 @@ async fn a_list_that_cannot_be_made_durable_changes_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn what_is_over_for_long_is_forgotten_and_the_cells_hear_of_it() {
-    let mut bed = Bed::start().await;
+    let mut bed = TestBed::start().await;
     let all = [fires("c1", "old"), resolves("c1", "over"), fires("", "lost")];
     bed.intake.observe(all.into()).await.unwrap();
     tokio::time::advance(Duration::from_hours(2)).await;
@@ -99,7 +99,7 @@ async fn what_is_over_for_long_is_forgotten_and_the_cells_hear_of_it() {
 #[tokio::test(start_paused = true)]
 async fn beyond_the_bounds_the_oldest_resolved_go_first_and_then_it_is_refused_and_counted() {
     let limits = Limits { alerts_max: 4, ..Limits::default() };
-    let mut bed = Bed::with(memory(), limits, 100).await;
+    let mut bed = TestBed::with(memory(), limits, 100).await;
     let garbage = (0..4).map(|number| fires("", &format!("g{number}")));
     let receipt = bed.intake.observe(garbage.collect()).await.unwrap();
     assert_eq!(receipt, Receipt { accepted: 3, unmatched: 3, refused: 1 });
@@ -119,7 +119,7 @@ async fn beyond_the_bounds_the_oldest_resolved_go_first_and_then_it_is_refused_a
 #[tokio::test(start_paused = true)]
 async fn room_is_made_only_for_what_is_durable() {
     let limits = Limits { alerts_max: 1, ..Limits::default() };
-    let bed = Bed::with(memory(), limits, 100).await;
+    let bed = TestBed::with(memory(), limits, 100).await;
     bed.intake.observe(vec![resolves("c1", "a")]).await.unwrap();
     bed.store.fail_next(1);
     assert!(bed.intake.observe(vec![fires("c1", "b")]).await.is_err());

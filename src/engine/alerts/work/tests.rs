@@ -10,7 +10,7 @@ use super::{
     },
     *,
 };
-use crate::{clock::Clock, journal::Journal};
+use crate::{clock::Clock, persistence::journal::Journal};
 use quorate_domain::alert::Incoming;
 use quorate_store::{MemoryStore, Store, StoreError, memory};
 use quorate_telemetry::metrics::Metrics;

@@ -2,8 +2,8 @@
 
 use crate::{
     Depth,
-    action::{Action, Doing, On, nothing},
-    etcd::{probe, silences::Silent},
+    dispatch::action::{Action, Doing, On, nothing},
+    etcd::probe::{self, unresponsive::Silent},
 };
 use quorate_domain::{
     base::time::Time,

@@ -4,11 +4,11 @@ use std::fs;
 
 use super::{rehearse::tidy, snapshot};
 use crate::{
-    action::{Action, Doing, On, arg, member, optional},
-    etcd::backups::{Note, Shelf},
+    dispatch::action::{Action, Doing, On, arg, member, optional},
+    etcd::snapshot::backups::{Note, Shelf},
     host::{
-        files::{self, blocking},
-        run::BULK,
+        process::command::BULK,
+        storage::files::{self, blocking},
     },
 };
 use quorate_domain::{

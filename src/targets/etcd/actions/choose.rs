@@ -19,21 +19,27 @@ use tokio::time::timeout;
 
 use super::restore;
 use crate::{
-    action::{Action, Doing, ID, On, arg, optional},
-    effect,
+    dispatch::{
+        action::{Action, Doing, ID, On, arg, optional},
+        deadline,
+    },
     etcd::{
-        backups::NewestBackup,
-        choose::{self, Candidate, Found, Ground},
         client::{Api, RAFT, Trouble, within},
-        scratch::{self, Copy},
-        tool::{self, Restore},
+        snapshot::{
+            backups::NewestBackup,
+            choose::{self, Candidate, Found, Ground},
+            etcdutl::{self, Restore},
+            scratch::{self, Copy},
+        },
     },
     host::{
-        files::{self, blocking, failure},
-        places::Places,
+        process::command::BULK,
         questions::named,
         remote::{Question, ask},
-        run::BULK,
+        storage::{
+            files::{self, blocking, failure},
+            paths::Paths,
+        },
     },
 };
 use quorate_domain::{
@@ -236,7 +242,7 @@ impl Question for HashSnapshot {
 
     async fn answer(self, cluster: &Cluster, _: Duration) -> Result<i64, Failure> {
         let member = named(cluster, &self.member)?;
-        let places = Places::new(cluster, member, self.run);
+        let places = Paths::new(cluster, member, self.run);
         hash_of_snapshot(cluster, member, &places, &self.snapshot, self.ground).await
     }
 }
@@ -245,7 +251,7 @@ impl Question for HashSnapshot {
 async fn hash_of_snapshot(
     cluster: &Cluster,
     member: &Member,
-    places: &Places,
+    places: &Paths,
     snapshot: &Path,
     ground: Ground,
 ) -> Result<i64, Failure> {
@@ -254,7 +260,7 @@ async fn hash_of_snapshot(
     let copy = scratch::hashing(&dir, member.name.as_str());
     copy.end().await?;
     let lock = copy.lock().await?;
-    effect::hold(lock.try_clone().map_err(|error| failure("locking", &copy.lock, &error))?);
+    deadline::hold(lock.try_clone().map_err(|error| failure("locking", &copy.lock, &error))?);
     let stale = dir.clone();
     blocking(move |_| {
         files::remove_own(&stale)?;
@@ -272,7 +278,7 @@ async fn hash_of_snapshot(
             wal: None,
             bump: None,
         };
-        tool::restore(cluster, &restore).await?;
+        etcdutl::restore(cluster, &restore).await?;
         hash_of_copy(cluster, &copy, &lock, ground).await
     };
     let asked = asked.await;

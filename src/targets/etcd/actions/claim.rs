@@ -4,7 +4,7 @@
 //! belongs to; a claim of its own needs whoever destroys something.
 
 use crate::{
-    action::{Action, Doing, On, done, optional},
+    dispatch::action::{Action, Doing, On, done, optional},
     etcd::claims,
 };
 use quorate_domain::rules::{

@@ -10,16 +10,13 @@ use etcd_client::{GetOptions, KeyValue, SortOrder, SortTarget};
 use futures::future::join_all;
 
 use crate::{
-    action::{Action, Doing, ID, On, optional},
-    etcd::{
-        client::{Api, RAFT, Trouble, within},
-        voice::voice,
-    },
-    host::run::BULK,
+    dispatch::action::{Action, Doing, ID, On, optional},
+    etcd::client::{Api, RAFT, Trouble, endpoint_choice::voice, within},
+    host::process::command::BULK,
 };
 use quorate_domain::{
     base::id::{EtcdId, MemberName},
-    etcd::evidence::{ListedMember, Status},
+    etcd::probe::evidence::{ListedMember, Status},
     inventory::Cluster,
     rules::{
         action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},

@@ -10,14 +10,16 @@ use std::{
 use futures::future::join_all;
 
 use crate::{
-    action::{Action, Doing, On},
-    effect::apart,
-    etcd::around::{Around, LookAround},
+    dispatch::{
+        action::{Action, Doing, On},
+        deadline::apart,
+    },
+    etcd::probe::peer_connectivity::{Around, LookAround},
     host::remote::ask,
 };
 use quorate_domain::{
     base::{id::MemberName, time::Time},
-    etcd::diagnosis::{Heard, diagnose},
+    etcd::health::diagnosis::{Heard, diagnose},
     inventory::{Cluster, Member},
     rules::{
         action::{ActionSpec, Changes, Done, OnResume},

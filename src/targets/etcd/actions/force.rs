@@ -16,23 +16,25 @@ use std::{
 };
 
 use crate::{
-    action::{Action, Doing, On, done, member},
+    dispatch::action::{Action, Doing, On, done, member},
     etcd::{
         client::{Api, RAFT},
-        scratch::Copy,
-        tool,
+        snapshot::{etcdutl, scratch::Copy},
     },
     host::{
-        copy::copy,
-        files::{self, blocking},
-        force as flag,
-        places::{Part, Places},
-        service, store,
+        process::member_flags as flag,
+        service,
+        storage::{
+            copy::copy,
+            database,
+            files::{self, blocking},
+            paths::{Part, Paths},
+        },
     },
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::evidence::{ListedMember, Status},
+    etcd::probe::evidence::{ListedMember, Status},
     inventory::Cluster,
     rules::{
         action::{ActionSpec, Call, Changes, Done, ErrorKind, Failure, OnResume},
@@ -69,8 +71,8 @@ impl Action for MayForce {
 
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
-            tool::may_force(on.cluster).await?;
-            let process = service::status(on.member()?, tool::BRIEF).await?;
+            etcdutl::may_force(on.cluster).await?;
+            let process = service::status(on.member()?, etcdutl::BRIEF).await?;
             let forces = match process {
                 Some(process) => blocking(move |_| Ok(flag::flagged(process).forces)).await?,
                 None => None,
@@ -100,7 +102,7 @@ pub fn must_not_be_told(call: &Call, runs: Option<String>) -> Result<(), Failure
 }
 
 /// What a person would type to do the same.
-pub(super) fn commands(cluster: &Cluster, places: &Places) -> Vec<String> {
+pub(super) fn commands(cluster: &Cluster, places: &Paths) -> Vec<String> {
     let etcd = cluster.etcd.tools.etcd.display();
     let data = places.beside("new");
     let copies = places.parts("new").into_iter();
@@ -111,7 +113,7 @@ pub(super) fn commands(cluster: &Cluster, places: &Places) -> Vec<String> {
 }
 
 /// The copy that is told that it is alone, or was.
-fn told(places: &Places, name: &str, force: bool) -> Copy {
+fn told(places: &Paths, name: &str, force: bool) -> Copy {
     Copy {
         name: name.into(),
         data: places.beside("new"),
@@ -124,7 +126,7 @@ fn told(places: &Places, name: &str, force: bool) -> Copy {
 }
 
 /// Ends what an earlier try left running. Whether there was something.
-pub(super) async fn end(places: &Places, name: &str) -> Result<bool, Failure> {
+pub(super) async fn end(places: &Paths, name: &str) -> Result<bool, Failure> {
     told(places, name, true).end().await
 }
 
@@ -132,13 +134,13 @@ pub(super) async fn end(places: &Places, name: &str) -> Result<bool, Failure> {
 /// and cluster, and its revision. `held` is the revision that was read from the member before.
 pub(super) async fn make(
     on: On<'_>,
-    places: &Places,
+    places: &Paths,
     held: i64,
 ) -> Result<(EtcdId, EtcdId, i64), Failure> {
     let (cluster, name) = (on.cluster, on.member()?.name.as_str());
     let at = places.clone();
-    if blocking(move |stop| store::is_ahead_of_log(&at, stop)).await?
-        && tool::forces_badly(cluster).await?
+    if blocking(move |stop| database::is_ahead_of_log(&at, stop)).await?
+        && etcdutl::forces_badly(cluster).await?
     {
         let message = format!(
             "{name} had crashed, and this etcd would cut its last writes from its log: every member that joins would lack them. Rebuild from a snapshot by etcd-rebuild-hosts, which keeps them"
@@ -220,7 +222,7 @@ mod tests {
             fs::create_dir_all(dir.path().join("m1/data/member/snap")).unwrap();
             fs::write(dir.path().join("m1/data/member/snap/db"), "db").unwrap();
             let run = RunId(uuid::Uuid::nil());
-            let places = Places::new(&cluster, &cluster.etcd.members[0], run);
+            let places = Paths::new(&cluster, &cluster.etcd.members[0], run);
             copy_all(&places.parts("new"), &AtomicBool::new(false)).unwrap();
             let copied = |path: &Path| fs::read_to_string(path).unwrap();
             assert_eq!(copied(&places.beside("new").join("member/snap/db")), "db");

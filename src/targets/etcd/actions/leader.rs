@@ -3,11 +3,10 @@
 //! An election would do the same a second later; a transfer loses no write that is under way.
 
 use crate::{
-    action::{Action, Doing, On, member},
+    dispatch::action::{Action, Doing, On, member},
     etcd::{
-        client::{RAFT, within},
+        client::{RAFT, endpoint_choice::voice, within},
         probe::status,
-        voice::voice,
     },
 };
 use quorate_domain::{

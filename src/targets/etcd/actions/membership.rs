@@ -13,16 +13,18 @@ use futures::future::join_all;
 use self::learner::lives;
 use super::{peers, peers_arg};
 use crate::{
-    action::{Action, Doing, ID, On, arg, done, member, optional},
-    etcd::{
-        client::{NOT_LEARNER, RAFT, Trouble, listed, within},
-        names::{Ids, Names},
-        voice::{Voice, voice},
+    dispatch::action::{Action, Doing, ID, On, arg, done, member, optional},
+    etcd::client::{
+        NOT_LEARNER, RAFT, Trouble,
+        endpoint_choice::{ChosenEndpoint, voice},
+        listed,
+        member_names::{Ids, Names},
+        within,
     },
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::evidence::ListedMember,
+    etcd::probe::evidence::ListedMember,
     inventory::{Cluster, Member},
     rules::{
         action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
@@ -201,7 +203,7 @@ impl Action for Remove {
 }
 
 /// Whom to ask; the member that the call is about is known by its listed URLs, too.
-async fn asked(on: On<'_>) -> Result<Voice, Failure> {
+async fn asked(on: On<'_>) -> Result<ChosenEndpoint, Failure> {
     let mut voice = voice(on.cluster, on.call).await?;
     if let Ok(own) = on.member() {
         voice.names.add(&own.name, &peers(on, own));
@@ -440,7 +442,7 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
 
 /// Whether it follows a leader; one without its data may answer under its id, too. Whoever calls may add an argument
 /// `following`: the ids of those that did by any vantage, for its client port may be closed to us, or an election be on.
-async fn is_back(on: On<'_>, voice: &Voice, listed: &ListedMember) -> bool {
+async fn is_back(on: On<'_>, voice: &ChosenEndpoint, listed: &ListedMember) -> bool {
     let following = on.call.args.get("following").and_then(Value::as_list).unwrap_or_default();
     following.iter().any(|id| id.as_str().and_then(EtcdId::parse) == Some(listed.id))
         || lives(on.cluster, voice, listed).await
@@ -453,7 +455,11 @@ fn may_remove(voters: usize, live: usize, removed_lives: bool) -> bool {
     voters > 1 && live >= quorum(voters) && left >= quorum(voters - 1)
 }
 
-async fn live_voters(cluster: &Cluster, voice: &Voice, there: &[ListedMember]) -> BTreeSet<EtcdId> {
+async fn live_voters(
+    cluster: &Cluster,
+    voice: &ChosenEndpoint,
+    there: &[ListedMember],
+) -> BTreeSet<EtcdId> {
     let voters = there.iter().filter(|listed| !listed.learner);
     let asked = voters.map(async |listed| lives(cluster, voice, listed).await.then_some(listed.id));
     join_all(asked).await.into_iter().flatten().collect()

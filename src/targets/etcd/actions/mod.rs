@@ -19,7 +19,7 @@ mod upkeep;
 mod write;
 
 pub(crate) use self::choose::HashSnapshot;
-use crate::action::{Action, On, optional};
+use crate::dispatch::action::{Action, On, optional};
 use quorate_domain::{
     inventory::Member,
     rules::action::{ArgSpec, ArgType},

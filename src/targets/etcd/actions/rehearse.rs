@@ -15,19 +15,22 @@ use futures::future::join_all;
 
 use super::choose::hash_of_copy;
 use crate::{
-    action::{Action, Doing, On, arg, done, member},
+    dispatch::action::{Action, Doing, On, arg, done, member},
     etcd::{
-        choose::Ground,
         client::{Api, RAFT, Trouble, within},
         probe::status,
-        scratch::{Copy, Started, peer_url},
-        tool::{self, Restore},
+        snapshot::{
+            choose::Ground,
+            etcdutl::{self, Restore},
+            scratch::{Copy, Started, peer_url},
+        },
     },
     host::{
-        child::Child,
-        files::{self, blocking},
-        places::Places,
-        run::BULK,
+        process::{child::Child, command::BULK},
+        storage::{
+            files::{self, blocking},
+            paths::Paths,
+        },
     },
 };
 use quorate_domain::{
@@ -44,7 +47,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 const BUMP: i64 = 1_000_000_000;
 
 /// Removes what a run has of a member among the backups.
-pub(super) fn tidy(places: &Places) -> Result<(), Failure> {
+pub(super) fn tidy(places: &Paths) -> Result<(), Failure> {
     files::remove_own(places.backups())?;
     places.backups().parent().map(fs::remove_dir); // of another member there may be more
     Ok(())
@@ -103,7 +106,7 @@ impl Stage {
             wal: None,
             bump,
         };
-        tool::restore(on.cluster, &restore).await?;
+        etcdutl::restore(on.cluster, &restore).await?;
         Ok(copy)
     }
 
@@ -239,7 +242,7 @@ async fn behind(cluster: &Cluster) -> i64 {
 /// How long it takes until all voters hold the same.
 async fn rebuild(on: On<'_>, stage: &Stage, voters: i64) -> Result<Duration, Failure> {
     let (cluster, began) = (on.cluster, Instant::now());
-    let copy = stage.restore(on, tool::bumps(cluster).await?.then_some(BUMP)).await?;
+    let copy = stage.restore(on, etcdutl::bumps(cluster).await?.then_some(BUMP)).await?;
     let first = copy.start_held(cluster, copy.lock().await?).await?;
     let ended = async {
         while !first.child.has_ended() {

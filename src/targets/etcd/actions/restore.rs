@@ -4,16 +4,18 @@ use std::path::Path;
 
 use super::{force, peers, peers_arg};
 use crate::{
-    action::{Action, Doing, ID, On, arg, member, optional},
+    dispatch::action::{Action, Doing, ID, On, arg, member, optional},
     etcd::{
         built::record,
-        tool::{self, Restore},
+        snapshot::etcdutl::{self, Restore},
     },
     host::{
-        files::{self, blocking, exists},
-        places::{Places, place},
-        run::BULK,
+        process::command::BULK,
         service::{make_data_dir, must_be_gone},
+        storage::{
+            files::{self, blocking, exists},
+            paths::{Paths, place},
+        },
     },
 };
 use quorate_domain::{
@@ -101,7 +103,7 @@ fn is_forced(on: On<'_>) -> bool {
 }
 
 /// Only what this run took on this member is ever restored, whatever an argument says.
-pub(super) async fn own_snapshot(places: &Places, snapshot: &Path) -> Result<(), Failure> {
+pub(super) async fn own_snapshot(places: &Paths, snapshot: &Path) -> Result<(), Failure> {
     if snapshot != places.snapshot() {
         let message = format!(
             "{} is not the snapshot that this run took, {}",
@@ -120,7 +122,7 @@ pub(super) async fn own_snapshot(places: &Places, snapshot: &Path) -> Result<(),
 
 /// Makes room beside the data. The old directory of this place is removed first: it can only be
 /// what an earlier try of this run made and nobody ever started. A member to which a backup is restored has no data of its own.
-async fn empty(member: &Member, places: &Places, to: &str) -> Result<(), Failure> {
+async fn empty(member: &Member, places: &Paths, to: &str) -> Result<(), Failure> {
     let (dir, wal) = (places.beside(to), places.wal_beside(to));
     let (home, made) = (places.data_dir.join("member"), dir.join("member"));
     let (own, put_in) = (places.wal_in("old"), places.restored_note());
@@ -157,13 +159,13 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
     must_be_gone(member).await?;
     own_snapshot(&places, &snapshot).await?;
     let bump = if is_forced(on) {
-        tool::may_force(cluster).await?;
+        etcdutl::may_force(cluster).await?;
         force::end(&places, member.name.as_str()).await?;
         None
     } else {
-        tool::bumps(cluster).await?.then_some(bump).filter(|bump| *bump > 0)
+        etcdutl::bumps(cluster).await?.then_some(bump).filter(|bump| *bump > 0)
     };
-    let held = tool::snapshot_status(cluster, &snapshot).await?;
+    let held = etcdutl::snapshot_status(cluster, &snapshot).await?;
 
     let (dir, wal) = (places.beside(to), places.wal_beside(to));
     make_data_dir(member).await?; // a backup may be restored to a new disk
@@ -181,7 +183,7 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
             wal: wal.as_deref(),
             bump,
         };
-        let (member_id, cluster_id) = tool::restore(cluster, &restore).await?;
+        let (member_id, cluster_id) = etcdutl::restore(cluster, &restore).await?;
         (member_id, cluster_id, held.revision.saturating_add(bump.unwrap_or(0)))
     };
     let (made, made_wal, home) = (dir.clone(), wal, places.data_dir.clone());

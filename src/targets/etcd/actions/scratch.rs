@@ -7,17 +7,18 @@ use std::{
 
 use super::force;
 use crate::{
-    action::{Action, Doing, ID, On, done, member},
-    etcd::scratch::{Copy, POLL, before_the_start, leading},
+    dispatch::action::{Action, Doing, ID, On, done, member},
+    etcd::snapshot::scratch::{Copy, POLL, before_the_start, leading},
     host::{
-        alone,
-        files::{self, blocking},
-        mounts,
-        run::BULK,
+        process::{command::BULK, netns},
+        storage::{
+            files::{self, blocking},
+            mounts,
+        },
     },
 };
 use quorate_domain::{
-    etcd::evidence::{Process, Status},
+    etcd::probe::evidence::{Process, Status},
     inventory::Cluster,
     rules::{
         action::{ActionSpec, Changes, Done, Failure, OnResume, Probed},
@@ -178,7 +179,7 @@ async fn output(
     changed: bool,
 ) -> Done {
     let (log, pid) = (copy.log.clone(), process.pid);
-    let read = move |_: &_| Ok((fs::read_to_string(log).unwrap_or_default(), alone::is(pid)));
+    let read = move |_: &_| Ok((fs::read_to_string(log).unwrap_or_default(), netns::is(pid)));
     let (log, is_alone) = blocking(read).await.unwrap_or_default();
     let before = before_the_start(&log);
     let commit = before.commit_index.map(|index| ("commit_index", Value::Int(index)));
@@ -199,7 +200,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        host::places::Places,
+        host::storage::paths::Paths,
         testing::{mk_call, mk_cluster},
     };
     use quorate_domain::{inventory::Tools, rules::action::ErrorKind};
@@ -216,7 +217,7 @@ mod tests {
         let cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], tools);
         let call = mk_call("etcd.scratch_start", &[("member", Value::str("m2"))]);
         let cluster = Arc::new(cluster);
-        let places = Places::new(&cluster, cluster.member("m2").unwrap(), call.run);
+        let places = Paths::new(&cluster, cluster.member("m2").unwrap(), call.run);
         fs::create_dir_all(places.copied_data("scratch").join("member")).unwrap();
         let failure = start(On { cluster: &cluster, call: &call }).await.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Tool);

@@ -10,23 +10,26 @@ use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
-    action::{Action, Doing, ID, On, member, optional},
+    dispatch::{
+        action::{Action, Doing, ID, On, member, optional},
+        progress::Progress,
+    },
     etcd::{
         client::{Api, RAFT, Trouble, within},
-        kept, scratch, tool,
+        snapshot::{etcdutl, retention, scratch},
     },
     host::{
-        copy::hex,
-        files::{self, blocking},
-        run::BULK,
+        process::command::BULK,
+        storage::{
+            copy::hex,
+            files::{self, blocking},
+        },
     },
-    progress::Progress,
 };
 use quorate_domain::{
     etcd::{
-        alarm::{Alarm, CORRUPT, alarms},
-        evidence::Status,
-        reading::Cause,
+        health::alarm::{Alarm, CORRUPT, alarms},
+        probe::{evidence::Status, reading::Cause},
     },
     inventory::{Cluster, Member},
     rules::{
@@ -122,7 +125,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         member.client.clone()
     };
     // Too old a tool is better known before anybody is stopped.
-    tool::bumps(cluster).await?;
+    etcdutl::bumps(cluster).await?;
     let what = format!("taking a snapshot of {}", member.name);
     let failed = |mut trouble: Trouble| {
         if trouble.cause == Cause::Auth {
@@ -148,7 +151,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
     .await?;
     let finished = async {
         let (sha256, bytes) = stream(&mut api, &partial, &what, failed).await?;
-        let held = tool::snapshot_status(cluster, &partial).await?;
+        let held = etcdutl::snapshot_status(cluster, &partial).await?;
         let (hash_kv, compact_revision) =
             hash(&mut api, held.revision, &status, scratch).await.map_err(failed)?;
         Ok::<_, Failure>((sha256, bytes, held, hash_kv, compact_revision))
@@ -160,7 +163,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let Some(revision) = revision else { return files::remove_own(&from).map(drop) };
         files::remove_own(&to)?;
         files::rename(&from, &to)?;
-        kept::record(&places, cluster_id, revision).ok(); // what stays is tried at the next one
+        retention::record(&places, cluster_id, revision).ok(); // what stays is tried at the next one
         Ok(())
     })
     .await?;

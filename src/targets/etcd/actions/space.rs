@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use crate::{
-    action::{Action, Doing, On},
+    dispatch::action::{Action, Doing, On},
     etcd::{
-        client::{RAFT, within},
-        metrics::whole,
-        voice::voice,
+        client::{RAFT, endpoint_choice::voice, within},
+        probe::metrics::whole,
     },
-    http::{self, Trust},
+    net::http::{self, Trust},
 };
 use quorate_domain::{
     inventory::Cluster,

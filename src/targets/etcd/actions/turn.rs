@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::action::{Action, Doing, On, arg, done, member};
+use crate::dispatch::action::{Action, Doing, On, arg, done, member};
 use quorate_domain::{
-    etcd::election::{Election, End, Outvotes},
+    etcd::recovery::election::{Election, End, Outvotes},
     rules::{
         action::{ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
         expr::Value,

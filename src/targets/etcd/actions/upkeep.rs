@@ -9,16 +9,13 @@ use std::time::{Duration, Instant};
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
 use crate::{
-    action::{Action, Doing, On, arg, done, member, optional},
-    etcd::{
-        client::{Api, RAFT, Trouble, within},
-        voice::voice,
-    },
-    host::run::BULK,
+    dispatch::action::{Action, Doing, On, arg, done, member, optional},
+    etcd::client::{Api, RAFT, Trouble, endpoint_choice::voice, within},
+    host::process::command::BULK,
 };
 use quorate_domain::{
     base::id::MemberName,
-    etcd::alarm::{CORRUPT, NOSPACE},
+    etcd::health::alarm::{CORRUPT, NOSPACE},
     rules::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
         expr::{Type, Value},

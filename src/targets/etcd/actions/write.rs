@@ -7,10 +7,11 @@
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
 
 use crate::{
-    action::{Action, Doing, On, done},
-    etcd::{
-        client::{RAFT, within},
-        voice::{Voice, voice},
+    dispatch::action::{Action, Doing, On, done},
+    etcd::client::{
+        RAFT,
+        endpoint_choice::{ChosenEndpoint, voice},
+        within,
     },
 };
 use quorate_domain::rules::{
@@ -58,7 +59,7 @@ impl Action for TryWrite {
 }
 
 /// Why there is no space, and what to do.
-async fn full(mut voice: Voice) -> Failure {
+async fn full(mut voice: ChosenEndpoint) -> Failure {
     let sizes = within(RAFT, voice.api.client().status()).await;
     let sizes = sizes.map(|status| {
         let (used, file) = (status.raft_used_db_size(), status.db_size());

@@ -5,13 +5,15 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::mask;
+use super::fencing::mask;
 use crate::{
-    action::{Action, Doing, On, arg, done, member},
+    dispatch::action::{Action, Doing, On, arg, done, member},
     host::{
-        files::{self, blocking},
-        places::Places,
         service::{self, Verb},
+        storage::{
+            files::{self, blocking},
+            paths::Paths,
+        },
     },
 };
 use quorate_domain::rules::{
@@ -148,7 +150,7 @@ async fn args_before(on: On<'_>) -> Result<Value, Failure> {
 }
 
 /// The arguments in force, by name without dashes; `None` where the member's own are.
-pub(super) async fn args_of(places: &Places) -> Result<Option<BTreeMap<String, String>>, Failure> {
+pub(super) async fn args_of(places: &Paths) -> Result<Option<BTreeMap<String, String>>, Failure> {
     let file = places.args_file();
     blocking(move |_| in_force(&file)).await
 }
@@ -175,7 +177,7 @@ fn text_of(path: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-fn set_args(call: &Call, places: &Places, before: &Value) -> Result<Done, Failure> {
+fn set_args(call: &Call, places: &Paths, before: &Value) -> Result<Done, Failure> {
     let given = call.args.get("args").and_then(Value::as_map);
     let given = given.ok_or_else(|| Failure::new(ErrorKind::Invalid, "args is not a map"))?;
     let mut wanted = BTreeMap::new();
@@ -199,7 +201,7 @@ fn set_args(call: &Call, places: &Places, before: &Value) -> Result<Done, Failur
 /// Keeps what stood there before this run came, where a person put it there. The file itself does not
 /// tell: a later try finds what the first one wrote.
 fn keep_anothers(
-    places: &Places,
+    places: &Paths,
     before: &Value,
     wanted: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
@@ -226,7 +228,7 @@ fn keep_anothers(
 }
 
 /// Whether that changed anything. What was kept stays: a reset may be repeated.
-fn reset_args(places: &Places) -> Result<bool, Failure> {
+fn reset_args(places: &Paths) -> Result<bool, Failure> {
     let file = places.args_file();
     let Some(kept) = text_of(&places.args_kept())? else { return files::remove_own(&file) };
     let changed = text_of(&file)?.as_ref() != Some(&kept);

@@ -8,17 +8,19 @@ mod tests;
 use std::{path::PathBuf, sync::atomic::AtomicBool};
 
 use crate::{
-    action::{Action, Doing, On, arg, member},
+    dispatch::action::{Action, Doing, On, arg, member},
     host::{
-        copy::copy,
-        files::{self, blocking, exists},
-        places::{Part, Places, place},
-        run::BULK,
+        process::command::BULK,
         service::must_be_gone,
+        storage::{
+            copy::copy,
+            files::{self, blocking, exists},
+            paths::{Part, Paths, place},
+        },
     },
 };
 use quorate_domain::{
-    etcd::evidence::DataState,
+    etcd::probe::evidence::DataState,
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume,
@@ -250,7 +252,7 @@ fn moves(on: On<'_>, argument: &str, way: fn(Part) -> (PathBuf, PathBuf)) -> Vec
 /// What stands there, and in which place it will be kept or is kept.
 async fn data_before(
     on: On<'_>,
-    kept: impl FnOnce(&Places) -> Result<Option<String>, Failure> + Send + 'static,
+    kept: impl FnOnce(&Paths) -> Result<Option<String>, Failure> + Send + 'static,
 ) -> Result<Value, Failure> {
     let places = on.places()?;
     blocking(move |_| {
@@ -275,12 +277,7 @@ fn kept_in(before: &Value, place: &str) -> String {
 
 /// Asks whether an earlier `data_out` or `data_in` took effect: the data itself must be seen at one
 /// of its two places. At neither it may stand on a volume that is not mounted.
-fn moved_before(
-    places: &Places,
-    place: &str,
-    before: &Value,
-    out: bool,
-) -> Result<Probed, Failure> {
+fn moved_before(places: &Paths, place: &str, before: &Value, out: bool) -> Result<Probed, Failure> {
     let was_present = was_present(before);
     let parts = places.parts(place);
     let mut stands = parts.iter().map(Part::stands).collect::<Result<Vec<Stands>, Failure>>()?;
@@ -330,7 +327,7 @@ impl Part {
     }
 }
 
-fn moved(places: &Places, place: &str, parts: &[Part], had_data: bool) -> Value {
+fn moved(places: &Paths, place: &str, parts: &[Part], had_data: bool) -> Value {
     let moved = parts.iter().map(|part| Value::str(part.kept.to_string_lossy())).collect();
     Value::map([
         ("path", Value::str(places.beside(place).to_string_lossy())),
@@ -339,13 +336,13 @@ fn moved(places: &Places, place: &str, parts: &[Part], had_data: bool) -> Value 
     ])
 }
 
-fn put_back(places: &Places) -> Value {
+fn put_back(places: &Paths) -> Value {
     Value::map([("path", Value::str(places.data_dir.join("member").to_string_lossy()))])
 }
 
 /// All are looked at before any is moved: a rename that cannot be done must not leave the data in
 /// two places. One that was moved by an earlier try is left where it is.
-fn data_out(places: &Places, to: &str, had_data: bool) -> Result<Done, Failure> {
+fn data_out(places: &Paths, to: &str, had_data: bool) -> Result<Done, Failure> {
     let parts = places.parts(to);
     let mut moving = Vec::new();
     for part in &parts {
@@ -375,7 +372,7 @@ fn rename_all(parts: &[&Part], way: fn(&Part) -> (&PathBuf, &PathBuf)) -> Result
 }
 
 /// Whether all of the data stands where the member looks for it, and none in the place.
-fn is_home(places: &Places, from: &str) -> Result<bool, Failure> {
+fn is_home(places: &Paths, from: &str) -> Result<bool, Failure> {
     for part in places.parts(from) {
         if !exists(&part.home)? || exists(&part.kept)? {
             return Ok(false);
@@ -384,7 +381,7 @@ fn is_home(places: &Places, from: &str) -> Result<bool, Failure> {
     Ok(true)
 }
 
-fn data_in(places: &Places, from: &str) -> Result<Done, Failure> {
+fn data_in(places: &Paths, from: &str) -> Result<Done, Failure> {
     let parts = places.parts(from);
     let mut moving = Vec::new();
     for part in &parts {
@@ -408,7 +405,7 @@ fn taken(path: &std::path::Path) -> Failure {
     Failure::new(ErrorKind::Conflict, message)
 }
 
-fn data_copy(places: &Places, to: &str, stop: &AtomicBool) -> Result<Done, Failure> {
+fn data_copy(places: &Paths, to: &str, stop: &AtomicBool) -> Result<Done, Failure> {
     if files::state(places)? != DataState::Present {
         let message = format!("{} holds no data to copy", places.data_dir.display());
         return Err(Failure::new(ErrorKind::NotFound, message));

@@ -1,7 +1,7 @@
 //! `host.service.diagnose`: why a service of a host does not do its work, and whether a restart would help.
 
 use crate::{
-    action::{Action, Doing, On, arg},
+    dispatch::action::{Action, Doing, On, arg},
     host::{
         node::{
             self,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::restart::{args, must_be_no_members, unit_of};
 use crate::{
-    action::{Action, Doing, On, done},
+    dispatch::action::{Action, Doing, On, done},
     host::{
         node::unit,
         service::{POLL, STATUS, systemd::systemctl},

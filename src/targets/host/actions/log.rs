@@ -1,12 +1,12 @@
 //! `etcd.log`: where a member's log ends, to tell later that nobody wrote since.
 
 use crate::{
-    action::{Action, Doing, On, member},
-    host::{
+    dispatch::action::{Action, Doing, On, member},
+    host::storage::{
         files::{blocking, exists},
-        places::Places,
-        tail::{self, Last},
+        paths::Paths,
         wal,
+        wal_tail::{self, Last},
     },
 };
 use quorate_domain::rules::{
@@ -51,7 +51,7 @@ impl Action for Log {
             let places = on.places()?;
             let last = blocking(move |stop| {
                 let dir = stands(&places)?;
-                let last = tail::last(&dir, stop)?.ok_or_else(|| {
+                let last = wal_tail::last(&dir, stop)?.ok_or_else(|| {
                     let message = format!("the log in {} has no entry", dir.display());
                     Failure::new(ErrorKind::NotFound, message)
                 })?;
@@ -68,7 +68,7 @@ impl Action for Log {
 }
 
 /// Where the log is: at home, or where the fence of this run put it.
-fn stands(places: &Places) -> Result<std::path::PathBuf, Failure> {
+fn stands(places: &Paths) -> Result<std::path::PathBuf, Failure> {
     let home = places.wal();
     Ok(if exists(&home)? { home } else { places.wal_in("old") })
 }

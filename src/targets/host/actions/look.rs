@@ -9,24 +9,29 @@ use std::{path::Path, time::Duration};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
-    action::{Action, Doing, ID, On, member},
+    dispatch::action::{Action, Doing, ID, On, member},
     host::{
-        files::{self, blocking},
-        force, mounts,
-        places::Places,
-        process::{self, Hang},
+        process::{self, Hang, member_flags},
         service::{
             Found, STATUS, Settings, YOUNG, ends_again, found, found_unless_held, repointed,
             seen_up, settings, systemd, unstartable,
         },
-        store, wal,
+        storage::{
+            database,
+            files::{self, blocking},
+            mounts,
+            paths::Paths,
+            wal,
+        },
     },
-    http::{self, LATE, Trust},
-    knock,
+    net::{
+        http::{self, LATE, Trust},
+        port_diagnosis,
+    },
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::reading::Cause,
+    etcd::probe::reading::Cause,
     inventory::{Service, Tls},
     rules::{
         action::{ActionSpec, Changes, Done, Failure, OnResume},
@@ -110,7 +115,7 @@ async fn answers(files: Option<&Tls>, url: &str) -> bool {
     let trust = files.filter(|_| url.starts_with("https://")).map_or(Trust::Nobody, Trust::Files);
     let at = format!("{url}/version");
     let asked = async { http::get(&http::client(trust, ANSWER).await?, &at, &[]).await };
-    match knock::or_refusal(files, url, ANSWER, asked).await {
+    match port_diagnosis::or_refusal(files, url, ANSWER, asked).await {
         Ok(body) => String::from_utf8_lossy(&body).contains("etcdserver"),
         Err(silence) => {
             matches!(silence.cause, Cause::Tls | Cause::Auth) || silence.detail.starts_with(LATE)
@@ -119,10 +124,10 @@ async fn answers(files: Option<&Tls>, url: &str) -> bool {
 }
 
 /// What its directories show. Reads files.
-fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
+fn data(places: &Paths) -> Result<Vec<(&'static str, Value)>, Failure> {
     let mut fields = vec![
         ("data", Value::str(files::state(places)?.label())),
-        ("database", Value::Bool(store::may_hold_writes(places)?)),
+        ("database", Value::Bool(database::may_hold_writes(places)?)),
     ];
     fields.extend(owner(&places.wal()));
     fields.extend(origin(places)?);
@@ -131,13 +136,14 @@ fn data(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
 }
 
 /// Which cluster wrote the keys that lie there, and with whom. Reads files.
-fn origin(places: &Places) -> Result<Vec<(&'static str, Value)>, Failure> {
+fn origin(places: &Paths) -> Result<Vec<(&'static str, Value)>, Failure> {
     let Some(cluster) = wal::cluster(&places.wal()) else { return Ok(Vec::new()) };
-    if !store::may_hold_keys(places)? {
+    if !database::may_hold_keys(places)? {
         return Ok(Vec::new());
     }
     let text = |id: EtcdId| Value::str(id.to_string());
-    let listed = store::members(places).map(|ids| Value::list(ids.into_iter().map(text).collect()));
+    let listed =
+        database::members(places).map(|ids| Value::list(ids.into_iter().map(text).collect()));
     Ok([("keys_of", text(cluster))].into_iter().chain(listed.map(|ids| ("lists", ids))).collect())
 }
 
@@ -164,7 +170,10 @@ async fn look(on: On<'_>) -> Result<Done, Failure> {
     let forces = match (&found, hangs) {
         (Found::Runs(process), None | Some(Hang::Signal)) => {
             let process = process.clone();
-            match (blocking(move |_| Ok(force::flagged(process).forces)).await?, &member.service) {
+            match (
+                blocking(move |_| Ok(member_flags::flagged(process).forces)).await?,
+                &member.service,
+            ) {
                 (None, Service::Systemd(unit)) => systemd::forces_unread(unit).await?,
                 (forces, _) => forces,
             }

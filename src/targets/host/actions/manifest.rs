@@ -4,11 +4,10 @@
 use std::{path::Path, time::Duration};
 
 use crate::{
-    action::{Action, Doing, On, arg, done},
+    dispatch::action::{Action, Doing, On, arg, done},
     host::{
-        manifests::kept,
-        node::{self, pod},
-        run::typed,
+        node::{self, manifests::kept, pod},
+        process::command::typed,
     },
 };
 use quorate_domain::{

@@ -4,21 +4,19 @@
 mod args;
 mod data;
 mod diagnose;
+pub(super) mod fencing;
 mod halt;
-mod kill;
 mod log;
 mod look;
 mod manifest;
-pub(crate) mod mask;
 mod restart;
 mod script;
 mod space;
 mod start;
-mod stop;
 #[cfg(test)]
 mod tests;
 
-use crate::action::Action;
+use crate::dispatch::action::Action;
 
 /// All of them.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {
@@ -29,8 +27,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(space::FreeSpace::new()),
         Box::new(script::Run::new()),
         Box::new(start::Start::new()),
-        Box::new(stop::Stop::new()),
-        Box::new(kill::Kill::new()),
+        Box::new(fencing::stop::Stop::new()),
+        Box::new(fencing::kill::Kill::new()),
         Box::new(look::ServiceLook::new()),
         Box::new(restart::Restart::new()),
         Box::new(halt::Halt::new()),
@@ -38,8 +36,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(manifest::Manifest::out()),
         Box::new(manifest::Manifest::back()),
         Box::new(log::Log::new()),
-        Box::new(mask::Mask::put()),
-        Box::new(mask::Mask::take_back()),
+        Box::new(fencing::mask::Mask::put()),
+        Box::new(fencing::mask::Mask::take_back()),
         Box::new(args::SetArgs::new()),
         Box::new(args::ResetArgs::new()),
     ]

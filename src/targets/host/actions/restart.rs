@@ -5,7 +5,7 @@
 //! start.
 
 use crate::{
-    action::{Action, Doing, On, arg},
+    dispatch::action::{Action, Doing, On, arg},
     host::{
         node::{
             self, api_server, pod,

@@ -11,10 +11,10 @@ use std::{
 };
 
 use crate::{
-    action::{Action, Doing, On, arg, optional},
-    host::{
+    dispatch::action::{Action, Doing, On, arg, optional},
+    host::process::{
         child::{Bond, Start},
-        run::{Ran, carry_out, typed},
+        command::{Ran, carry_out, typed},
     },
 };
 use quorate_domain::rules::{

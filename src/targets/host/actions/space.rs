@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use crate::{
-    action::{Action, Doing, On, member, optional},
-    host::{
+    dispatch::action::{Action, Doing, On, member, optional},
+    host::storage::{
         files::{self, blocking},
         mounts::{LOG_MB, is_read_only},
-        places::Places,
+        paths::Paths,
     },
 };
 use quorate_domain::rules::{
@@ -74,7 +74,7 @@ impl Action for FreeSpace {
 /// The copy goes where the backups are, the restored directory beside the data: the scarcer of the
 /// two counts.
 fn free_space(
-    places: &Places,
+    places: &Paths,
     backups: &Path,
     factor: f64,
     database: Option<u64>,

@@ -6,18 +6,26 @@
 
 use std::time::{Duration, Instant};
 
-use super::{args::args_of, data::restored, mask, stop::ENDINGS};
+use super::{
+    args::args_of,
+    data::restored,
+    fencing::{mask, stop::ENDINGS},
+};
 use crate::{
-    action::{Action, Doing, On, member, optional},
+    dispatch::action::{Action, Doing, On, member, optional},
     host::{
-        files::{self, blocking},
-        force, hang_up,
-        places::Places,
+        connections::close,
+        process::{member_flags, stop_marker},
         service::{
             self, COMMAND, Found, POLL, STATUS, Says, Verb, YOUNG, found, must_be_unused, says,
             seen, status, unseen,
         },
-        store, told, wal,
+        storage::{
+            database,
+            files::{self, blocking},
+            paths::Paths,
+            wal,
+        },
     },
 };
 use quorate_domain::{
@@ -25,7 +33,7 @@ use quorate_domain::{
         id::{EtcdId, RunId},
         time::Time,
     },
-    etcd::evidence::{DataState, Process},
+    etcd::probe::evidence::{DataState, Process},
     inventory::{Member, Service},
     rules::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
@@ -144,7 +152,7 @@ fn handed_back(changed: bool) -> Done {
     Done { output: Value::map::<&str>([]), changed }
 }
 
-async fn log_mark(places: &Places) -> Result<Option<String>, Failure> {
+async fn log_mark(places: &Paths) -> Result<Option<String>, Failure> {
     let places = places.clone();
     blocking(move |stop| wal::mark(&places, stop)).await
 }
@@ -157,7 +165,7 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
     let name = &member.name;
     let need_not_stay = is_handed_back(on)?;
     match if need_not_stay { found(member, STATUS).await? } else { settled(member).await? } {
-        Found::Runs(process) if told::is_told(&places, process.pid).await? => {
+        Found::Runs(process) if stop_marker::is_told(&places, process.pid).await? => {
             return Ok(Probed::Unknown(ending(member, &process)));
         }
         Found::Runs(_) | Found::Changes if need_not_stay => {
@@ -223,12 +231,12 @@ async fn has_thrown_out(on: On<'_>) -> Result<bool, Failure> {
         return Ok(false);
     }
     let places = on.places()?;
-    let listed = blocking(move |_| Ok(store::members(&places))).await?.unwrap_or_default();
+    let listed = blocking(move |_| Ok(database::members(&places))).await?.unwrap_or_default();
     Ok(!listed.is_empty() && !listed.iter().any(|id| beside.contains(id)))
 }
 
 /// On data that a run restored there is nobody to throw out.
-async fn must_not_go_on_alone(on: On<'_>, places: &Places) -> Result<(), Failure> {
+async fn must_not_go_on_alone(on: On<'_>, places: &Paths) -> Result<(), Failure> {
     let (member, at) = (on.member()?, places.clone());
     let told = if let Some(place) = last_told(on, places).await? {
         format!("last ran with --force-new-cluster ({place})")
@@ -248,7 +256,7 @@ async fn must_not_go_on_alone(on: On<'_>, places: &Places) -> Result<(), Failure
 
 /// Whoever calls may add an argument `forces`: the member's `id` when it was last seen healthy, and the
 /// `place` where it was told then to start as a cluster of its own. That place, unless the data is another's.
-async fn last_told<'a>(on: On<'a>, places: &Places) -> Result<Option<&'a str>, Failure> {
+async fn last_told<'a>(on: On<'a>, places: &Paths) -> Result<Option<&'a str>, Failure> {
     let Some(forces) = on.call.args.get("forces") else { return Ok(None) };
     let (text, log) = (|field: &str| forces.get(field).and_then(Value::as_str), places.wal());
     let owner = blocking(move |_| Ok(wal::owner(&log))).await?;
@@ -271,23 +279,23 @@ fn ending(member: &Member, process: &Process) -> String {
 }
 
 /// The member's process. One that was told to end is no start: its end is waited for.
-async fn running(member: &Member, places: &Places) -> Result<Option<Process>, Failure> {
+async fn running(member: &Member, places: &Paths) -> Result<Option<Process>, Failure> {
     let Some(process) = status(member, STATUS).await? else { return Ok(None) };
-    if !told::is_told(places, process.pid).await? {
+    if !stop_marker::is_told(places, process.pid).await? {
         return Ok(Some(process));
     }
-    hang_up::meanwhile(member, process.pid, after_its_end(member, places)).await
+    close::meanwhile(member, process.pid, after_its_end(member, places)).await
 }
 
-async fn after_its_end(member: &Member, places: &Places) -> Result<Option<Process>, Failure> {
+async fn after_its_end(member: &Member, places: &Paths) -> Result<Option<Process>, Failure> {
     let deadline = Instant::now() + ENDS;
     loop {
         let Some(process) = status(member, STATUS).await? else { return Ok(None) };
-        if !told::is_told(places, process.pid).await? {
+        if !stop_marker::is_told(places, process.pid).await? {
             return Ok(Some(process));
         }
         if Instant::now() >= deadline {
-            let by = hang_up::kept_by(member, process.pid).await;
+            let by = close::kept_by(member, process.pid).await;
             let message = format!("{}{by}", ending(member, &process));
             return Err(Failure::new(ErrorKind::Timeout, message));
         }
@@ -302,7 +310,7 @@ async fn is_by_another_hand(process: &Process, wanted_at: Time) -> Result<bool, 
         return Ok(false);
     }
     let own = process.clone();
-    blocking(move |_| Ok(force::joins(&own) != Some(true))).await
+    blocking(move |_| Ok(member_flags::joins(&own) != Some(true))).await
 }
 
 /// One that does not come up is masked again: a boot would start it at any later time, beside whatever people have built by then.
@@ -438,7 +446,8 @@ async fn ended(member: &Member) -> String {
 async fn must_join(member: &Member, process: &Process) -> Result<(), Failure> {
     let own = process.clone();
     let (joins, forces) =
-        blocking(move |_| Ok((force::joins(&own), force::flagged(own).forces))).await?;
+        blocking(move |_| Ok((member_flags::joins(&own), member_flags::flagged(own).forces)))
+            .await?;
     if joins != Some(false) {
         let Some(why) = service::joiner::objection(member, None, forces) else { return Ok(()) };
         return Err(Failure::new(

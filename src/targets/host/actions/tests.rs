@@ -5,9 +5,9 @@ use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
 use crate::{
-    action::On,
+    dispatch::action::On,
     host::{
-        actions::stop::stopped_before,
+        actions::fencing::stop::stopped_before,
         process,
         service::{STATUS, must_be_gone, status},
     },

@@ -13,8 +13,8 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-use crate::{expiry::Shown, papers};
-use quorate_domain::{api_server::evidence::Readiness, etcd::evidence::Process};
+use crate::net::{expiry::Shown, tls_files};
+use quorate_domain::{api_server::evidence::Readiness, etcd::probe::evidence::Process};
 
 /// Without its etcd it takes four seconds for its no.
 const ANSWER: Duration = Duration::from_secs(6);
@@ -38,7 +38,7 @@ fn given<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
 }
 
 async fn readyz(address: &str, port: u16) -> Option<Readiness> {
-    let mut config = papers::config(None, None).ok()?;
+    let mut config = tls_files::config(None, None).ok()?;
     config.dangerous().set_certificate_verifier(Arc::new(Shown::default()));
     let tcp = TcpStream::connect((address, port)).await.ok()?;
     let name = ServerName::try_from("localhost").ok()?;

@@ -17,19 +17,19 @@ use super::{
     unit::{self, flag, values},
 };
 use crate::{
-    expiry::in_file,
     host::{
-        files, process,
+        process,
         remote::{Question, ask},
+        storage::files,
     },
-    http,
+    net::{expiry::in_file, http},
 };
 use quorate_domain::{
     base::{
         id::{HostName, MemberName},
         time::Time,
     },
-    etcd::{
+    etcd::probe::{
         evidence::Process,
         reading::{Cause, Reading},
     },

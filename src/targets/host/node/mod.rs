@@ -1,11 +1,13 @@
-//! Services of a host that are no members of etcd: a node's kubelet and container runtime, an API server.
+//! Host services other than etcd: the kubelet, the container runtime and the API server.
 //!
 //! They hold nothing that a restart could lose, so none of the care is taken here that members need. But what
 //! somebody took out of use stays out of use, and no member is reached by another name.
 
 pub(crate) mod api_server;
 pub(crate) mod look;
+pub(super) mod manifests;
 pub(crate) mod pod;
+pub(super) mod runtime;
 pub(crate) mod unit;
 
 use quorate_domain::{

@@ -15,15 +15,17 @@ use tokio::time::Instant;
 
 use super::unit::last_lines;
 use crate::host::{
-    files::{self, blocking, exists, failure, make_dir, rename},
-    manifests::{NOTICES, kept, must_have_no_twin},
+    node::{
+        manifests::{NOTICES, kept, must_have_no_twin},
+        runtime,
+    },
     process::{self, signal_that},
-    runtime,
     service::POLL,
+    storage::files::{self, blocking, exists, failure, make_dir, rename},
 };
 use quorate_domain::{
     base::id::RunId,
-    etcd::evidence::Process,
+    etcd::probe::evidence::Process,
     host::evidence::{Main, Off, ServiceObservation},
     rules::action::{ErrorKind, Failure},
 };

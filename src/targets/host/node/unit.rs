@@ -11,14 +11,12 @@ use std::{
 use rustix::process::Signal;
 
 use crate::host::{
-    child::Bond,
-    files,
-    process::{self, signal_that},
-    run::run,
+    process::{self, child::Bond, command::run, signal_that},
     service::{
         POLL, STATUS,
         systemd::{Shown, show, systemctl},
     },
+    storage::files,
 };
 use quorate_domain::{
     host::evidence::{Main, Off, ServiceObservation},

@@ -17,7 +17,7 @@ use std::{
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::papers;
+use crate::net::tls_files;
 use quorate_domain::{
     base::id::{ClusterName, HostName, is_name},
     inventory::{Cluster, Etcd, Host, Transport},
@@ -62,7 +62,8 @@ impl Briefing {
         let mut etcd = cluster.etcd.clone();
         let mut secrets = Vec::new();
         for path in files(&mut etcd) {
-            let text = papers::read(path).await.ok().and_then(|read| String::from_utf8(read).ok());
+            let text =
+                tls_files::read(path).await.ok().and_then(|read| String::from_utf8(read).ok());
             secrets.extend(text.map(|text| Secret { path: path.clone(), text }));
         }
         let here = |host: &Host| Host { transport: Transport::Local, ..host.clone() };

@@ -21,7 +21,7 @@ use super::{
     open::{Heard, Open, connect, greet},
     push,
 };
-use crate::effect::UnderWay;
+use crate::dispatch::deadline::UnderWay;
 use quorate_domain::{
     base::id::HostName,
     inventory::{Cluster, Transport},
@@ -174,7 +174,7 @@ impl Link {
 }
 
 fn attempt(way: Transport) -> Attempt {
-    let connects = crate::lasting::threads().spawn(async move {
+    let connects = crate::net::connection_runtime::threads().spawn(async move {
         let mut holds = AGAIN;
         let connected = match &way {
             Transport::Agent(command) | Transport::Pod(command) => {
@@ -212,7 +212,7 @@ mod tests {
     /// The threads of the look that asked are too busy to do anything more.
     #[tokio::test]
     async fn a_connection_does_not_live_on_the_threads_of_a_routine_look() {
-        let asks = crate::lasting::here(async { Some(attempt(Transport::Local)) });
+        let asks = crate::net::connection_runtime::here(async { Some(attempt(Transport::Local)) });
         let routine = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let begun = std::thread::spawn(move || routine.block_on(asks)).join().unwrap();
         assert_eq!(begun.unwrap().await.1.err().unwrap().message, "it is this machine");

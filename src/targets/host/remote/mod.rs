@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 pub(crate) use self::link::Unanswered;
 pub use self::{addresses::addresses, limits::Limits};
-use crate::effect::UnderWay;
+use crate::dispatch::deadline::UnderWay;
 use quorate_domain::{
     base::id::{HostName, MemberName},
     inventory::{Cluster, Transport},

@@ -25,9 +25,11 @@ use super::{
     refusal,
 };
 use crate::{
-    effect::{self, UnderWay, under_way_far},
-    host::run::cannot_run,
-    progress::Progress,
+    dispatch::{
+        deadline::{self, UnderWay, under_way_far},
+        progress::Progress,
+    },
+    host::process::command::cannot_run,
 };
 use quorate_domain::{
     base::id::ClusterName,
@@ -169,7 +171,7 @@ impl Open {
         } else {
             None
         };
-        let until = Instant::now() + limit + effect::GRACE + SLACK;
+        let until = Instant::now() + limit + deadline::GRACE + SLACK;
         let waiting = Waiting { answer, until, progress: Progress::current(), under_way };
         if let Some(all) = self.waiting().as_mut() {
             all.insert(id, waiting);

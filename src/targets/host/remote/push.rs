@@ -21,7 +21,7 @@ use super::{
     open::{Open, connect, drain},
     refusal,
 };
-use crate::host::{copy::hex, run::cannot_run};
+use crate::host::{process::command::cannot_run, storage::copy::hex};
 use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// Where it stands there, under its digest. The package's own folders are quorate's user's.

@@ -1,6 +1,6 @@
 //! Why a host's agent did not begin, by the last words of what should have started it.
 
-use crate::host::run::last_line;
+use crate::host::process::command::last_line;
 use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How ssh begins to say that it cannot read a key.

@@ -13,9 +13,13 @@ use tokio::{
 };
 
 use super::{STATUS, Verb, masked, systemd, typed};
-use crate::{action::On, host::files, http, papers, peer};
+use crate::{
+    dispatch::action::On,
+    host::storage::files,
+    net::{http, peer, tls_files},
+};
 use quorate_domain::{
-    etcd::evidence::DataState,
+    etcd::probe::evidence::DataState,
     inventory::{Member, Service},
     rules::{
         action::{ErrorKind, Failure},
@@ -105,7 +109,7 @@ pub(in crate::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(),
 /// Whether one that refuses it has read its database. It refuses before that, too; but etcd serves its metrics only after
 /// its peers.
 async fn has_loaded(on: On<'_>) -> Result<bool, Failure> {
-    let (member, config) = (on.member()?, papers::config(None, None).ok());
+    let (member, config) = (on.member()?, tls_files::config(None, None).ok());
     for other in on.cluster.etcd.members.iter().filter(|other| other.name != member.name) {
         if let Some(url) = &other.metrics
             && let Ok(Some(page)) =
@@ -159,9 +163,9 @@ async fn best(on: On<'_>) -> Result<Peer, Failure> {
 }
 
 async fn ask(member: &Member, own: Option<&(Vec<u8>, Vec<u8>)>, url: &str) -> Peer {
-    let own = own.and_then(|own| papers::config(None, Some(own)).ok());
+    let own = own.and_then(|own| tls_files::config(None, Some(own)).ok());
     let may_be_refused = own.is_none() && url.starts_with("https://");
-    let config = own.or_else(|| papers::config(None, None).ok());
+    let config = own.or_else(|| tls_files::config(None, None).ok());
     if !matches!(timeout(ANSWER * 2, TcpStream::connect(http::authority(url))).await, Ok(Ok(_))) {
         return Peer::Closed;
     }

@@ -4,10 +4,8 @@ use std::{path::Path, time::Duration};
 
 use super::{COMMAND, Says};
 use crate::host::{
-    child::Bond,
-    files,
-    process::{self, Shown},
-    run::run,
+    process::{self, Shown, child::Bond, command::run},
+    storage::files,
 };
 use quorate_domain::{
     base::id::MemberName,

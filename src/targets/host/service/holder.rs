@@ -3,10 +3,10 @@
 use std::{path::Path, time::Duration};
 
 use super::STATUS;
-use crate::host::{files, process};
+use crate::host::{process, storage::files};
 use quorate_domain::{
     base::id::MemberName,
-    etcd::evidence::Process,
+    etcd::probe::evidence::Process,
     inventory::{Member, Service},
     rules::action::{ErrorKind, Failure},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::host::{files, mounts};
+use crate::host::storage::{files, mounts};
 use quorate_domain::inventory::Member;
 
 /// How long a disk is waited for, which may hang.

@@ -18,10 +18,10 @@ use std::{
 
 pub(crate) use self::holder::{hidden, stranger};
 pub(super) use self::holder::{must_be_own, must_be_unused};
-use super::{files, process};
+use super::{process, storage::files};
 use quorate_domain::{
     base::id::RunId,
-    etcd::evidence::Process,
+    etcd::probe::evidence::Process,
     inventory::{Member, Service},
     rules::{
         action::{ErrorKind, Failure},
@@ -413,7 +413,7 @@ pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
     for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
         let (at, is_own) = (dir.to_owned(), dir == member.data_dir);
         if files::blocking(move |_| {
-            Ok(!files::exists(&at)? || super::mounts::is_unused(&at, is_own))
+            Ok(!files::exists(&at)? || super::storage::mounts::is_unused(&at, is_own))
         })
         .await?
         {
@@ -449,7 +449,7 @@ pub(super) fn typed(member: &Member, verb: Verb) -> Option<String> {
         Verb::Unmask => commands.unmask.as_ref(),
         Verb::SetArgs | Verb::ResetArgs => None,
     };
-    argv.map(|argv| super::run::typed(argv))
+    argv.map(|argv| process::command::typed(argv))
 }
 
 /// Fails unless the member's process is gone and stays so, by its manager and by the lock that etcd holds on

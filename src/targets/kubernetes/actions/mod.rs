@@ -2,56 +2,36 @@
 //!
 //! Each reads the node anew, from whichever API server answers, and changes it only as it was read.
 
-mod apply;
-mod checks;
-mod cordon;
-mod delete;
+pub(super) mod controllers;
 mod drain;
-mod drain_check;
-pub(super) mod gitops;
-mod healers;
-mod health_checks;
-mod hold;
-mod joining;
-mod kured;
-mod lease;
-mod machine;
-mod machine_check;
-mod manifest;
-pub(super) mod marks;
-mod node_check;
-mod pods;
-mod rollout;
-pub(super) mod subject;
-mod taint;
-mod upgrade;
-mod workload;
+pub(super) mod nodes;
+mod workloads;
 
-pub(super) use self::{kured::stale_lock as stale_kured_lock, machine_check::overdue};
-use crate::action::Action;
+pub(super) use self::controllers::{kured::stale_lock as stale_kured_lock, machine_check::overdue};
+use crate::dispatch::action::Action;
 
 /// All of them.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {
     vec![
-        Box::new(cordon::Cordon::new()),
-        Box::new(cordon::Uncordon::new()),
-        Box::new(taint::Put::new()),
-        Box::new(taint::TakeOff::new()),
-        Box::new(drain_check::CheckDrain::new()),
+        Box::new(nodes::cordon::Cordon::new()),
+        Box::new(nodes::cordon::Uncordon::new()),
+        Box::new(nodes::taint::Put::new()),
+        Box::new(nodes::taint::TakeOff::new()),
+        Box::new(drain::check::CheckDrain::new()),
         Box::new(drain::Drain::new()),
-        Box::new(rollout::Restart::new()),
-        Box::new(rollout::Network::new()),
-        Box::new(apply::Diff::new()),
-        Box::new(apply::Apply::new()),
-        Box::new(delete::Delete::new()),
-        Box::new(joining::Read::new()),
-        Box::new(joining::Forget::new()),
-        Box::new(healers::Check::new()),
-        Box::new(healers::Pause::new()),
-        Box::new(healers::Resume::new()),
-        Box::new(health_checks::Pause::new()),
-        Box::new(health_checks::Resume::new()),
-        Box::new(gitops::Pause::new()),
-        Box::new(gitops::Resume::new()),
+        Box::new(workloads::rollout::Restart::new()),
+        Box::new(workloads::rollout::Network::new()),
+        Box::new(workloads::apply::Diff::new()),
+        Box::new(workloads::apply::Apply::new()),
+        Box::new(nodes::delete::Delete::new()),
+        Box::new(nodes::joining::Read::new()),
+        Box::new(nodes::joining::Forget::new()),
+        Box::new(controllers::remediation::Check::new()),
+        Box::new(controllers::remediation::Pause::new()),
+        Box::new(controllers::remediation::Resume::new()),
+        Box::new(controllers::health_checks::Pause::new()),
+        Box::new(controllers::health_checks::Resume::new()),
+        Box::new(controllers::gitops::Pause::new()),
+        Box::new(controllers::gitops::Resume::new()),
     ]
 }

@@ -12,8 +12,8 @@ use super::{
 };
 use quorate_domain::{
     base::id::RunId,
-    etcd::{
-        capability::{Capability, Finding},
+    etcd::health::{
+        preflight::{Capability, Finding},
         versions::{OF_MEMBERS, Tool, Toolset, Toolsets},
     },
     inventory::{Cluster, Member},

@@ -15,8 +15,8 @@ use super::{
     template::{self, FIELDS, Start, merged},
 };
 use crate::kubernetes::actions::{
-    marks::{mark, unmark},
-    subject::{Subject, annotation},
+    controllers::marks::{mark, unmark},
+    nodes::subject::{Subject, annotation},
 };
 use quorate_domain::{
     base::id::RunId,

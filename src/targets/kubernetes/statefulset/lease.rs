@@ -8,7 +8,7 @@ use super::set::named;
 use crate::kubernetes::objects::{Server, find};
 use quorate_domain::{
     base::{id::RunId, time::Time},
-    etcd::claim::Claim,
+    etcd::recovery::claim::Claim,
     inventory::Cluster,
     rules::action::{Call, ErrorKind, Failure},
 };

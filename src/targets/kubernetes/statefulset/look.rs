@@ -18,10 +18,10 @@ use super::{
 use crate::kubernetes::{api, client::late};
 use quorate_domain::{
     base::time::Time,
-    etcd::{
+    etcd::probe::{
         evidence::{Data, DataState, Members, Process},
         reading::{Answer, Cause},
-        standing::Volume,
+        source_history::Volume,
     },
     inventory::{Cluster, Member},
     rules::action::{ErrorKind, Failure},

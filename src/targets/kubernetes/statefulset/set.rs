@@ -5,7 +5,7 @@ use std::{ops::Range, path::Path, time::Duration};
 use serde_json::Value as Json;
 
 use crate::{
-    effect,
+    dispatch::deadline,
     kubernetes::objects::{Server, find, name},
 };
 use quorate_domain::{
@@ -177,7 +177,7 @@ pub(super) async fn until<F: Future<Output = Result<Option<String>, Failure>>>(
             Err(failure) if failure.may_pass() => failure.message,
             Err(failure) => return Err(failure),
         };
-        if effect::left().is_some_and(|left| left < MARGIN) {
+        if deadline::left().is_some_and(|left| left < MARGIN) {
             return Err(Failure::new(ErrorKind::Timeout, why));
         }
         tokio::time::sleep(POLL).await;

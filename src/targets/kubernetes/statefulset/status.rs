@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use tokio::sync::Mutex;
 
 use super::set::{Set, path};
-use crate::notice::Recovery;
+use crate::monitoring::notice::Recovery;
 use quorate_domain::{inventory::Cluster, rules::action::Failure};
 
 /// Between two tries.

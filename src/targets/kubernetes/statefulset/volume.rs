@@ -6,7 +6,7 @@
 use serde_json::{Value as Json, json};
 
 use super::set::{Set, items, until, why_not};
-use crate::action::On;
+use crate::dispatch::action::On;
 use quorate_domain::{
     base::id::RunId,
     inventory::Member,

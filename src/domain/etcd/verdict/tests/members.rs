@@ -9,8 +9,10 @@ use crate::{
         time::Time,
     },
     etcd::{
-        evidence::{Attestation, DataState, Epoch, MemberEvidence, Permanence, Process},
-        reading::{Answer, Cause, Reading},
+        probe::{
+            evidence::{Attestation, DataState, Epoch, MemberEvidence, Permanence, Process},
+            reading::{Answer, Cause, Reading},
+        },
         verdict::{MemberState, Quorum, fixtures::*},
     },
 };

@@ -4,8 +4,10 @@ use super::{FIVE, degraded, healthy, led, lost};
 use crate::{
     base::id::EtcdId,
     etcd::{
-        evidence::{DataState, VoterSet},
-        reading::Cause,
+        probe::{
+            evidence::{DataState, VoterSet},
+            reading::Cause,
+        },
         verdict::{Quorum, fixtures::*},
     },
 };

@@ -9,18 +9,18 @@ use futures::{
 };
 
 use crate::{
-    action::On,
+    dispatch::action::On,
     etcd::{
-        client::{Api, Trouble},
-        names::Names,
-        pages::{may_be_undecided, peer_answers, peer_list},
-        probe::status,
-        voice::Voice,
+        client::{Api, Trouble, endpoint_choice::ChosenEndpoint, member_names::Names},
+        probe::{
+            http_endpoints::{may_be_undecided, peer_answers, peer_list},
+            status,
+        },
     },
 };
 use quorate_domain::{
     base::id::EtcdId,
-    etcd::evidence::ListedMember,
+    etcd::probe::evidence::ListedMember,
     inventory::{Cluster, Member},
     rules::action::{ErrorKind, Failure},
 };
@@ -103,7 +103,7 @@ pub(super) async fn seen_promoted(
 /// Fails where it must not vote.
 pub(super) async fn must_be_fit(
     on: On<'_>,
-    voice: &mut Voice,
+    voice: &mut ChosenEndpoint,
     learner: &ListedMember,
     what: &str,
 ) -> Result<(), Failure> {
@@ -118,7 +118,7 @@ pub(super) async fn must_be_fit(
 
 async fn must_lack_nothing(
     on: On<'_>,
-    voice: &mut Voice,
+    voice: &mut ChosenEndpoint,
     name: &str,
     what: &str,
 ) -> Result<(), Failure> {
@@ -178,7 +178,7 @@ async fn wrote_less(learner: &mut Api, leader: &mut Api) -> Result<bool, Trouble
 }
 
 /// Whether a learner answers at either port: one that was sent a snapshot is silent to clients for seconds.
-async fn runs(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
+async fn runs(cluster: &Cluster, voice: &ChosenEndpoint, listed: &ListedMember) -> bool {
     let known = cluster.member(voice.names.of(listed).as_str());
     let peer = async {
         match known {
@@ -194,7 +194,11 @@ async fn runs(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
 }
 
 /// Whether it answers as this member of this cluster, and sees a leader.
-pub(super) async fn lives(cluster: &Cluster, voice: &Voice, listed: &ListedMember) -> bool {
+pub(super) async fn lives(
+    cluster: &Cluster,
+    voice: &ChosenEndpoint,
+    listed: &ListedMember,
+) -> bool {
     let known = cluster.member(voice.names.of(listed).as_str()).map(|member| &member.client);
     let Some(url) = known.or_else(|| listed.client_urls.first()) else { return false };
     status(cluster, url, cluster.probe_timeout).await.is_ok_and(|status| {

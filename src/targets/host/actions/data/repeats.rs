@@ -1,6 +1,6 @@
 //! A place that takes data again and again: each failed join leaves some. Its repeats are numbered.
 
-use crate::host::{files::exists, places::Places};
+use crate::host::storage::{files::exists, paths::Paths};
 use quorate_domain::rules::action::Failure;
 
 /// The place that has repeats.
@@ -13,7 +13,7 @@ fn numbered(place: &str) -> impl DoubleEndedIterator<Item = String> {
     (1..=max).map(move |n| if n == 1 { place.to_owned() } else { format!("{place}.{n}") })
 }
 
-fn holds(places: &Places, place: &str) -> Result<bool, Failure> {
+fn holds(places: &Paths, place: &str) -> Result<bool, Failure> {
     for part in places.parts(place) {
         if exists(&part.kept)? {
             return Ok(true);
@@ -23,7 +23,7 @@ fn holds(places: &Places, place: &str) -> Result<bool, Failure> {
 }
 
 /// The first one that holds nothing.
-pub(super) fn free(places: &Places, place: &str) -> Result<String, Failure> {
+pub(super) fn free(places: &Paths, place: &str) -> Result<String, Failure> {
     for numbered in numbered(place) {
         if !holds(places, &numbered)? {
             return Ok(numbered);
@@ -33,7 +33,7 @@ pub(super) fn free(places: &Places, place: &str) -> Result<String, Failure> {
 }
 
 /// The last one that holds something.
-pub(super) fn last(places: &Places, place: &str) -> Result<String, Failure> {
+pub(super) fn last(places: &Paths, place: &str) -> Result<String, Failure> {
     for numbered in numbered(place).rev() {
         if holds(places, &numbered)? {
             return Ok(numbered);

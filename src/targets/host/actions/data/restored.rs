@@ -4,10 +4,12 @@
 use std::sync::atomic::AtomicBool;
 
 use crate::host::{
-    files::{blocking, exists, failure, write_atomic},
-    places::Places,
     service::{STATUS, status},
-    wal,
+    storage::{
+        files::{blocking, exists, failure, write_atomic},
+        paths::Paths,
+        wal,
+    },
 };
 use quorate_domain::{
     inventory::Member,
@@ -15,7 +17,7 @@ use quorate_domain::{
 };
 
 /// Notes what the restored log holds before it is put in.
-pub(super) fn record_log(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
+pub(super) fn record_log(places: &Paths, stop: &AtomicBool) -> Result<(), Failure> {
     match wal::mark_in(&places.wal_in(super::RESTORED), stop)? {
         Some(mark) => write_atomic(&places.restored_note(), &mark),
         None => Ok(()), // moved already, by an earlier try, which noted it
@@ -23,7 +25,7 @@ pub(super) fn record_log(places: &Places, stop: &AtomicBool) -> Result<(), Failu
 }
 
 /// Whether what this run restored stands in the place of the member's own data.
-pub(in crate::host::actions) fn is_in_place(places: &Places) -> Result<bool, Failure> {
+pub(in crate::host::actions) fn is_in_place(places: &Paths) -> Result<bool, Failure> {
     Ok(exists(&places.restored_note())? && exists(&places.wal_in("old"))?)
 }
 
@@ -31,7 +33,7 @@ pub(in crate::host::actions) fn is_in_place(places: &Places) -> Result<bool, Fai
 /// started it, and it may be the cluster by now.
 pub(in crate::host::actions) async fn must_not_run(
     member: &Member,
-    places: Places,
+    places: Paths,
 ) -> Result<(), Failure> {
     let is_put_in = move |_: &_| {
         Ok(exists(&places.restored_note())? && !exists(&places.wal_in(super::RESTORED))?)
@@ -49,7 +51,7 @@ pub(in crate::host::actions) async fn must_not_run(
 
 /// Fails where a member was started on the restored data since it was put in: that may hold what
 /// clients were told is kept.
-pub(super) fn must_be_unused_since(places: &Places, stop: &AtomicBool) -> Result<(), Failure> {
+pub(super) fn must_be_unused_since(places: &Paths, stop: &AtomicBool) -> Result<(), Failure> {
     let note = places.restored_note();
     if !exists(&note)? || !exists(&places.wal())? {
         return Ok(());

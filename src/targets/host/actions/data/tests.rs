@@ -229,8 +229,8 @@ async fn a_look_finds_the_log_of_data_that_was_moved_aside_wholly_or_in_part() {
     fs::rename(bench.dir.path().join("m1/data/member/wal"), &wal).unwrap();
     Arc::make_mut(&mut bench.cluster).etcd.members[0].wal_dir = Some(wal.clone());
     let run = Bench::call("etcd.data_out", "to", "old").run;
-    let places = Places::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
-    let look = || crate::host::data::read(&places);
+    let places = Paths::new(&bench.cluster, &bench.cluster.etcd.members[0], run);
+    let look = || crate::host::storage::data::read(&places);
     let aside = || look().unwrap().aside.into_iter().map(|log| (log.run, log.mark)).next();
     let served_on = Some((run, look().unwrap().mark.unwrap()));
     bench.act("etcd.data_out", "to", "old").await.unwrap();

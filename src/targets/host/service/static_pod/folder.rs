@@ -11,8 +11,8 @@ use std::{
 
 use super::manifest::{COPY, Manifest};
 use crate::host::{
-    files::{self, exists, failure, remove_own, rename},
-    manifests::{kept, must_have_no_twin},
+    node::manifests::{kept, must_have_no_twin},
+    storage::files::{self, exists, failure, remove_own, rename},
 };
 use quorate_domain::{
     base::id::RunId,

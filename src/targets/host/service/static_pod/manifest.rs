@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use serde_json::Value;
 
-use crate::host::force;
+use crate::host::process::member_flags;
 use quorate_domain::rules::action::{ErrorKind, Failure};
 
 /// How a copy of ours begins.
@@ -31,21 +31,21 @@ impl Manifest {
     /// The `--name` of etcd, unless the kubelet fills that in.
     pub(super) fn member_name(&self) -> Option<String> {
         let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;
-        let name = force::setting_among(&argv(etcd), &variables(etcd), "name", |_| None);
+        let name = member_flags::setting_among(&argv(etcd), &variables(etcd), "name", |_| None);
         name.filter(|name| !name.is_empty() && !name.contains('$'))
     }
 
     /// The quota of etcd in bytes.
     pub(super) fn quota(&self) -> Option<i64> {
         let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;
-        force::quota(&argv(etcd), &variables(etcd), |_| None)
+        member_flags::quota(&argv(etcd), &variables(etcd), |_| None)
     }
 
     /// Where it would be told to start as a cluster of its own, if it would. A script is not looked into.
     pub(super) fn forces(&self, home: &Path) -> Option<String> {
         let mut containers = items(&self.0["spec"]["containers"]);
-        let place =
-            containers.find_map(|one| force::place(&argv(one), &variables(one), |_| None))?;
+        let place = containers
+            .find_map(|one| member_flags::place(&argv(one), &variables(one), |_| None))?;
         Some(format!("{place} from the next start on; see {}", home.display()))
     }
 
@@ -53,8 +53,8 @@ impl Manifest {
     pub(super) fn founds_alone(&self) -> bool {
         items(&self.0["spec"]["containers"]).filter(|one| is_etcd(one)).any(|etcd| {
             let (argv, variables) = (argv(etcd), variables(etcd));
-            let given = |name| force::given(&argv, &variables, name);
-            force::config_file(&argv, &variables).is_none()
+            let given = |name| member_flags::given(&argv, &variables, name);
+            member_flags::config_file(&argv, &variables).is_none()
                 && given("initial-cluster-state") != Some("existing")
                 && !given("initial-cluster").is_some_and(|all| all.contains(','))
         })
@@ -81,14 +81,16 @@ impl Manifest {
                 "no container has etcd itself as its `command`, and a shell would not pass them on",
             )
         })?;
-        if force::config_file(&argv(etcd), &variables(etcd)).is_some() {
+        if member_flags::config_file(&argv(etcd), &variables(etcd)).is_some() {
             return Err(refused(
                 "with a configuration file etcd ignores them. Write its settings as flags",
             ));
         }
         // etcd ends at once where a variable and an argument have one name
         if let Some(own) = etcd.get_mut("env").and_then(Value::as_array_mut) {
-            own.retain(|one| !args.keys().any(|name| one["name"] == force::variable_of(name)));
+            own.retain(|one| {
+                !args.keys().any(|name| one["name"] == member_flags::variable_of(name))
+            });
         }
         let flags =
             args.iter().map(|(name, value)| format!("--{name}={}", value.replace('$', "$$")));

@@ -29,14 +29,16 @@ use self::{
 };
 use super::{POLL, STATUS, Says, Verb};
 use crate::host::{
-    files::{self, blocking},
-    force,
-    manifests::{NOTICES, kept},
-    process, runtime,
+    node::{
+        manifests::{NOTICES, kept},
+        runtime,
+    },
+    process::{self, member_flags},
+    storage::files::{self, blocking},
 };
 use quorate_domain::{
     base::id::RunId,
-    etcd::evidence::Process,
+    etcd::probe::evidence::Process,
     inventory::{Member, Service},
     rules::action::{ErrorKind, Failure},
 };
@@ -94,11 +96,11 @@ fn is_in_a_container(process: &Process) -> Result<bool, Failure> {
 
 /// A host may run the etcd of other clusters, under the same name and on the same path of their containers.
 fn is_of(member: &Member, process: &Process) -> bool {
-    let peers = force::setting(process, "initial-advertise-peer-urls").unwrap_or_default();
+    let peers = member_flags::setting(process, "initial-advertise-peer-urls").unwrap_or_default();
     let place = |dir: &Path| fs::metadata(dir).ok().map(|dir| (dir.dev(), dir.ino()));
     let has_its_data = || {
-        let dir = force::setting(process, "data-dir");
-        let dir = dir.and_then(|dir| place(&force::seen_by(process, Path::new(&dir))));
+        let dir = member_flags::setting(process, "data-dir");
+        let dir = dir.and_then(|dir| place(&member_flags::seen_by(process, Path::new(&dir))));
         dir.is_some() && dir == place(&member.data_dir)
     };
     peers.split(',').any(|peer| peer == member.peer) || has_its_data()

@@ -18,9 +18,9 @@ use super::{
     text::{assigned, config_file, word},
 };
 use crate::host::{
-    files::{self, blocking},
-    force::variable_of,
+    process::member_flags::variable_of,
     service::STATUS,
+    storage::files::{self, blocking},
 };
 use quorate_domain::{
     inventory::{ArgsBy, Unit},

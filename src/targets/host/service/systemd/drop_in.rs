@@ -12,8 +12,8 @@ use super::{
     text::{values, word},
 };
 use crate::host::{
-    files::{self, blocking},
     service::STATUS,
+    storage::files::{self, blocking},
 };
 use quorate_domain::{
     base::id::RunId,

@@ -23,7 +23,10 @@ use self::{
     running::Last,
 };
 use super::{COMMAND, STATUS, Says, Settings, Verb, joiner};
-use crate::host::{child::Bond, files, run::run};
+use crate::host::{
+    process::{child::Bond, command::run},
+    storage::files,
+};
 use quorate_domain::{
     base::id::RunId,
     inventory::{Member, Unit},

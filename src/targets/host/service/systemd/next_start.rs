@@ -13,7 +13,7 @@ use std::{
 use regex::{Captures, Regex};
 
 use super::shown::Shown;
-use crate::host::{files, force};
+use crate::host::{process::member_flags, storage::files};
 
 /// What etcd would be started with.
 pub(super) struct NextStart {
@@ -45,7 +45,7 @@ impl NextStart {
 
     /// Where it would be told to start as a cluster of its own, if it would.
     pub(super) fn forces(&self) -> Option<String> {
-        let place = force::place(&self.argv, &self.environment, |file| self.read(file))?;
+        let place = member_flags::place(&self.argv, &self.environment, |file| self.read(file))?;
         Some(format!(
             "{place} from the next start on; see `systemctl cat {}` and `systemctl show-environment`",
             self.shown.id()
@@ -69,14 +69,15 @@ impl NextStart {
 
     /// Its `--name`, where nothing stands between the unit and etcd that could give it another.
     pub(super) fn name(&self) -> Option<String> {
-        let named =
-            force::setting_among(&self.argv, &self.environment, "name", |file| self.read(file));
+        let named = member_flags::setting_among(&self.argv, &self.environment, "name", |file| {
+            self.read(file)
+        });
         named.filter(|name| self.sees_as_we_do() && !matches!(name.as_str(), "" | "true"))
     }
 
     /// The same of its quota, in bytes.
     pub(super) fn quota(&self) -> Option<i64> {
-        force::quota(&self.argv, &self.environment, |file| self.read(file))
+        member_flags::quota(&self.argv, &self.environment, |file| self.read(file))
             .filter(|_| self.sees_as_we_do())
     }
 
@@ -84,7 +85,7 @@ impl NextStart {
     pub(super) fn peer_identity(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let file = |setting| {
             let read = |file: &str| self.read(Path::new(file));
-            let named = force::peer_tls_among(&self.argv, &self.environment, setting, read)?;
+            let named = member_flags::peer_tls_among(&self.argv, &self.environment, setting, read)?;
             self.read(&self.bound(self.path(Path::new(&named)))).map(String::into_bytes)
         };
         let certificate = file("client-cert-file").or_else(|| file("cert-file"));
@@ -93,8 +94,9 @@ impl NextStart {
 
     /// The directory that this setting names, unless it is this one.
     fn other_than(&self, flag: &str, dir: &Path) -> Option<PathBuf> {
-        let named =
-            force::setting_among(&self.argv, &self.environment, flag, |file| self.read(file));
+        let named = member_flags::setting_among(&self.argv, &self.environment, flag, |file| {
+            self.read(file)
+        });
         // a variable that is not known here leaves the flag without a value
         let named = named.filter(|named| !matches!(named.as_str(), "" | "true"))?;
         let named = self.bound(self.path(Path::new(&named)));

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::shown::Shown;
-use crate::host::{files::looked, process};
+use crate::host::{process, storage::files::looked};
 use quorate_domain::{inventory::Unit, rules::action::Failure};
 
 /// After this systemd is asked in any case.

@@ -9,11 +9,9 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 use rustix::io::Errno;
 
 use crate::host::{
-    child::Bond,
-    files::{self, failure},
-    process,
-    run::run,
+    process::{self, child::Bond, command::run},
     service::Says,
+    storage::files::{self, failure},
 };
 use quorate_domain::{
     inventory::Unit,

@@ -1,6 +1,6 @@
 //! What stands in the files of a unit: the values in force of a setting, and words as systemd reads them.
 
-use crate::host::force::variable_of;
+use crate::host::process::member_flags::variable_of;
 
 /// The values of a setting over these files, in the order in which systemd reads them. An empty one takes
 /// back those before it.

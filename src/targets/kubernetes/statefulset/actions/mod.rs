@@ -9,8 +9,8 @@ mod whole;
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{
-    action::{Action, Doing, On},
-    kubernetes::actions::subject::kubectl,
+    dispatch::action::{Action, Doing, On},
+    kubernetes::actions::nodes::subject::kubectl,
 };
 use quorate_domain::rules::{
     action::{ActionSpec, Changes, Done, Failure, OnResume},

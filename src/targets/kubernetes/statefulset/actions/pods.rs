@@ -7,8 +7,8 @@ use std::{ops::Range, time::Duration};
 
 use super::{Verb, row};
 use crate::{
-    action::{On, done, member, optional},
-    etcd::pages::peer_answers,
+    dispatch::action::{On, done, member, optional},
+    etcd::probe::http_endpoints::peer_answers,
     kubernetes::statefulset::{
         set::{Set, range, status_of, until, why_not},
         template::Start,

@@ -2,9 +2,9 @@
 
 use super::{Verb, row};
 use crate::{
-    action::{On, arg, done, optional},
+    dispatch::action::{On, arg, done, optional},
     kubernetes::{
-        actions::gitops,
+        actions::controllers::gitops,
         statefulset::{fit, hold::Held, set::Set, template::Start},
     },
 };

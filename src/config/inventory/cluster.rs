@@ -1,0 +1,155 @@
+//! Reads one cluster's entry.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use super::{
+    endpoint, etcd, host_services,
+    hosts::{self, Ssh},
+    kubernetes, maintenance, schedule,
+    shared::Shared,
+};
+use crate::config::values::field::host_of;
+use quorate_domain::{
+    alert::labels::Matchers,
+    base::id::{ClusterName, HostName},
+    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
+    rules::{
+        codes,
+        entry::{labels, loss_budget},
+        response::parse::matchers,
+        yaml::{
+            Node,
+            read::{Fields, Names, Sink, head, word},
+        },
+    },
+};
+
+/// Reads one cluster, and where its name stands.
+pub(in crate::config) fn read(
+    node: &Node,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<(Cluster, Range<usize>)> {
+    let errors = sink.errors();
+    let mut fields = Fields::of(node, sink)?;
+    let named = fields.need("name", sink);
+    let matches = if shared.alone { fields.get("match") } else { fields.need("match", sink) };
+    let matches = match matches {
+        Some(node) => matchers(node, sink),
+        None => Matchers::parse("{}").ok(),
+    };
+    let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
+    let Systems { etcd, hosts, kubernetes, hosting, management, api_port } =
+        systems(node, &mut fields, shared, sink);
+    let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
+    let prometheus =
+        fields.get("prometheus").and_then(|node| endpoint::prometheus(node, shared, sink));
+    let manager =
+        fields.get("alertmanager").and_then(|node| endpoint::alertmanager(node, shared, sink));
+    let words = Mode::ALL.map(Mode::label);
+    let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
+    let budget_at = fields.get("loss_budget");
+    let budget = budget_at.and_then(|node| loss_budget(node, sink));
+    let windows = fields.get("maintenance").map(|node| maintenance::read(node, sink));
+    fields.finish(sink);
+
+    if let Some(node) = budget_at
+        && matches!(budget, Some(LossBudget::Revisions(_)))
+        && etcd.as_ref().is_some_and(|etcd| etcd.write_rate_max.is_none())
+    {
+        let message = "a budget in revisions needs `etcd.write_rate_max`, and that is not set";
+        let help = "set it to what your clients can write per second at most (`quorate clusters` tells \
+                    how much it has seen), or write `loss_budget: {window: 30s}`";
+        sink.add_help(&codes::NO_WRITE_RATE, &head(sink.text(), &node.span), message, help);
+    }
+
+    let named = named?;
+    let name = ClusterName::from(Names::Kebab.read(named, sink)?);
+    let cluster = Cluster {
+        name,
+        matches: matches?,
+        labels,
+        // it is kept, and a copy has none of the spare room that its lists grew with
+        etcd: etcd.as_ref()?.clone(),
+        hosts: hosts.into_iter().collect(),
+        kubernetes,
+        hosting,
+        management,
+        api_port,
+        prometheus,
+        alertmanager: manager,
+        control_targets: shared.control_targets.unwrap_or_default().to_vec(),
+        mode: mode.unwrap_or(Mode::Propose),
+        loss_budget: budget,
+        schedule: schedule.unwrap_or_default(),
+        maintenance: windows.unwrap_or_default(),
+        probe_timeout: shared.probe_timeout,
+    };
+    // Not where a target was written and is wrong: one mistake is one problem.
+    let is_told = shared.control_targets.is_some() && sink.errors() == errors;
+    if is_told && !has_control_target(&cluster) {
+        let message =
+            format!("nothing shows whether {} or quorate itself is cut off", cluster.name);
+        let help = "name a Prometheus or Alertmanager that does not run on its hosts, or `control_targets`";
+        sink.add_help(&codes::NO_CONTROL_TARGET, &named.span, message, help);
+    }
+    Some((cluster, named.span.clone()))
+}
+
+/// What a cluster is made of, and the ways there.
+struct Systems {
+    etcd: Option<Etcd>,
+    hosts: BTreeMap<HostName, Host>,
+    kubernetes: Option<Kubernetes>,
+    hosting: Option<Kubernetes>,
+    management: Option<Kubernetes>,
+    api_port: Option<u16>,
+}
+
+fn systems(
+    node: &Node,
+    fields: &mut Fields<'_>,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Systems {
+    let layout = node.get("etcd").and_then(|etcd| etcd.get("layout")?.as_str());
+    let has_pods = layout == Some("statefulset");
+    let ssh = fields.get("ssh").map(|node| Ssh::read(node, shared.folder, sink));
+    let agent = fields.get("agent").and_then(|node| word(node, &["installed", "push"], sink));
+    let section = if has_pods { fields.need("kubernetes", sink) } else { fields.get("kubernetes") };
+    let section = section.map(|node| kubernetes::read(node, shared.folder, sink));
+    let kubernetes::Section { way, management, api_port, services: common } =
+        section.unwrap_or_default();
+    let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
+    let ways = hosts::Ways { ssh, push, kubernetes: way.as_ref() };
+    let hosts_at = if has_pods { None } else { fields.need("hosts", sink) };
+    let errors = sink.errors();
+    let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
+    if let Some(node) = hosts_at.filter(|_| sink.errors() > errors) {
+        hosts::forgive(node, &mut hosts);
+    }
+    let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
+    if let Some(common) = &common {
+        host_services::spread(&mut hosts, common);
+    }
+    if let (Some(node), Some(etcd)) = (hosts_at, &etcd) {
+        host_services::check(&hosts, &etcd.members, &head(sink.text(), &node.span), sink);
+    }
+    if let (Some(etcd), Some(way)) = (&etcd, &way)
+        && let Some(set) = etcd.stateful_set()
+    {
+        hosts = hosts::of_pods(etcd, set, way);
+    }
+    let (kubernetes, hosting) = if has_pods { (None, way) } else { (way, None) };
+    Systems { etcd, hosts, kubernetes, hosting, management, api_port }
+}
+
+/// Whether a target exists that does not run on the cluster's hosts.
+fn has_control_target(cluster: &Cluster) -> bool {
+    let own = [&cluster.prometheus, &cluster.alertmanager];
+    let own = own.into_iter().flatten().flat_map(Endpoint::urls);
+    own.chain(&cluster.control_targets).any(|target| {
+        let host = host_of(target);
+        host.is_some() && !cluster.hosts.values().any(|own| own.address == host)
+    })
+}

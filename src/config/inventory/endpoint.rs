@@ -1,0 +1,103 @@
+//! Reads a cluster's `prometheus` and `alertmanager` sections.
+
+use super::{etcd, shared::Shared};
+use crate::config::{
+    server::listener,
+    values::field::{Folder, url},
+};
+use quorate_domain::{
+    alert::labels::Matchers,
+    inventory::{Credentials, Endpoint},
+    rules::{
+        codes,
+        response::parse::matchers,
+        yaml::{
+            Node,
+            read::{Fields, Sink, head, list, text},
+        },
+    },
+};
+
+pub(in crate::config) fn prometheus(
+    node: &Node,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Endpoint> {
+    let mut fields = Fields::of(node, sink)?;
+    let url = fields.need("url", sink).and_then(|node| url(node, false, sink));
+    let selector = fields.get("selector").and_then(|node| selector(node, sink));
+    let endpoint = common(fields, shared, sink);
+    Some(Endpoint { url: url?, selector, ..endpoint })
+}
+
+pub(in crate::config) fn alertmanager(
+    node: &Node,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Endpoint> {
+    let mut fields = Fields::of(node, sink)?;
+    let nodes = match ["url", "urls"].map(|key| fields.get(key)) {
+        [Some(one), None] => Some(std::slice::from_ref(one)),
+        [None, Some(several)] => list(several, sink),
+        _ => Some(&[][..]),
+    };
+    if nodes.is_some_and(<[Node]>::is_empty) {
+        let message = "set either `url`, or `urls` with at least one URL";
+        sink.add(&codes::MISSING_KEY, &head(sink.text(), &node.span), message);
+    }
+    let urls = nodes.unwrap_or_default().iter().filter_map(|node| url(node, false, sink));
+    let mut urls = urls.collect::<Vec<_>>().into_iter();
+    let endpoint = common(fields, shared, sink);
+    Some(Endpoint { url: urls.next()?, replicas: urls.collect(), ..endpoint })
+}
+
+/// Reads the keys that both sections have, and reports unknown ones.
+fn common(mut fields: Fields<'_>, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Endpoint {
+    let auth = fields.get("auth").and_then(|node| credentials(node, shared.folder, sink));
+    let tenant_id = fields.get("tenant_id").and_then(|node| tenant(node, sink));
+    let tls = fields.get("tls").and_then(|node| etcd::tls(node, shared, sink));
+    fields.finish(sink);
+    Endpoint { auth, tenant_id, tls, ..Endpoint::open("") }
+}
+
+/// Label names go into queries unquoted, so they must be plain.
+fn selector(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
+    let selector = matchers(node, sink)?;
+    let is_plain = |name: &&str| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if let Some(name) = selector.names().find(|name| !is_plain(name)) {
+        let message = format!("the label name {name:?} may contain only letters, digits and `_`");
+        sink.add(&codes::BAD_MATCHER, &node.span, message);
+    }
+    Some(selector)
+}
+
+fn credentials(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Credentials> {
+    let (mut fields, errors) = (Fields::of(node, sink)?, sink.errors());
+    let ways = ["bearer_file", "basic"].map(|name| fields.get(name));
+    fields.finish(sink);
+    match ways {
+        [Some(file), None] => folder.file(file, sink).map(Credentials::Bearer),
+        [None, Some(node)] => {
+            listener::basic(node, folder, sink).map(|(user, file)| Credentials::Basic(user, file))
+        }
+        _ if sink.errors() > errors => None,
+        _ => {
+            let message = "exactly one of `bearer_file` and `basic` was expected here";
+            sink.add(&codes::MISSING_KEY, &head(sink.text(), &node.span), message);
+            None
+        }
+    }
+}
+
+/// As Cortex and Mimir take them.
+fn tenant(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let got = text(node, sink)?;
+    let is_safe = |it: char| it.is_ascii_alphanumeric() || "!-_.*'()".contains(it);
+    if got.is_empty() || !got.chars().all(is_safe) {
+        let message = format!("{got:?} is not the id of a tenant");
+        let help = "write letters, digits and !-_.*'() only";
+        sink.add_help(&codes::BAD_URL, &node.span, message, help);
+        return None;
+    }
+    Some(got.to_owned())
+}

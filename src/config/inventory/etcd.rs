@@ -1,0 +1,323 @@
+//! Reads a cluster's `etcd` section: members, services and data directories.
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use super::{service::service, shared::Shared, stateful_set};
+use crate::config::{
+    lints::local_checks,
+    values::{
+        field::{Folder, factor, host_path, name, url},
+        resolve_path::lie,
+    },
+};
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    inventory::{Auth, Backups, Etcd, Host, Member, Service, Tls, Tools, Transport},
+    rules::{
+        codes,
+        vocabulary::LAYOUTS,
+        yaml::{
+            Node,
+            read::{Fields, Sink, count, duration, head, int, list, suggest, text, word},
+        },
+    },
+};
+
+/// Revisions per second: no etcd writes more than the upper bound.
+pub(in crate::config) const RATE: std::ops::RangeInclusive<i64> = 1..=1_000_000;
+/// How long a backup may be kept: an hour at least, ten years at most.
+pub(in crate::config) const AGE: std::ops::RangeInclusive<Duration> =
+    Duration::from_hours(1)..=Duration::from_hours(24 * 3650);
+/// Backups of one member.
+pub(in crate::config) const KEEP: std::ops::RangeInclusive<u32> = 1..=1000;
+/// Risks that can be accepted by name.
+pub(in crate::config) const ALLOW: &[&str] =
+    &["restore_without_bump", "force_new_cluster_below_fix"];
+
+/// What may be given for all members or for one.
+#[derive(Clone, Copy, Default)]
+struct PerMember<'n> {
+    data_dir: Option<&'n Node>,
+    wal_dir: Option<&'n Node>,
+    service: Option<&'n Node>,
+    args: Option<&'n Node>,
+}
+
+impl<'n> PerMember<'n> {
+    fn read(fields: &mut Fields<'n>) -> Self {
+        Self {
+            data_dir: fields.get("data_dir"),
+            wal_dir: fields.get("wal_dir"),
+            service: fields.get("service"),
+            args: fields.get("args"),
+        }
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self {
+            data_dir: self.data_dir.or(other.data_dir),
+            wal_dir: self.wal_dir.or(other.wal_dir),
+            service: self.service.or(other.service),
+            args: self.args.or(other.args),
+        }
+    }
+}
+
+pub(in crate::config) fn read(
+    node: &Node,
+    hosts: &BTreeMap<HostName, Host>,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Etcd> {
+    let mut fields = Fields::of(node, sink)?;
+    let layout = fields.need("layout", sink);
+    let listed = fields.need("members", sink);
+    let tls = fields.get("tls").and_then(|node| tls(node, shared, sink));
+    let auth = fields.get("auth").and_then(|node| auth(node, shared.folder, sink));
+    let common = PerMember::read(&mut fields);
+    let (tools_at, backups_at) = (fields.get("tools"), fields.get("backups"));
+    let rate = fields.get("write_rate_max").and_then(|node| int(node, &RATE, sink));
+    if let Some(node) = fields.get("scratch_ports") {
+        let message = "`scratch_ports` has no effect";
+        sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, "leave the key out");
+    }
+    let allow = fields.get("allow").and_then(|node| list(node, sink)).unwrap_or_default();
+    fields.finish(sink);
+    let allow =
+        allow.iter().filter_map(|item| word(item, ALLOW, sink)).map(str::to_owned).collect();
+
+    let layout = layout.and_then(|node| Some((node, word(node, LAYOUTS, sink)?)));
+    let listed = listed?;
+    let items = list(listed, sink)?;
+    if items.is_empty() {
+        sink.add(&codes::OUT_OF_RANGE, &listed.span, "at least one member was expected here");
+    }
+    let read = items.iter().filter_map(|item| {
+        let member = member(item, common, hosts, sink)?;
+        let machine = match &member.service {
+            Service::StatefulSet(_) => Transport::Pod(vec![member.name.to_string()]),
+            Service::Command(_) | Service::Systemd(_) | Service::StaticPod(_) => {
+                hosts.get(&member.host)?.transport.clone()
+            }
+        };
+        Some((item, machine, member))
+    });
+    let members = placed(read.collect(), shared, sink);
+    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
+    if let Some((node, layout)) = layout {
+        laid_out(&members, node, layout, sink);
+    }
+    stateful_set::check(&members, listed, sink);
+    let (tools, backups) = (tools(tools_at, &members, sink), backups(backups_at, &members, sink));
+    Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
+}
+
+/// The members, none of which may be where another one is, or the store.
+fn placed(
+    read: Vec<(&Node, Transport, Member)>,
+    shared: &Shared<'_>,
+    sink: &mut Sink<'_>,
+) -> Vec<Member> {
+    let here = read.iter().filter(|(_, machine, _)| *machine == Transport::Local);
+    let dirs: Vec<&Path> = here.flat_map(|(_, _, member)| member.dirs()).collect();
+    let lies: BTreeMap<PathBuf, PathBuf> =
+        dirs.iter().map(|dir| dir.to_path_buf()).zip(lie(dirs.iter().copied())).collect();
+    let (mut members, mut places) = (Vec::new(), Vec::new());
+    for (item, machine, member) in read {
+        let is_here = machine == Transport::Local;
+        let lies = |path: &Path| match lies.get(path) {
+            Some(place) if is_here => place.clone(),
+            Some(_) | None => path.to_owned(),
+        };
+        let place = lies(&member.data_dir);
+        unique((&member, (&machine, &place)), &members, &places, item, sink);
+        if is_here {
+            local_checks::stands_here(&member, item, shared.names, sink);
+        }
+        if is_here && member.dirs().any(|dir| nested(shared.store, &lies(dir))) {
+            let message =
+                format!("quorate's own store is in the data directory of {}", member.name);
+            let help = "the journal must outlive the cluster: give `store.embedded.path` elsewhere";
+            sink.add_help(&codes::OWN_STORE, &item.span, message, help);
+        }
+        members.push(member);
+        places.push((machine, place));
+    }
+    members
+}
+
+/// Playbooks go by the layout, so it has to be true of every member.
+fn laid_out(members: &[Member], node: &Node, layout: &str, sink: &mut Sink<'_>) {
+    if let Some(other) = members.iter().find(|one| one.service.layout() != layout) {
+        let message = format!("the service of {} is not one of layout `{layout}`", other.name);
+        let help = "`layout: static_pods` goes with `service: {static_pod: FILE}`, and `layout: statefulset` with `service: {statefulset: {…}}`, for all members or none";
+        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, help);
+    }
+}
+
+fn member(
+    node: &Node,
+    common: PerMember<'_>,
+    hosts: &BTreeMap<HostName, Host>,
+    sink: &mut Sink<'_>,
+) -> Option<Member> {
+    let mut fields = Fields::of(node, sink)?;
+    let named = fields.need("name", sink);
+    let client = fields.need("client", sink).and_then(|node| url(node, true, sink));
+    let peer = fields.need("peer", sink).and_then(|node| url(node, true, sink));
+    let metrics = fields.get("metrics").map(|node| url(node, true, sink));
+    let instance = fields.get("instance").and_then(|node| text(node, sink)).map(str::to_owned);
+    let own = PerMember::read(&mut fields).or(common);
+    // a pod is its own host
+    let is_pod = own.service.is_some_and(|service| service.get("statefulset").is_some());
+    let host = if is_pod { None } else { fields.need("host", sink) };
+    let span = fields.span.clone();
+    fields.finish(sink);
+    let named = named?;
+    let member_name = text(named, sink).filter(|got| name(got, &named.span, sink))?;
+    let host = host.and_then(|node| known_host(node, hosts, sink));
+    let host = if is_pod { Some(HostName::from(member_name)) } else { host };
+    for (key, node) in [("data_dir", own.data_dir), ("service", own.service)] {
+        if node.is_none() {
+            let at = head(sink.text(), &span);
+            let message = format!("{member_name} has no `{key}`, and `etcd` names none for all");
+            sink.add(&codes::MISSING_KEY, &at, message);
+        }
+    }
+    let data_dir = own.data_dir.and_then(|node| host_path(node, member_name, sink));
+    let wal_dir = own.wal_dir.map(|node| host_path(node, member_name, sink));
+    let service = own.service.and_then(|node| service(node, own.args, member_name, sink));
+    Some(Member {
+        name: MemberName::from(member_name),
+        client: client?,
+        peer: peer?,
+        metrics: match metrics {
+            Some(read) => Some(read?),
+            None => None,
+        },
+        instance,
+        host: host?,
+        data_dir: data_dir?,
+        wal_dir: match wal_dir {
+            Some(read) => Some(read?),
+            None => None,
+        },
+        service: service?,
+    })
+}
+
+fn known_host(
+    node: &Node,
+    hosts: &BTreeMap<HostName, Host>,
+    sink: &mut Sink<'_>,
+) -> Option<HostName> {
+    let got = text(node, sink)?;
+    if hosts.contains_key(got) {
+        return Some(HostName::from(got));
+    }
+    let names: Vec<&str> = hosts.keys().map(HostName::as_str).collect();
+    let message = format!("there is no host `{got}` in this cluster");
+    sink.push(&codes::UNKNOWN_HOST, &node.span, message, suggest(got, &names));
+    None
+}
+
+fn unique(
+    (member, (machine, place)): (&Member, (&Transport, &Path)),
+    before: &[Member],
+    places: &[(Transport, PathBuf)],
+    node: &Node,
+    sink: &mut Sink<'_>,
+) {
+    let same = |a: &Member, (on, lies): &(Transport, PathBuf)| {
+        [
+            (a.name == member.name, "name"),
+            (a.client == member.client, "client"),
+            (a.peer == member.peer, "peer"),
+            (a.metrics.is_some() && a.metrics == member.metrics, "metrics"),
+            // local hosts are all names for this machine
+            (on == machine && nested(lies, place), "data_dir"),
+            (on == machine && a.service == member.service && is_named(member), "service"),
+        ]
+    };
+    for (other, lies) in before.iter().zip(places) {
+        for (_, key) in same(other, lies).into_iter().filter(|(same, _)| *same) {
+            let place = node.get(key).unwrap_or(node);
+            let at = head(sink.text(), &place.span);
+            let message = format!("{} has the same `{key}` as {}", member.name, other.name);
+            sink.add(&codes::NOT_UNIQUE, &at, message);
+        }
+    }
+}
+
+/// Whether its service is one thing of its host.
+fn is_named(member: &Member) -> bool {
+    matches!(member.service, Service::Systemd(_) | Service::StaticPod(_))
+}
+
+/// Whether one path is the other or lies inside it.
+fn nested(a: &Path, b: &Path) -> bool {
+    a.starts_with(b) || b.starts_with(a)
+}
+
+pub(in crate::config) fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Option<Tls> {
+    let mut fields = Fields::of(node, sink)?;
+    let ca_file = fields.need("ca_file", sink).and_then(|node| shared.folder.file(node, sink));
+    let own = ["cert_file", "key_file"].map(|key| fields.get(key));
+    let at = head(sink.text(), &fields.span);
+    fields.finish(sink);
+    if own[0].is_some() != own[1].is_some() {
+        sink.add(&codes::MISSING_KEY, &at, "`cert_file` and `key_file` go together");
+    }
+    let [cert_file, key_file] =
+        own.map(|node| node.and_then(|node| shared.folder.file(node, sink)));
+    if let (Some(path), Some(node)) = (&cert_file, own[0]) {
+        local_checks::lives(path, shared.certificates, "the server rejects quorate", node, sink);
+    }
+    Some(Tls { ca_file: ca_file?, cert_file, key_file })
+}
+
+fn auth(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Auth> {
+    let mut fields = Fields::of(node, sink)?;
+    let username = fields.need("username", sink).and_then(|node| text(node, sink));
+    let file = fields.need("password_file", sink).and_then(|node| folder.file(node, sink));
+    fields.finish(sink);
+    Some(Auth { username: username?.to_owned(), password_file: file? })
+}
+
+/// The first member, where they are pods of a stateful set.
+fn first_pod(members: &[Member]) -> Option<&Member> {
+    members.first().filter(|member| matches!(member.service, Service::StatefulSet(_)))
+}
+
+/// Unless they are named they are where packages put them, or etcd's own image.
+fn tools(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Tools {
+    let dir = Path::new(if first_pod(members).is_some() { "/usr/local/bin" } else { "/usr/bin" });
+    let mut tools = Tools { etcdutl: dir.join("etcdutl"), etcd: dir.join("etcd") };
+    let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return tools };
+    let etcdutl = fields.get("etcdutl").and_then(|node| host_path(node, "", sink));
+    let etcd = fields.get("etcd").and_then(|node| host_path(node, "", sink));
+    fields.finish(sink);
+    tools.etcdutl = etcdutl.unwrap_or(tools.etcdutl);
+    tools.etcd = etcd.unwrap_or(tools.etcd);
+    tools
+}
+
+/// A pod has nothing that lasts but its volume.
+fn backups(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Backups {
+    let on_volume = first_pod(members).map(|member| member.data_dir.join(".quorate/copies"));
+    let mut backups = Backups::at(on_volume.unwrap_or_else(|| "/var/backups/etcd".into()));
+    let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return backups };
+    let dir = fields.get("dir").and_then(|node| host_path(node, "", sink));
+    let min_free = fields.get("min_free").and_then(|node| factor(node, sink));
+    let keep = fields.get("keep").and_then(|node| count(node, &KEEP, sink));
+    backups.max_age = fields.get("max_age").and_then(|node| duration(node, &AGE, sink));
+    fields.finish(sink);
+    backups.keep = keep.map_or(backups.keep, |keep| keep as usize);
+    backups.dir = dir.unwrap_or(backups.dir);
+    backups.min_free_factor = min_free.unwrap_or(backups.min_free_factor);
+    backups
+}

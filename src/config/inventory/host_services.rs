@@ -1,0 +1,98 @@
+//! Reads the units and static pods of host services other than etcd.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use super::service::unit;
+use crate::config::values::field::host_path;
+use quorate_domain::{
+    base::id::HostName,
+    host::{API_SERVER, KUBELET, RUNTIME},
+    inventory::{Host, HostService, Member, Service},
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Names, Sink},
+        },
+    },
+};
+
+/// The services of a control plane, and what kubeadm calls their manifests.
+const OF_PLANES: [(&str, &str); 3] = [
+    (API_SERVER, "kube-apiserver"),
+    ("controller_manager", "kube-controller-manager"),
+    ("scheduler", "kube-scheduler"),
+];
+
+/// By the names that playbooks use.
+pub(in crate::config) type Services = BTreeMap<String, HostService>;
+
+/// Reads `{kubelet: kubelet.service, api_server: /etc/kubernetes/manifests/kube-apiserver.yaml}`.
+pub(in crate::config) fn read(node: &Node, sink: &mut Sink<'_>) -> Services {
+    let Some(mut fields) = Fields::of(node, sink) else { return Services::new() };
+    let mut services = Services::new();
+    for (key, value) in fields.rest() {
+        Names::Snake.check(&key.name, &key.span, sink);
+        let is_path = value.as_str().is_some_and(|text| text.starts_with('/'));
+        let service = if is_path {
+            host_path(value, "", sink).map(HostService::Pod)
+        } else {
+            unit(value, "", sink).map(HostService::Unit)
+        };
+        services.extend(service.map(|service| (key.name.clone(), service)));
+    }
+    services
+}
+
+/// As kubeadm and the packages have them.
+fn usual(host: &Host) -> Services {
+    let unit = |name: &str| HostService::Unit(name.to_owned());
+    let pod = |name| HostService::Pod(format!("/etc/kubernetes/manifests/{name}.yaml").into());
+    let node = [(KUBELET, unit("kubelet.service")), (RUNTIME, unit("containerd.service"))];
+    let plane = OF_PLANES.map(|(name, file)| (name, pod(file)));
+    let plane = plane.into_iter().filter(|_| host.control_plane);
+    node.into_iter().chain(plane).map(|(name, service)| (name.to_owned(), service)).collect()
+}
+
+/// Gives every host of a Kubernetes its services: what the host itself names, then what is common, then what is
+/// usual.
+pub(super) fn spread(hosts: &mut BTreeMap<HostName, Host>, common: &Services) {
+    for host in hosts.values_mut() {
+        let mut all = usual(host);
+        let own = std::mem::take(&mut host.services);
+        let is_here =
+            |name: &String| host.control_plane || OF_PLANES.iter().all(|(own, _)| own != name);
+        let common = common.iter().filter(|(name, _)| is_here(name));
+        all.extend(common.map(|(name, service)| (name.clone(), service.clone())));
+        all.extend(own);
+        host.services = all;
+    }
+}
+
+/// A member of etcd has rules of its own: whoever restarts it by another name passes them by.
+pub(in crate::config) fn check(
+    hosts: &BTreeMap<HostName, Host>,
+    members: &[Member],
+    span: &Range<usize>,
+    sink: &mut Sink<'_>,
+) {
+    for member in members {
+        let (own, called) = match &member.service {
+            Service::Command(_) | Service::StatefulSet(_) => continue,
+            Service::Systemd(unit) => (HostService::Unit(unit.name.clone()), unit.name.clone()),
+            Service::StaticPod(file) => {
+                (HostService::Pod(file.clone()), file.display().to_string())
+            }
+        };
+        let services = hosts.get(&member.host).map(|host| &host.services);
+        let twice = services.into_iter().flatten().find(|(_, service)| **service == own);
+        if let Some((name, _)) = twice {
+            let message = format!(
+                "the service `{name}` of {} is {called}, and so is member {}",
+                member.host, member.name
+            );
+            let help = "a member of etcd is restarted as a member, and by no other name";
+            sink.add_help(&codes::NOT_UNIQUE, span, message, help);
+        }
+    }
+}

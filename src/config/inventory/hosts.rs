@@ -1,0 +1,351 @@
+//! Reads a cluster's `hosts` and their transports.
+//!
+//! ssh joins the words of a remote command, and a shell there expands them. So every word that goes that way
+//! consists of characters that no shell looks at, and all of them come from the configuration.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use super::host_services;
+use crate::config::values::field::{Folder, name};
+use quorate_domain::{
+    base::id::HostName,
+    inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport},
+    rules::{
+        codes,
+        yaml::{
+            Kind, Node,
+            read::{Fields, Sink, boolean, list, text, word},
+        },
+    },
+};
+
+/// The system's own.
+const SSH: &str = "/usr/bin/ssh";
+/// Nobody is there to answer a question; a host that is not known, or has another key, is refused; one
+/// that is cut off is given up. One connection is kept for all that is asked, so none is shared.
+const OPTIONS: &[&str] = &[
+    "-T",
+    "-oBatchMode=yes",
+    "-oStrictHostKeyChecking=yes",
+    "-oConnectTimeout=5",
+    "-oServerAliveInterval=3",
+    "-oServerAliveCountMax=3",
+    "-oControlPath=none",
+    "-oLogLevel=ERROR",
+];
+/// Where the package puts the program.
+pub(in crate::config) const PROGRAM: &str = "/usr/bin/quorate";
+
+/// Where `deploy/kubernetes/agent` puts its pods.
+pub(in crate::config) const AGENTS: &str = "quorate-agent";
+
+/// How ssh is called for all hosts of a cluster.
+#[derive(Debug, Default)]
+pub(in crate::config) struct Ssh<'n> {
+    user: Option<&'n str>,
+    key_file: Option<PathBuf>,
+    known_hosts_file: Option<PathBuf>,
+    config_file: Option<PathBuf>,
+}
+
+impl<'n> Ssh<'n> {
+    pub(in crate::config) fn read(
+        node: &'n Node,
+        folder: &Folder<'_>,
+        sink: &mut Sink<'_>,
+    ) -> Self {
+        let Some(mut fields) = Fields::of(node, sink) else { return Self::default() };
+        let user = fields.get("user").and_then(|node| plain_word(node, sink));
+        let [key_file, known_hosts_file, config_file] =
+            ["key_file", "known_hosts_file", "config_file"]
+                .map(|key| fields.get(key).and_then(|node| folder.file(node, sink)));
+        fields.finish(sink);
+        Self { user, key_file, known_hosts_file, config_file }
+    }
+
+    /// The command that gets to the agent at an address.
+    fn command(&self, address: &str, agent: Vec<String>) -> Vec<String> {
+        let mut argv: Vec<String> =
+            [SSH].iter().chain(OPTIONS).map(|word| (*word).to_owned()).collect();
+        let mut option = |words: &[&str], value: Option<String>| {
+            argv.extend(value.into_iter().flat_map(|value| {
+                let named = words.iter().map(|word| (*word).to_owned());
+                named.chain([value]).collect::<Vec<_>>()
+            }));
+        };
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        option(&["-F"], path(&self.config_file));
+        option(&["-oIdentitiesOnly=yes", "-i"], path(&self.key_file));
+        let known = path(&self.known_hosts_file).map(|file| format!("UserKnownHostsFile={file}"));
+        option(&["-o"], known);
+        option(&["-l"], self.user.map(str::to_owned));
+        argv.extend(["--".to_owned(), address.to_owned()]);
+        argv.extend(agent);
+        argv
+    }
+}
+
+/// A word that no shell changes.
+fn plain_word<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
+    let got = text(node, sink)?;
+    let plain = |c: char| c.is_ascii_alphanumeric() || "._-/=:@%+,".contains(c);
+    if !got.is_empty() && got.chars().all(plain) {
+        return Some(got);
+    }
+    let message = format!("{got:?} would pass through a shell on its way to the host");
+    let help = "use letters, digits and `._-/=:@%+,`; put anything else into a script there";
+    sink.add_help(&codes::BAD_NAME, &node.span, message, help);
+    None
+}
+
+/// What the hosts of a cluster are reached with.
+#[derive(Debug)]
+pub(in crate::config) struct Ways<'n> {
+    pub(in crate::config) ssh: Ssh<'n>,
+    /// Whether quorate goes to those that are reached by ssh, and name no `path` of their own.
+    pub(in crate::config) push: bool,
+    pub(in crate::config) kubernetes: Option<&'n Kubernetes>,
+}
+
+/// Reads the hosts.
+pub(in crate::config) fn read(
+    node: &Node,
+    ways: &Ways<'_>,
+    sink: &mut Sink<'_>,
+) -> BTreeMap<HostName, Host> {
+    let Some(mut fields) = Fields::of(node, sink) else { return BTreeMap::new() };
+    let mut hosts = BTreeMap::new();
+    for (key, value) in fields.rest() {
+        name(&key.name, &key.span, sink);
+        if let Some(host) = host(&key.name, value, ways, sink) {
+            hosts.insert(HostName::from(key.name.as_str()), host);
+        }
+    }
+    hosts
+}
+
+/// Stands in for those that could not be read, so that their members are not told that they are missing.
+pub(super) fn forgive(node: &Node, hosts: &mut BTreeMap<HostName, Host>) {
+    let Kind::Map(pairs) = &node.kind else { return };
+    for (key, _) in pairs {
+        let nowhere = || Host::by(Transport::Agent(vec![key.name.clone()]));
+        hosts.entry(HostName::from(key.name.as_str())).or_insert_with(nowhere);
+    }
+}
+
+fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option<Host> {
+    let mut fields = Fields::of(node, sink)?;
+    let address = fields.get("address").map(|node| address(node, sink));
+    let zone = fields.get("zone").and_then(|node| text(node, sink));
+    let provider_id = fields.get("provider_id").and_then(|node| text(node, sink));
+    let transport = fields.need("transport", sink);
+    let path = fields.get("path").map(|node| plain_word(node, sink));
+    let before = fields.get("become").map(|node| words(node, sink));
+    let plane = fields.get("control_plane");
+    let control_plane = plane.and_then(|node| boolean(node, sink)).unwrap_or_default();
+    let services = fields.get("services").map(|node| host_services::read(node, sink));
+    fields.unsupported(&["agent"], sink);
+    let span = fields.span.clone();
+    fields.finish(sink);
+    if let Some(node) = plane.filter(|_| control_plane && address.is_none()) {
+        let message = "a control plane needs an `address`: its API server is asked there";
+        sink.add(&codes::MISSING_KEY, &node.span, message);
+    }
+    let push = ways.push && path.is_none();
+    let path = path.unwrap_or(Some(PROGRAM))?;
+    let mut agent = before.unwrap_or_else(|| Some(Vec::new()))?;
+    if !push {
+        agent.extend([path.to_owned(), "agent".to_owned()]);
+    }
+    let (transport, is_missing) = (transport?, address.is_none());
+    let address = address.unwrap_or(None);
+    let transport = if transport.get("command").is_some() {
+        let mut fields = Fields::of(transport, sink)?;
+        let command = fields.need("command", sink);
+        fields.finish(sink);
+        Transport::Agent(command.and_then(|node| argv(node, sink))?)
+    } else if transport.get("pod").is_some() {
+        Transport::Pod(pod(name, transport, ways.kubernetes, sink)?)
+    } else if word(transport, &["local", "ssh"], sink)? == "local" {
+        Transport::Local
+    } else if let Some(address) = address {
+        let command = ways.ssh.command(address, agent);
+        if push { Transport::Push(command) } else { Transport::Agent(command) }
+    } else {
+        if is_missing {
+            let message = "`transport: ssh` needs an `address`";
+            sink.add(&codes::MISSING_KEY, &span, message);
+        }
+        return None;
+    };
+    let [address, provider_id, zone] =
+        [address, provider_id, zone].map(|text| text.map(str::to_owned));
+    let services = services.unwrap_or_default();
+    Some(Host { address, provider_id, zone, control_plane, transport, services })
+}
+
+/// `{pod: {namespace: N, node: NAME}}` as a command: quorate itself, which stands where ssh would.
+fn pod(
+    host: &str,
+    transport: &Node,
+    way: Option<&Kubernetes>,
+    sink: &mut Sink<'_>,
+) -> Option<Vec<String>> {
+    let mut outer = Fields::of(transport, sink)?;
+    let inner = outer.need("pod", sink);
+    outer.finish(sink);
+    let mut fields = Fields::of(inner?, sink)?;
+    let mut argv = Vec::new();
+    for (key, usual) in [("namespace", AGENTS), ("node", host)] {
+        let given = fields.get(key).and_then(|node| text(node, sink));
+        argv.push(format!("--{key}={}", given.unwrap_or(usual)));
+    }
+    fields.finish(sink);
+    if way.is_none() {
+        let message = "a host that is reached by a pod needs `kubernetes` in its cluster's entry";
+        sink.add(&codes::MISSING_KEY, &transport.span, message);
+    }
+    Some(into_pod(way?, argv))
+}
+
+/// The command that leads into the pod which these words name.
+fn into_pod(way: &Kubernetes, words: Vec<String>) -> Vec<String> {
+    let mut argv = vec!["/proc/self/exe".to_owned(), "pod".to_owned()];
+    argv.extend(words);
+    if let Kubernetes::Kubeconfig { file, context } = way {
+        argv.push(format!("--kubeconfig={}", file.display()));
+        argv.extend(context.iter().map(|context| format!("--context={context}")));
+    }
+    argv
+}
+
+fn address<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
+    let got = plain_word(node, sink)?;
+    if got.starts_with('-') {
+        sink.add(&codes::BAD_NAME, &node.span, format!("{got:?} is not an address"));
+        return None;
+    }
+    Some(got)
+}
+
+fn words(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
+    let items = list(node, sink)?;
+    items.iter().map(|item| plain_word(item, sink).map(str::to_owned)).collect()
+}
+
+/// A command of this machine, which goes through no shell.
+fn argv(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
+    let items = list(node, sink)?;
+    let words: Option<Vec<String>> =
+        items.iter().map(|item| text(item, sink).map(str::to_owned)).collect();
+    let words = words?;
+    if words.first().is_none_or(|program| !program.starts_with('/')) {
+        let message = "a command begins with the absolute path of a program";
+        sink.add(&codes::BAD_PATH, &node.span, message);
+        return None;
+    }
+    Some(words)
+}
+
+/// A host for each member of a stateful set: the pod that a run puts on its volume.
+pub(super) fn of_pods(
+    etcd: &Etcd,
+    set: &StatefulSet,
+    way: &Kubernetes,
+) -> BTreeMap<HostName, Host> {
+    let host = |member: &Member| {
+        let words =
+            vec![format!("--namespace={}", set.namespace), format!("--volume-of={}", member.name)];
+        (member.host.clone(), Host::by(Transport::Pod(into_pod(way, words))))
+    };
+    etcd.members.iter().map(host).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use quorate_domain::rules::yaml::read::Sink;
+
+    /// The transports of `hosts:` with this `ssh:`, and what is wrong.
+    fn read_all(hosts: &str, ssh: &str) -> (Vec<Transport>, Vec<String>) {
+        read_pushing(hosts, ssh, false)
+    }
+
+    fn read_pushing(hosts: &str, ssh: &str, push: bool) -> (Vec<Transport>, Vec<String>) {
+        let text = format!("hosts: {hosts}\nssh: {ssh}\n");
+        let mut sink = Sink::new("clusters.yaml", &text);
+        let root = crate::config::files::document(&mut sink, "a test").unwrap();
+        let folder = Folder(Path::new("/"));
+        let ssh = Ssh::read(root.get("ssh").unwrap(), &folder, &mut sink);
+        let hosts =
+            read(root.get("hosts").unwrap(), &Ways { ssh, push, kubernetes: None }, &mut sink);
+        let found = sink.finish().into_iter().map(|one| one.message);
+        (hosts.into_values().map(|host| host.transport).collect(), found.collect())
+    }
+
+    fn agent(words: &str) -> Transport {
+        Transport::Agent(words.split(' ').map(str::to_owned).collect())
+    }
+
+    #[test]
+    fn ssh_is_called_for_nobody_who_could_answer_a_question_and_for_known_hosts_only() {
+        let (hosts, found) = read_all(
+            "{h1: {address: 10.0.0.1, transport: ssh, become: [sudo, -n]}}",
+            "{user: quorate, key_file: /etc/hostname, known_hosts_file: /etc/hosts}",
+        );
+        assert_eq!(found, [] as [String; 0]);
+        let [Transport::Agent(argv)] = &hosts[..] else { panic!("{hosts:?}") };
+        for word in ["-oBatchMode=yes", "-oStrictHostKeyChecking=yes", "/etc/hostname"] {
+            assert!(argv.iter().any(|one| one == word), "{word}: {argv:?}");
+        }
+        let last = "-l quorate -- 10.0.0.1 sudo -n /usr/bin/quorate agent";
+        assert!(argv.join(" ").ends_with(last), "{argv:?}");
+    }
+
+    #[test]
+    fn quorate_is_copied_to_hosts_that_name_none_of_their_own() {
+        let (hosts, found) = read_pushing(
+            "{h1: {address: a, transport: ssh, become: [sudo, -n]}, h2: {address: b, transport: ssh, path: /opt/q}, h3: {transport: local}}",
+            "{}",
+            true,
+        );
+        assert_eq!(found, [] as [String; 0]);
+        let [Transport::Push(way), Transport::Agent(own), Transport::Local] = &hosts[..] else {
+            panic!("{hosts:?}")
+        };
+        assert!(
+            way.join(" ").ends_with("-- a sudo -n") && own.join(" ").ends_with("-- b /opt/q agent")
+        );
+    }
+
+    #[test]
+    fn any_command_may_lead_to_an_agent() {
+        let (hosts, found) =
+            read_all("{h1: {transport: {command: [/usr/bin/docker, exec, a b]}}}", "{}");
+        assert_eq!(found, [] as [String; 0]);
+        let words = ["/usr/bin/docker", "exec", "a b"].map(str::to_owned).to_vec();
+        assert_eq!(hosts, [Transport::Agent(words)]);
+        assert_eq!(read_all("{h1: {transport: local}}", "{}").0, [Transport::Local]);
+        assert_ne!(hosts[0], agent("/usr/bin/docker exec a b"));
+    }
+
+    #[test]
+    fn no_word_reaches_a_shell_that_would_change_it() {
+        for (hosts, told) in [
+            ("{h1: {address: '$(id)', transport: ssh}}", "through a shell"),
+            ("{h1: {address: '-oProxyCommand=x', transport: ssh}}", "not an address"),
+            ("{h1: {address: a, transport: ssh, become: ['sudo;id']}}", "through a shell"),
+            ("{h1: {address: a, transport: ssh, path: '/x y'}}", "through a shell"),
+            ("{h1: {transport: {pod: {}}}}", "needs `kubernetes`"),
+            ("{h1: {transport: ssh}}", "needs an `address`"),
+            ("{h1: {transport: {command: [ssh, h1]}}}", "absolute path"),
+        ] {
+            let (read, found) = read_all(hosts, "{}");
+            assert!(read.is_empty() && found.len() == 1 && found[0].contains(told), "{found:?}");
+        }
+        let (_, found) = read_all("{}", "{user: 'a b'}");
+        assert!(found[0].contains("through a shell"), "{found:?}");
+    }
+}

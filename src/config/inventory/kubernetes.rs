@@ -1,0 +1,87 @@
+//! Reads a cluster's `kubernetes` section.
+
+use super::host_services::{self, Services};
+use crate::config::values::field::Folder;
+use quorate_domain::{
+    inventory::Kubernetes,
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, boolean, count, head, text},
+        },
+    },
+};
+
+/// The values of `api_port`.
+pub(in crate::config) const PORTS: std::ops::RangeInclusive<u32> = 1..=65_535;
+
+/// What stands there.
+#[derive(Debug, Default)]
+pub(in crate::config) struct Section {
+    pub(in crate::config) way: Option<Kubernetes>,
+    pub(in crate::config) management: Option<Kubernetes>,
+    pub(in crate::config) api_port: Option<u16>,
+    /// Those that are not as usual.
+    pub(in crate::config) services: Option<Services>,
+}
+
+/// One of `{kubeconfig: F, context: C}` and `{in_cluster: true}`; the same under `management`; `services`.
+pub(in crate::config) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Section {
+    let Some(mut fields) = Fields::of(node, sink) else { return Section::default() };
+    let services = fields.get("services").map(|node| host_services::read(node, sink));
+    let management = fields.get("management").and_then(|node| Fields::of(node, sink));
+    let management = management.and_then(|fields| way(fields, folder, sink));
+    let api_port = fields.get("api_port").and_then(|node| count(node, &PORTS, sink));
+    let api_port = api_port.and_then(|port| u16::try_from(port).ok());
+    Section {
+        way: way(fields, folder, sink),
+        api_port,
+        management,
+        services: Some(services.unwrap_or_default()),
+    }
+}
+
+fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<Kubernetes> {
+    let [file, context, in_cluster] =
+        ["kubeconfig", "context", "in_cluster"].map(|key| fields.get(key));
+    let span = fields.span.clone();
+    fields.finish(sink);
+    let in_cluster = in_cluster.and_then(|node| boolean(node, sink)).unwrap_or_default();
+    let way = match (file, context, in_cluster) {
+        (None, None, true) => return Some(Kubernetes::InCluster),
+        (Some(file), context, false) => Kubernetes::Kubeconfig {
+            file: folder.file(file, sink)?,
+            context: context.and_then(|node| text(node, sink)).map(str::to_owned),
+        },
+        (Some(_), _, true) | (None, Some(_), true) | (None, _, false) => {
+            let message = "one of `kubeconfig` and `in_cluster: true` was expected here";
+            let help = "write `{kubeconfig: FILE}`, and `context: NAME` where it has several; \
+                        `{in_cluster: true}` is for a quorate that runs in a pod of this cluster";
+            sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
+            return None;
+        }
+    };
+    let Some(file) = file.filter(|_| is_there(&way)) else { return Some(way) };
+    let span = &context.unwrap_or(file).span;
+    match quorate_targets::inspect_kubeconfig(&way) {
+        Ok(None) => {}
+        Ok(Some(why)) => {
+            let message = format!("quorate cannot use this kubeconfig here: {why}");
+            let help = "supported are tokens, client certificates, `auth-provider: oidc`, and `exec` \
+                        plugins that are installed where `quorate serve` runs and need no terminal";
+            sink.add_help(&codes::UNSUPPORTED_KUBECONFIG, span, message, help);
+        }
+        Err(why) => {
+            let message = format!("this kubeconfig leads to no cluster: {why}");
+            let help = "`kubectl --kubeconfig FILE --context NAME get nodes` has to work with it";
+            sink.add_help(&codes::BAD_KUBECONFIG, span, message, help);
+        }
+    }
+    Some(way)
+}
+
+/// One that is not there was told of.
+fn is_there(way: &Kubernetes) -> bool {
+    matches!(way, Kubernetes::Kubeconfig { file, .. } if file.is_file())
+}

@@ -1,0 +1,293 @@
+//! Reads `clusters`: inline entries, or files and folders that hold them.
+//!
+//! A file holds one entry, or several under `clusters:`; a folder stands for its `*.yaml` and
+//! `*.yml` files in the order of their names, without what lies in folders below it. Relative paths
+//! in a file begin at that file's own folder.
+//!
+//! # Design
+//!
+//! One file is read, taken apart and dropped before the next, on each processor: an inventory of ten thousand
+//! clusters never stands in memory as YAML. The bounds on one file (bytes, values, depth) hold for each.
+
+mod cluster;
+mod endpoint;
+pub(super) mod etcd;
+mod host_services;
+pub(super) mod hosts;
+pub(super) mod kubernetes;
+mod maintenance;
+pub(super) mod schedule;
+mod service;
+pub(super) mod shared;
+mod stateful_set;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    ops::Range,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+};
+
+use self::shared::Shared;
+use super::{
+    Config,
+    files::{self, is_hidden, is_yaml},
+    lints::local_checks::Known,
+    values::{
+        dns::Names,
+        field::{Folder, real},
+    },
+};
+use quorate_domain::{
+    base::id::ClusterName,
+    inventory::Cluster,
+    rules::{
+        codes,
+        diagnostic::{Diagnostic, position},
+        yaml::{
+            Node,
+            read::{Fields, Sink, list},
+        },
+    },
+};
+
+#[cfg(test)]
+mod tests;
+
+/// Files of clusters: twice the largest inventory that one server is made for.
+const FILES_MAX: usize = 20_000;
+/// For fewer files a further thread is not worth its start.
+const FILES_EACH: usize = 8;
+
+/// What the items of an inventory held.
+#[derive(Debug, Default)]
+pub(super) struct Inventory<'t> {
+    /// In the order of the list, of the names of files, and within a file.
+    pub(super) clusters: Vec<Arc<Cluster>>,
+    /// The files and folders that the items name.
+    pub(super) named: Vec<PathBuf>,
+    /// Name and text of every file that was read.
+    pub(super) files: Vec<(String, String)>,
+    /// What is wrong in those files.
+    pub(super) found: Vec<Diagnostic>,
+    /// Name and text of the configuration itself.
+    config: (&'t str, &'t str),
+    /// Where each name was first given: the file (`None`: the configuration itself) and the place.
+    names: BTreeMap<ClusterName, (Option<usize>, usize)>,
+}
+
+/// Reads the items of `clusters:`; what is wrong in the configuration itself goes to `sink`.
+pub(super) fn read<'t>(items: &[Node], shared: &Shared<'_>, sink: &mut Sink<'t>) -> Inventory<'t> {
+    let config = (sink.file(), sink.text());
+    let mut inventory = Inventory { config, ..Inventory::default() };
+    let mut sources = Vec::new();
+    let mut seen = BTreeSet::new();
+    for item in items {
+        if item.as_str().is_none() {
+            sources.push(Source::Entry(item));
+            continue;
+        }
+        let Some(path) = shared.folder.path(item, sink) else { continue };
+        let files = named(&path, item, sink);
+        inventory.named.push(path);
+        for path in files {
+            if !seen.insert(real(&path)) {
+                let message = format!("{} is named twice in this list", path.display());
+                sink.add(&codes::NOT_UNIQUE, &item.span, message);
+            } else if seen.len() > FILES_MAX {
+                let message = format!("more than {FILES_MAX} files of clusters");
+                sink.add(&codes::TOO_LARGE, &item.span, message);
+                break;
+            } else {
+                sources.push(Source::File(path));
+            }
+        }
+    }
+    let shared = &Shared { alone: sources.len() == 1, ..*shared };
+    let paths = sources.iter().filter_map(|source| match source {
+        Source::Entry(_) => None,
+        Source::File(path) => Some(path.as_path()),
+    });
+    let mut files = read_all(&paths.collect::<Vec<_>>(), shared).into_iter();
+    for source in &sources {
+        match source {
+            Source::Entry(node) => {
+                if let Some(cluster) = cluster::read(node, shared, sink) {
+                    inventory.add(cluster, None, sink);
+                }
+            }
+            Source::File(_) => inventory.take(files.next()),
+        }
+    }
+    inventory
+}
+
+enum Source<'n> {
+    Entry(&'n Node),
+    File(PathBuf),
+}
+
+/// A cluster, and where its name stands.
+type Named = (Cluster, Range<usize>);
+
+/// What one file held, and what is wrong in it; without a text it could not be read.
+struct File {
+    name: String,
+    text: Option<String>,
+    clusters: Vec<Named>,
+    found: Vec<Diagnostic>,
+}
+
+/// Reads the files on all processors: of ten thousand, one alone takes seconds.
+fn read_all(paths: &[&Path], shared: &Shared<'_>) -> Vec<File> {
+    let workers = thread::available_parallelism().map_or(1, usize::from);
+    let each = paths.len().div_ceil(workers).max(FILES_EACH);
+    let read = |paths: &[&Path]| paths.iter().map(|path| File::read(path, shared)).collect();
+    thread::scope(|scope| {
+        let mut parts = paths.chunks(each);
+        let first = parts.next().unwrap_or_default();
+        let others: Vec<_> = parts.map(|part| (part, scope.spawn(|| read(part)))).collect();
+        let mut files: Vec<File> = read(first);
+        for (part, other) in others {
+            files.extend(other.join().unwrap_or_else(|_| read(part)));
+        }
+        files
+    })
+}
+
+impl File {
+    fn read(path: &Path, shared: &Shared<'_>) -> Self {
+        let name = path.display().to_string();
+        let text = match files::read(path) {
+            Ok(text) => text,
+            Err(error) => {
+                let found = vec![files::unreadable(path, &error)];
+                return Self { name, text: None, clusters: Vec::new(), found };
+            }
+        };
+        let folder = Folder(path.parent().unwrap_or(Path::new("")));
+        let mut sink = Sink::new(&name, &text);
+        let clusters = entries(&Shared { folder: &folder, ..*shared }, &mut sink);
+        let found = sink.finish();
+        Self { name, text: Some(text), clusters, found }
+    }
+}
+
+/// The entries of a file: one, or several under `clusters`.
+fn entries(shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
+    let Some(root) = files::document(sink, "a file of clusters") else { return Vec::new() };
+    if root.get("clusters").is_none() {
+        return cluster::read(&root, shared, sink).into_iter().collect();
+    }
+    let Some(mut fields) = Fields::of(&root, sink) else { return Vec::new() };
+    let items = fields.get("clusters").and_then(|node| list(node, sink)).unwrap_or_default();
+    fields.finish(sink);
+    let shared = &Shared { alone: shared.alone && items.len() == 1, ..*shared };
+    let mut clusters = Vec::new();
+    for item in items {
+        if item.as_str().is_some() {
+            let message = "a file of clusters names no further files";
+            let help = "name it in the configuration's own `clusters`";
+            sink.add_help(&codes::WRONG_TYPE, &item.span, message, help);
+        } else {
+            clusters.extend(cluster::read(item, shared, sink));
+        }
+    }
+    clusters
+}
+
+/// The files that an item stands for.
+fn named(path: &Path, item: &Node, sink: &mut Sink<'_>) -> Vec<PathBuf> {
+    files_of(path).unwrap_or_else(|error| {
+        let message = format!("no clusters can be read from {}: {error}", path.display());
+        let help = "an item of `clusters` is an entry, or a file or folder that holds entries; a \
+                    relative path begins at the folder of this file";
+        sink.add_help(&codes::FILE_MISSING, &item.span, message, help);
+        Vec::new()
+    })
+}
+
+/// The files of clusters that a path stands for, in their order.
+pub(super) fn files_of(path: &Path) -> io::Result<Vec<PathBuf>> {
+    if !fs::metadata(path)?.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let mut files = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let path = entry?.path();
+        if is_yaml(&path) && !is_hidden(&path) && !path.is_dir() {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Checks a file of clusters that no configuration names.
+pub(super) fn check_alone(name: &str, text: &str, names: &Names) -> Vec<Diagnostic> {
+    let folder = Folder(Path::new(name).parent().unwrap_or(Path::new("")));
+    let defaults = Config::without_file(folder.0);
+    let shared = Shared {
+        folder: &folder,
+        control_targets: None,
+        probe_timeout: defaults.poll.timeout,
+        names,
+        certificates: &Known::default(),
+        store: &real(&defaults.store),
+        alone: true,
+    };
+    let mut sink = Sink::new(name, text);
+    let mut inventory = Inventory::default();
+    for cluster in entries(&shared, &mut sink) {
+        inventory.add(cluster, Some(0), &mut sink);
+    }
+    sink.finish()
+}
+
+impl Inventory<'_> {
+    /// Takes in what a file held.
+    fn take(&mut self, file: Option<File>) {
+        let Some(File { name, text, clusters, mut found }) = file else { return };
+        let Some(text) = text else { return self.found.extend(found) };
+        let mut sink = Sink::new(&name, &text);
+        for cluster in clusters {
+            self.add(cluster, Some(self.files.len()), &mut sink);
+        }
+        found.extend(sink.finish());
+        found.sort_by_key(|one| one.span.start);
+        self.found.extend(found);
+        self.files.push((name, text));
+    }
+
+    fn add(&mut self, (cluster, span): Named, file: Option<usize>, sink: &mut Sink<'_>) {
+        if let Some(first) = self.names.get(&cluster.name) {
+            let first = self.place(*first, file, sink);
+            let message = format!("there is a cluster `{}` already, at {first}", cluster.name);
+            sink.add(&codes::NOT_UNIQUE, &span, message);
+        } else {
+            self.names.insert(cluster.name.clone(), (file, span.start));
+        }
+        self.clusters.push(Arc::new(cluster));
+    }
+
+    /// `file:line:column`; `current` is the file that `sink` is about, not yet among the others.
+    fn place(
+        &self,
+        (file, at): (Option<usize>, usize),
+        current: Option<usize>,
+        sink: &Sink<'_>,
+    ) -> String {
+        let (name, text) = match file {
+            None => self.config,
+            Some(_) if file == current => (sink.file(), sink.text()),
+            Some(file) => {
+                let (name, text) = &self.files[file];
+                (name.as_str(), text.as_str())
+            }
+        };
+        let (line, column) = position(text, at);
+        format!("{name}:{line}:{column}")
+    }
+}

@@ -1,0 +1,67 @@
+//! Reads a cluster's `schedule` of playbooks.
+
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+
+use quorate_domain::{
+    base::id::{ClusterName, PlaybookName},
+    inventory::Cluster,
+    rules::{
+        Rules, codes,
+        diagnostic::Diagnostic,
+        yaml::{
+            Node,
+            read::{Fields, Names, Sink, duration},
+        },
+    },
+};
+
+/// Between two runs: each is journalled, and a year is no schedule.
+pub(in crate::config) const EVERY: RangeInclusive<Duration> =
+    Duration::from_secs(10)..=Duration::from_hours(24 * 366);
+
+/// Reads `{etcd-backup: 6h, etcd-drill: 7d}`.
+pub(in crate::config) fn read(node: &Node, sink: &mut Sink<'_>) -> Vec<(PlaybookName, Duration)> {
+    let Some(mut fields) = Fields::of(node, sink) else { return Vec::new() };
+    let each = fields.rest().into_iter().filter_map(|(key, value)| {
+        Names::Kebab.check(&key.name, &key.span, sink);
+        Some((key.name.as_str().into(), duration(value, &EVERY, sink)?))
+    });
+    each.collect()
+}
+
+/// What is wrong about the schedules beside these rules. `files` are those of the configuration, the main one first.
+pub(in crate::config) fn check(
+    clusters: &[Arc<Cluster>],
+    rules: &Rules,
+    files: &[(&str, &str)],
+) -> Vec<Diagnostic> {
+    let mut wrong: Vec<(&PlaybookName, &ClusterName, &str)> = Vec::new();
+    for cluster in clusters {
+        for (name, _) in &cluster.schedule {
+            let why = match rules.playbooks.get(name) {
+                None => "is not loaded",
+                Some(playbook) if !playbook.may_be_scheduled() => {
+                    "changes the cluster, asks a person, or needs parameters"
+                }
+                Some(_) if cluster.hosting.is_some() => "does not reach the volumes of pods",
+                Some(_) => continue,
+            };
+            if wrong.iter().all(|(known, ..)| *known != name) {
+                wrong.push((name, &cluster.name, why));
+            }
+        }
+    }
+    let told = wrong.into_iter().flat_map(|(name, cluster, why)| {
+        let key = format!("{name}:");
+        let named = files.iter().find_map(|&(file, text)| Some((file, text, text.find(&key)?)));
+        let place = named.map(|(file, text, at)| (file, text, at..at + key.len() - 1));
+        let first = || files.first().map(|&(file, text)| (file, text, 0..0));
+        let (file, text, span) = place.or_else(first).unwrap_or_default();
+        let mut sink = Sink::new(file, text);
+        let message = format!("the schedule of {cluster} names the playbook {name}, which {why}");
+        let help = "`etcd-backup` and `etcd-drill` can be scheduled, for members on hosts";
+        sink.add_help(&codes::NOT_SUPPORTED, &span, message, help);
+        sink.finish()
+    });
+    told.collect()
+}

@@ -1,0 +1,145 @@
+//! Reads how a member's process is started, stopped and given arguments.
+
+use super::stateful_set;
+use crate::config::values::field::{filled, host_path};
+use quorate_domain::{
+    inventory::{ArgsBy, Commands, Service, Unit},
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, head, list, word},
+        },
+    },
+};
+
+/// The service of a member, with `${member}` filled in.
+pub(in crate::config) fn service(
+    node: &Node,
+    args: Option<&Node>,
+    member: &str,
+    sink: &mut Sink<'_>,
+) -> Option<Service> {
+    let mut fields = Fields::of(node, sink)?;
+    let systemd = fields.get("systemd");
+    let pod = fields.get("static_pod");
+    let set = fields.get("statefulset");
+    let command = match systemd.or(pod).or(set) {
+        Some(_) => fields.get("command"),
+        None => fields.need("command", sink),
+    };
+    fields.finish(sink);
+    if let Some(second) = [systemd, pod, set, command].into_iter().flatten().nth(1) {
+        let message =
+            "a member has one service: `systemd`, `static_pod`, `statefulset` or `command`";
+        sink.add(&codes::MISSING_KEY, &head(sink.text(), &second.span), message);
+    }
+    if let Some(args) = args.filter(|_| pod.or(set).is_some()) {
+        let message = "a pod gets other arguments by a copy of its manifest, or by its template";
+        sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "leave `args` out");
+    }
+    if let Some(node) = set {
+        return stateful_set::read(node, sink).map(|set| Service::StatefulSet(Box::new(set)));
+    }
+    if let Some(node) = pod {
+        return host_path(node, member, sink).map(Service::StaticPod);
+    }
+    if let Some(node) = systemd {
+        let by = args.map_or(Some(ArgsBy::DropIn), |node| args_by(node, member, sink));
+        let name = unit(node, member, sink);
+        return Some(Service::Systemd(Unit { name: name?, args: by? }));
+    }
+    if let Some(node) = args {
+        args_appended(node, sink);
+    }
+    commands(command?, member, sink).map(Service::Command)
+}
+
+/// The name of a unit: it stands in commands and in paths.
+pub(in crate::config) fn unit(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<String> {
+    let name = filled(node, member, sink)?;
+    let stem = name.strip_suffix(".service").unwrap_or_default();
+    let fits = name.len() <= 255
+        && stem.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+        && stem.chars().all(|c| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c))
+        && !stem.ends_with('@');
+    if !fits {
+        // As written: what is shared by all members is one problem.
+        let message =
+            format!("{:?} is not the name of a service unit", node.as_str().unwrap_or_default());
+        let help = "write it with its ending, as `etcd.service` or `etcd@${member}.service`";
+        sink.add_help(&codes::BAD_NAME, &node.span, message, help);
+        return None;
+    }
+    Some(name)
+}
+
+/// How a unit's starts get other arguments.
+fn args_by(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<ArgsBy> {
+    if node.as_str().is_some() {
+        return word(node, &["drop_in"], sink).map(|_| ArgsBy::DropIn);
+    }
+    let mut fields = Fields::of(node, sink)?;
+    let (env, config) = (fields.get("env_file"), fields.get("config_file"));
+    let span = fields.span.clone();
+    fields.finish(sink);
+    match (env, config) {
+        (Some(file), None) => host_path(file, member, sink).map(ArgsBy::EnvFile),
+        (None, Some(file)) => host_path(file, member, sink).map(ArgsBy::ConfigFile),
+        _ => {
+            let message = "`env_file` or `config_file` was expected here, and one of them";
+            sink.add(&codes::MISSING_KEY, &head(sink.text(), &span), message);
+            None
+        }
+    }
+}
+
+/// With commands they are appended to `start`, the only way.
+fn args_appended(node: &Node, sink: &mut Sink<'_>) {
+    let is_of_a_unit = node.as_str() == Some("drop_in")
+        || node.get("env_file").is_some()
+        || node.get("config_file").is_some();
+    if is_of_a_unit {
+        let message = "this way of giving arguments goes with `service: {systemd: …}`";
+        sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, "write `args: command`");
+    } else {
+        word(node, &["command"], sink);
+    }
+}
+
+/// Commands that start, stop and find the process.
+fn commands(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<Commands> {
+    let mut fields = Fields::of(node, sink)?;
+    let [start, stop, status] = ["start", "stop", "status"]
+        .map(|key| fields.need(key, sink).map(|node| argv(node, member, sink)));
+    let [mask, unmask, is_masked] = ["mask", "unmask", "is_masked"]
+        .map(|key| fields.get(key).and_then(|node| argv(node, member, sink)));
+    // One that is named and wrong has been told already.
+    let masks = ["mask", "unmask"].iter().any(|key| node.get(key).is_some());
+    let span = fields.span.clone();
+    fields.finish(sink);
+    if mask.is_some() != unmask.is_some() {
+        let message = "`mask` and `unmask` go together";
+        sink.add(&codes::MISSING_KEY, &head(sink.text(), &span), message);
+    } else if !masks {
+        let message = "an init system that restarts a fenced member would start it on an empty directory: neither `mask` nor `unmask` is named";
+        let help =
+            "name both; for a unit of systemd write `service: {systemd: …}`, which needs neither";
+        sink.add_help(&codes::NO_MASK, &head(sink.text(), &span), message, help);
+    }
+    let (start, stop, status) = (start??, stop??, status??);
+    Some(Commands { start, stop, status, mask, unmask, is_masked })
+}
+
+/// A command as a list: nothing ever goes through a shell.
+fn argv(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<Vec<String>> {
+    let items = list(node, sink)?;
+    let words: Option<Vec<String>> = items.iter().map(|item| filled(item, member, sink)).collect();
+    let words = words?;
+    if words.first().is_none_or(|program| !program.starts_with('/')) {
+        let message = "a command begins with the absolute path of a program";
+        sink.add(&codes::BAD_PATH, &node.span, message);
+        return None;
+    }
+    Some(words)
+}

@@ -1,0 +1,22 @@
+//! State that all cluster entries share while they are read.
+
+use std::{path::Path, time::Duration};
+
+use crate::config::{
+    lints::local_checks::Known,
+    values::{dns::Names, field::Folder},
+};
+
+/// What all clusters share.
+pub(in crate::config) struct Shared<'s> {
+    pub(in crate::config) folder: &'s Folder<'s>,
+    /// `None` where only the configuration that is not there could tell.
+    pub(in crate::config) control_targets: Option<&'s [String]>,
+    pub(in crate::config) probe_timeout: Duration,
+    pub(in crate::config) names: &'s Names,
+    pub(in crate::config) certificates: &'s Known,
+    /// quorate's own store, links followed.
+    pub(in crate::config) store: &'s Path,
+    /// Whether there is one cluster only: then `match` may be left out.
+    pub(in crate::config) alone: bool,
+}

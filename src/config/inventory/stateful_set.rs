@@ -1,0 +1,49 @@
+//! Reads which `StatefulSet` runs the members.
+
+use quorate_domain::{
+    inventory::{Member, Service, StatefulSet},
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, head, text},
+        },
+    },
+};
+
+/// Reads `{namespace: db, name: etcd, agent_image: …}`.
+pub(in crate::config) fn read(node: &Node, sink: &mut Sink<'_>) -> Option<StatefulSet> {
+    let mut fields = Fields::of(node, sink)?;
+    let [namespace, name] =
+        ["namespace", "name"].map(|key| fields.need(key, sink).and_then(|node| label(node, sink)));
+    let container = fields.get("container").and_then(|node| label(node, sink));
+    let image = fields.need("agent_image", sink).and_then(|node| text(node, sink));
+    fields.finish(sink);
+    let agent_image = image?.to_owned();
+    Some(StatefulSet { namespace: namespace?, name: name?, container, agent_image })
+}
+
+/// A name that Kubernetes takes: it becomes part of paths of its API.
+fn label(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let got = text(node, sink)?;
+    let is_fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
+    if got.is_empty() || !got.chars().all(is_fit) || got.starts_with('-') || got.ends_with('-') {
+        let message = format!("{got:?} is not a name of Kubernetes");
+        sink.add_help(&codes::BAD_NAME, &node.span, message, "use small letters, digits and `-`");
+        return None;
+    }
+    Some(got.to_owned())
+}
+
+/// All are pods of one set, and are called as those.
+pub(in crate::config) fn check(members: &[Member], listed: &Node, sink: &mut Sink<'_>) {
+    let Some(Service::StatefulSet(set)) = members.first().map(|one| &one.service) else { return };
+    let is_pod = |member: &Member| {
+        member.service == members[0].service && set.ordinal(member.name.as_str()).is_some()
+    };
+    if let Some(other) = members.iter().find(|member| !is_pod(member)) {
+        let message = format!("{} is not a pod of the stateful set {}", other.name, set.name);
+        let help = format!("call each member as its pod: {}-0 and on", set.name);
+        sink.add_help(&codes::BAD_NAME, &head(sink.text(), &listed.span), message, help);
+    }
+}

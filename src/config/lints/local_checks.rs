@@ -1,0 +1,91 @@
+//! Checks addresses and certificates against this machine.
+//!
+//! Names are resolved for `check` only ([`Names`]). What slips through here is found by looks, which
+//! believe a host only once it has shown the member that serves.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, UdpSocket},
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use crate::config::values::{dns::Names, field::host_of};
+use quorate_domain::{
+    base::time::Time,
+    etcd::health::certificate::Certificate,
+    inventory::Member,
+    rules::{
+        codes,
+        yaml::{Node, read::Sink},
+    },
+};
+use quorate_targets::net::expiry;
+
+/// Warns of a member that stands elsewhere although its host is this machine: the only transport is
+/// local.
+pub(in crate::config) fn stands_here(
+    member: &Member,
+    node: &Node,
+    names: &Names,
+    sink: &mut Sink<'_>,
+) {
+    let addresses = [("client", &member.client), ("peer", &member.peer)];
+    let elsewhere = addresses.iter().find_map(|(key, url)| {
+        let host = host_of(url)?;
+        let addresses = names.addresses(&host);
+        let address = addresses.first().copied()?;
+        let place = match host.parse::<IpAddr>() {
+            Ok(_) => address.to_string(),
+            Err(_) => format!("{host} ({address})"),
+        };
+        (!addresses.into_iter().any(is_ours)).then_some((*key, place))
+    });
+    let Some((key, place)) = elsewhere else { return };
+    let (name, host) = (&member.name, &member.host);
+    let message = format!(
+        "{name} is at {place}, which is not an address of this machine, and its host {host} says \
+         `transport: local`"
+    );
+    let help = format!(
+        "run quorate on the machine where {name} runs; as it is, {host} cannot show whether {name} \
+         runs or has its data, is not believed, and no repair of it begins by itself"
+    );
+    let span = &node.get(key).unwrap_or(node).span;
+    sink.add_help(&codes::NOT_LOCAL, span, message, help);
+}
+
+/// Nothing is sent: only an address of one's own can be bound.
+fn is_ours(address: IpAddr) -> bool {
+    address.is_loopback() || UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// Certificates of ours that were read already: clusters share them.
+#[derive(Debug, Default)]
+pub(in crate::config) struct Known(Mutex<BTreeMap<PathBuf, Option<Certificate>>>);
+
+impl Known {
+    fn of(&self, path: &Path) -> Option<Certificate> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        known.entry(path.to_owned()).or_insert_with(|| expiry::in_file(path, "")).clone()
+    }
+}
+
+/// Warns of a certificate of ours that ends soon, or has; `harm` is what comes of that.
+pub(in crate::config) fn lives(
+    path: &Path,
+    known: &Known,
+    harm: &str,
+    node: &Node,
+    sink: &mut Sink<'_>,
+) {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = Time(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
+    let found = known.of(path);
+    let Some(until) = found.filter(|one| one.is_due(now)).map(|one| one.until) else { return };
+    let (path, ends) = (path.display(), if until <= now { "has expired" } else { "expires" });
+    let message = format!("the certificate {path} {ends} ({until})");
+    let help = format!("renew it: with an expired one {harm}");
+    sink.add_help(&codes::EXPIRES, &node.span, message, help);
+}

@@ -1,0 +1,222 @@
+//! Checks that only `quorate check` makes: likely mistakes, and secrets that `serve` could not open.
+
+use std::{collections::BTreeSet, path::Path};
+
+use quorate_domain::rules::{
+    Rules,
+    action::Changes,
+    bindings::is_never,
+    codes,
+    diagnostic::Diagnostic,
+    playbook::model::{ActionCall, Destroys, Playbook, Step, StepKind, calls},
+    response::Response,
+    yaml::{Node, documents, read::Sink},
+};
+use quorate_targets::dispatch::catalogue::catalogue;
+
+mod alerts;
+mod credentials;
+mod inventory;
+pub(super) mod local_checks;
+mod nodes;
+mod places;
+pub(super) mod probe_interval;
+mod promql;
+pub(super) mod shell_syntax;
+#[cfg(test)]
+mod tests;
+
+pub(super) use alerts::Alerts;
+pub(super) use inventory::Inventory;
+use nodes::{items, pairs};
+
+/// Of one file. `alerts` and `inventory` are there where files of those are checked along.
+pub(super) fn check(
+    file: &str,
+    text: &str,
+    rules: &Rules,
+    alerts: Option<&Alerts>,
+    inventory: Option<&Inventory<'_>>,
+) -> Vec<Diagnostic> {
+    let mut sink = Sink::new(file, text);
+    for document in documents(text).0 {
+        let root = &document.root;
+        let name =
+            root.get("metadata").and_then(|head| head.get("name")?.as_str()).unwrap_or_default();
+        match (root.get("kind").and_then(Node::as_str), root.get("spec")) {
+            (Some("Playbook"), Some(spec)) => {
+                let Some(playbook) = rules.playbooks.get(name) else { continue };
+                params(playbook, spec, &mut sink);
+                silences(playbook, spec, &mut sink);
+                never_armed(playbook, spec, &mut sink);
+                removals(playbook, spec, &mut sink);
+                inventory.inspect(|it| it.check_rules(spec, &mut sink));
+            }
+            (Some("Response"), Some(spec)) => {
+                let Some(response) = rules.responses.get(name) else { continue };
+                rungs(response, spec, &mut sink);
+                alerts.inspect(|it| it.check(response, spec, &mut sink));
+                inventory.inspect(|it| it.check_rules(spec, &mut sink));
+            }
+            _ => {
+                let folder = Path::new(file).parent().unwrap_or(Path::new(""));
+                credentials::check(root, folder, &mut sink);
+                for entry in items(root.get("clusters")).iter().chain([root]) {
+                    cluster(entry, &mut sink);
+                    entry
+                        .get("etcd")
+                        .inspect(|etcd| credentials::check_etcd(etcd, folder, &mut sink));
+                    credentials::check_endpoints(entry, folder, &mut sink);
+                    inventory.inspect(|it| it.check_cluster(entry, &mut sink));
+                }
+            }
+        }
+    }
+    sink.finish()
+}
+
+/// The documents of playbooks of which only an inventory could make us say anything: reading them again would be a
+/// third of a check.
+pub(super) fn plain(rules: &Rules) -> BTreeSet<&str> {
+    let plain = rules.playbooks.values().filter(|playbook| {
+        let named = [unused(playbook), unarmed(playbook), unguarded(playbook)];
+        named.iter().all(Vec::is_empty) && !may_silence(playbook)
+    });
+    plain.map(|playbook| &*playbook.outline.document).collect()
+}
+
+/// Those that name what is destroyed are read by the guards.
+fn unused(playbook: &Playbook) -> Vec<&str> {
+    let written = &playbook.outline.document;
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let read: Vec<_> = written
+        .split("params.")
+        .skip(1)
+        .filter_map(|rest| rest.split(|c| !is_word(c)).next())
+        .collect();
+    let own = playbook.params.iter().filter(|param| !param.ty.may_be_destroyed());
+    let names = own.map(|param| param.name.as_str());
+    names.filter(|name| !read.contains(name) && !written.contains("params[")).collect()
+}
+
+fn params(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    let unused = unused(playbook);
+    for (key, _) in pairs(spec.get("params")) {
+        if unused.contains(&key.name.as_str()) {
+            let help = format!("read it as `params.{}`, or take it out", key.name);
+            sink.add_help(
+                &codes::UNUSED_PARAM,
+                &key.span,
+                "whoever sets this changes nothing",
+                help,
+            );
+        }
+    }
+}
+
+fn may_silence(playbook: &Playbook) -> bool {
+    calls(&playbook.steps).iter().any(|call| call.traits.is_incidental)
+}
+
+/// All steps that are written there, also inside loops.
+fn steps(spec: &Node) -> Vec<&Node> {
+    let (mut steps, mut left) = (Vec::new(), vec![spec.get("steps")]);
+    while let Some(list) = left.pop() {
+        steps.extend(items(list));
+        left.extend(items(list).iter().filter_map(|step| Some(step.get("foreach")?.get("do"))));
+    }
+    steps
+}
+
+/// The names of the steps that call an action and are as asked, also inside loops.
+fn actions(steps: &[Step], is_meant: fn(&Step, &ActionCall) -> bool) -> Vec<&str> {
+    let mut found = Vec::new();
+    for step in steps {
+        if let StepKind::Foreach { steps, .. } = &step.kind {
+            found.extend(actions(steps, is_meant));
+        } else if matches!(&step.kind, StepKind::Action(call) if is_meant(step, call)) {
+            found.push(step.name.as_str());
+        }
+    }
+    found
+}
+
+/// The steps of these names, as they are written.
+fn written<'n>(spec: &'n Node, names: &[&str]) -> Vec<&'n Node> {
+    let is_one = |step: &&Node| {
+        step.get("name").and_then(Node::as_str).is_some_and(|name| names.contains(&name))
+    };
+    steps(spec).into_iter().filter(is_one).collect()
+}
+
+/// The steps that remove whichever member they are given, of which no guard asks whether it may come back.
+fn unguarded(playbook: &Playbook) -> Vec<&str> {
+    if playbook.destroys != Destroys::Nothing {
+        return Vec::new();
+    }
+    actions(&playbook.steps, |step, call| {
+        call.traits.is_final && call.traits.changes == Changes::Membership && step.when.is_none()
+    })
+}
+
+fn removals(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    for name in written(spec, &unguarded(playbook)).iter().filter_map(|step| step.get("name")) {
+        let message = "this removes a voter, too, and nothing asks whether that is gone for good";
+        let help = "write `destroys: member`; or a `when`, if it is only for a learner or for one that never started";
+        sink.add_help(&codes::REMOVES_UNGUARDED, &name.span, message, help);
+    }
+}
+
+/// The steps that have `undo` or `finally`, and change nothing.
+fn unarmed(playbook: &Playbook) -> Vec<&str> {
+    actions(&playbook.steps, |step, call| {
+        call.traits.changes == Changes::Nothing
+            && !(step.undo.is_empty() && step.finally.is_empty())
+    })
+}
+
+fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    for (key, _) in written(spec, &unarmed(playbook)).into_iter().flat_map(|it| pairs(Some(it))) {
+        if ["undo", "finally"].contains(&key.name.as_str()) {
+            let message = "this does not run after the step has succeeded: it changes nothing";
+            let help =
+                "put it beside the step that makes the change; or say what this one `changes`";
+            sink.add_help(&codes::NEVER_ARMED, &key.span, message, help);
+        }
+    }
+}
+
+/// One finalizer ends all silences of a run, at whatever step it stands.
+fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
+    if !may_silence(playbook) {
+        return;
+    }
+    let (steps, catalogue) = (steps(spec), catalogue());
+    for (key, _) in steps.iter().flat_map(|step| pairs(Some(step))) {
+        let row = catalogue.get(key.name.as_str()).filter(|row| row.silences);
+        let Some(expire) = row.and_then(|row| row.undo) else { continue };
+        let mut finalizers = steps.iter().flat_map(|step| items(step.get("finally")));
+        if finalizers.all(|entry| entry.get(expire).is_none()) {
+            let help = format!("add `finally: [{{{expire}: {{}}}}]`");
+            sink.add_help(&codes::NEVER_EXPIRED, &key.span, "this silence outlasts its run", help);
+        }
+    }
+}
+
+fn rungs(response: &Response, spec: &Node, sink: &mut Sink<'_>) {
+    for (node, rung) in items(spec.get("ladder")).iter().zip(&response.ladder) {
+        if let Some(when) = node.get("when").filter(|_| rung.when.as_ref().is_some_and(is_never)) {
+            let message = format!("{} is never run by this rung", rung.playbook);
+            sink.add(&codes::DEAD_RUNG, &when.span, message);
+        }
+    }
+}
+
+fn cluster(entry: &Node, sink: &mut Sink<'_>) {
+    let lacks = entry.get("etcd").is_some() && entry.get("alertmanager").is_none();
+    if let Some(name) = entry.get("name").filter(|_| lacks) {
+        let message = "no Alertmanager is asked about this cluster: a silence does not hold a repair back, a delivery \
+                       that is missed is made up for only by the next repeat, and `notify.alertmanager` calls nobody";
+        sink.add_help(&codes::NO_ALERTMANAGER, &name.span, message, "add `alertmanager: {url: …}`");
+    }
+}

@@ -1,0 +1,43 @@
+//! Checks that probes can be as frequent as the responses require.
+//!
+//! A look at a cluster with a silent member takes the whole of `watch.timeout`. Where a response allows its
+//! samples to be no further apart than that, each of them begins its grace anew, and nothing is ever confirmed.
+
+use std::time::Duration;
+
+use quorate_domain::{
+    base::time::format_duration,
+    rules::{
+        Rules, codes,
+        diagnostic::Diagnostic,
+        yaml::{documents, read::Sink},
+    },
+};
+
+/// What is wrong about a configuration with this `watch.timeout` beside these rules.
+pub(in crate::config) fn check(
+    file: &str,
+    text: &str,
+    timeout: Duration,
+    rules: &Rules,
+) -> Vec<Diagnostic> {
+    let tight = rules.responses.values().filter(|response| response.grace.max_gap <= timeout);
+    let mut tight: Vec<_> = tight.map(|one| (one.grace.max_gap, one.name.as_str())).collect();
+    tight.sort_unstable();
+    let Some((gap, _)) = tight.first().copied() else { return Vec::new() };
+    let names: Vec<&str> = tight.into_iter().map(|(_, name)| name).collect();
+    let (timeout, gap) = (format_duration(timeout), format_duration(gap));
+    let message = format!(
+        "a look at a member that is silent takes {timeout}, and looks may be no further apart than \
+         {gap} (`grace.max_gap`): nothing would ever be confirmed for {}",
+        names.join(", ")
+    );
+    let help = format!("keep `watch.timeout` well below {gap}, or allow a longer `max_gap`");
+    let (documents, _) = documents(text);
+    let root = documents.first().map(|document| &document.root);
+    let written = root.and_then(|root| root.get("watch")?.get("timeout"));
+    let span = written.map_or(0..0, |node| node.span.clone());
+    let mut sink = Sink::new(file, text);
+    sink.add_help(&codes::LOOKS_TOO_SLOW, &span, message, help);
+    sink.finish()
+}

@@ -1,0 +1,53 @@
+//! Warns of configuration values that look as if a shell would expand them. quorate takes them literally.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use quorate_domain::rules::{
+    codes,
+    yaml::{Kind, Node, read::Sink},
+};
+
+/// The keys below which `${member}` is replaced.
+const PER_MEMBER: [&str; 4] = ["data_dir", "wal_dir", "service", "args"];
+
+/// A variable, a command substitution or a home directory.
+static EXPANSION: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"\$\{[^}]*\}|\$\([^)]+\)|\$[A-Za-z_]\w*|`[^`]+`|^~[\w-]*/")
+        .expect("the pattern is valid")
+});
+
+/// Checks every value of a document.
+pub(in crate::config) fn check(root: &Node, sink: &mut Sink<'_>) {
+    walk(root, false, sink);
+}
+
+fn walk(node: &Node, is_per_member: bool, sink: &mut Sink<'_>) {
+    match &node.kind {
+        Kind::Map(pairs) => {
+            for (key, value) in pairs {
+                walk(value, is_per_member || PER_MEMBER.contains(&key.name.as_str()), sink);
+            }
+        }
+        Kind::Seq(items) => {
+            // What follows `sh -c` or `bash -ec` is read by a shell.
+            let is_script_flag = |word: &str| {
+                word.starts_with('-') && !word.starts_with("--") && word.ends_with('c')
+            };
+            for item in items.iter().take_while(|item| !item.as_str().is_some_and(is_script_flag)) {
+                walk(item, is_per_member, sink);
+            }
+        }
+        Kind::Scalar(..) => {
+            let mut found =
+                EXPANSION.find_iter(node.as_str().unwrap_or_default()).map(|one| one.as_str());
+            if let Some(text) = found.find(|text| !(is_per_member && *text == "${member}")) {
+                let message =
+                    format!("{text} is not expanded; the value is used exactly as written");
+                let help = "write the value out, or render the file first, for example with `envsubst '$NAME'`, which leaves ${member} alone";
+                sink.add_help(&codes::NOT_EXPANDED, &node.span, message, help);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads `tls` and `webhook.auth`.
+
+use std::path::PathBuf;
+
+use crate::config::{
+    WebhookAuth,
+    values::field::{Folder, only},
+};
+use quorate_domain::rules::{
+    codes,
+    yaml::{
+        Node,
+        read::{Fields, Sink, head, text, word},
+    },
+};
+use quorate_http::server::tls::Files;
+
+pub(in crate::config) fn tls(
+    node: &Node,
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Files> {
+    let mut fields = Fields::of(node, sink)?;
+    let [cert, key] = ["cert_file", "key_file"]
+        .map(|name| fields.need(name, sink).and_then(|node| folder.file(node, sink)));
+    let client_ca = fields.get("client_ca_file").and_then(|node| folder.file(node, sink));
+    fields.finish(sink);
+    Some(Files { cert: cert?, key: key?, client_ca })
+}
+
+/// `None` where it is wrong.
+pub(in crate::config) fn auth(
+    node: &Node,
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<WebhookAuth> {
+    if node.as_str().is_some() {
+        let is_none = word(node, &["none", "mtls"], sink)? == "none";
+        return Some(if is_none { WebhookAuth::None } else { WebhookAuth::Mtls });
+    }
+    let (mut fields, errors) = (Fields::of(node, sink)?, sink.errors());
+    let ways = ["bearer_file", "basic", "hmac"].map(|name| fields.get(name));
+    fields.finish(sink);
+    match ways {
+        [Some(file), None, None] => folder.file(file, sink).map(WebhookAuth::Bearer),
+        [None, Some(node), None] => {
+            basic(node, folder, sink).map(|(user, file)| WebhookAuth::Basic(user, file))
+        }
+        [None, None, Some(node)] => {
+            folder.file(only(node, "secret_file", sink)?, sink).map(WebhookAuth::Hmac)
+        }
+        _ if sink.errors() > errors => None,
+        _ => {
+            let message = "exactly one of `bearer_file`, `basic` and `hmac` was expected here";
+            let help = "or write `auth: mtls`, or `auth: none`";
+            sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &node.span), message, help);
+            None
+        }
+    }
+}
+
+/// A user's name, and the file with the password.
+pub(in crate::config) fn basic(
+    node: &Node,
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<(String, PathBuf)> {
+    let mut fields = Fields::of(node, sink)?;
+    let user = fields.need("username", sink).and_then(|node| text(node, sink));
+    let file = fields.need("password_file", sink).and_then(|node| folder.file(node, sink));
+    fields.finish(sink);
+    Some((user?.to_owned(), file?))
+}
+
+/// Certificates of clients need both keys, and each is of no use without the other.
+pub(in crate::config) fn check_mtls(root: &Node, sink: &mut Sink<'_>) {
+    let authority = root.get("tls").and_then(|tls| tls.get("client_ca_file"));
+    let auth = root.get("webhook").and_then(|webhook| webhook.get("auth"));
+    match (authority, auth.filter(|auth| auth.as_str() == Some("mtls"))) {
+        (None, Some(auth)) => {
+            let message = "nothing says whose certificates are taken";
+            let help = "add `tls: {cert_file: …, key_file: …, client_ca_file: …}`";
+            sink.add_help(&codes::MISSING_KEY, &auth.span, message, help);
+        }
+        (Some(authority), None) => {
+            let message = "nobody is asked for a certificate of this authority";
+            let help = "write `webhook: {auth: mtls}`; the API goes by its tokens";
+            sink.add_help(&codes::NO_EFFECT_YET, &authority.span, message, help);
+        }
+        (None, None) | (Some(_), Some(_)) => {}
+    }
+}

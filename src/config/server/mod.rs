@@ -1,0 +1,4 @@
+//! Reads the sections that configure the server itself.
+
+pub(super) mod listener;
+pub(super) mod notify;

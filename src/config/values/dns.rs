@@ -1,0 +1,98 @@
+//! Resolves host names, for callers that can wait for DNS.
+//!
+//! Only `check` may. What is read to be served or reloaded asks nobody: a resolver that is down would
+//! hold it up for seconds a name. A name that leads nowhere says nothing.
+
+use std::{
+    collections::BTreeMap,
+    net::{IpAddr, ToSocketAddrs},
+    sync::{Mutex, PoisonError, mpsc::channel},
+    thread,
+    time::{Duration, Instant},
+};
+
+/// For all names of one check together.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+type Ask = fn(&str) -> Vec<IpAddr>;
+
+/// Asks for each name once, until its patience has run out.
+pub(in crate::config) struct Names {
+    ask: Option<Ask>,
+    asked: Mutex<Asked>,
+}
+
+/// What is left of the patience, and what was answered.
+#[derive(Default)]
+struct Asked {
+    left: Duration,
+    known: BTreeMap<String, Vec<IpAddr>>,
+}
+
+impl Names {
+    /// Knows addresses only.
+    pub(in crate::config) fn unasked() -> Self {
+        Self { ask: None, asked: Mutex::default() }
+    }
+
+    /// Asks the system.
+    pub(in crate::config) fn of_the_system() -> Self {
+        Self::asking(|name| {
+            let found = (name, 0).to_socket_addrs();
+            found.map(|all| all.map(|one| one.ip()).collect()).unwrap_or_default()
+        })
+    }
+
+    pub(in crate::config) fn asking(ask: Ask) -> Self {
+        let asked = Asked { left: PATIENCE, ..Asked::default() };
+        Self { ask: Some(ask), asked: Mutex::new(asked) }
+    }
+
+    /// The addresses of a host; none where that is not known.
+    pub(in crate::config) fn addresses(&self, host: &str) -> Vec<IpAddr> {
+        if let Ok(address) = host.parse() {
+            return vec![address];
+        }
+        let Some(ask) = self.ask else { return Vec::new() };
+        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = asked.known.get(host) {
+            return known.clone();
+        }
+        let found = wait(ask, host, &mut asked.left);
+        asked.known.insert(host.to_owned(), found.clone());
+        found
+    }
+}
+
+/// In a thread that is left behind where the resolver hangs.
+fn wait(ask: Ask, host: &str, left: &mut Duration) -> Vec<IpAddr> {
+    if left.is_zero() {
+        return Vec::new();
+    }
+    let (began, (tell, told), name) = (Instant::now(), channel(), host.to_owned());
+    // Where no thread can be had nobody answers.
+    drop(thread::Builder::new().name("names".into()).spawn(move || tell.send(ask(&name))));
+    let found = told.recv_timeout(*left).unwrap_or_default();
+    *left = left.saturating_sub(began.elapsed());
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_resolver_that_hangs_is_waited_for_once() {
+        let names = Names::asking(|name| {
+            if name == "hangs" {
+                thread::park_timeout(PATIENCE * 100);
+            }
+            vec![IpAddr::from([10, 0, 0, 1])]
+        });
+        let of = |name: &str| names.addresses(name).len();
+        assert_eq!((of("first"), of("hangs")), (1, 0));
+        let began = Instant::now();
+        assert_eq!((of("hangs"), of("first"), of("later"), of("::1")), (0, 1, 0, 1));
+        assert!(began.elapsed() < PATIENCE);
+    }
+}

@@ -1,0 +1,249 @@
+//! Reads paths, URLs and sizes.
+
+use std::{
+    ops::RangeInclusive,
+    path::{Component, Path, PathBuf},
+};
+
+use quorate_domain::{
+    base::id::is_name,
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, text},
+        },
+    },
+};
+
+/// What readers need besides the node: where relative paths begin.
+pub(in crate::config) struct Folder<'f>(pub(in crate::config) &'f Path);
+
+impl Folder<'_> {
+    /// A path on this machine, relative ones from the file's folder.
+    pub(in crate::config) fn path(&self, node: &Node, sink: &mut Sink<'_>) -> Option<PathBuf> {
+        let got = text(node, sink)?;
+        if got.is_empty() || got.contains('\0') || got.contains("${") {
+            let help = "neither the environment nor variables are expanded here";
+            sink.add_help(&codes::BAD_PATH, &node.span, format!("{got:?} is not a path"), help);
+            return None;
+        }
+        Some(plain(&self.0.join(got)))
+    }
+
+    /// A file that must be there (its content is read when it is needed).
+    pub(in crate::config) fn file(&self, node: &Node, sink: &mut Sink<'_>) -> Option<PathBuf> {
+        let path = self.path(node, sink)?;
+        if !path.is_file() {
+            let what = if path.exists() { "is not a regular file" } else { "is not there" };
+            let message = format!("{} {what}", path.display());
+            let relative = node.as_str().is_some_and(|text| !text.starts_with('/'));
+            let help = "a relative path begins at the folder of this file".to_owned();
+            sink.push(&codes::FILE_MISSING, &node.span, message, relative.then_some(help));
+        }
+        Some(path)
+    }
+}
+
+/// Resolves `.` and `..` without following links, so that paths can be compared. A leading `..` stays.
+pub(in crate::config) fn plain(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::CurDir => {}
+            Component::ParentDir if plain.is_relative() && plain.file_name().is_none() => {
+                plain.push(part);
+            }
+            Component::ParentDir => {
+                plain.pop();
+            }
+            Component::Prefix(_) | Component::RootDir | Component::Normal(_) => plain.push(part),
+        }
+    }
+    plain
+}
+
+/// Where a path really leads: links of the part that exists are followed.
+pub(in crate::config) fn real(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf());
+    let there = path.ancestors().find(|known| known.exists());
+    let found = there
+        .and_then(|known| Some(known.canonicalize().ok()?.join(path.strip_prefix(known).ok()?)));
+    found.unwrap_or(path)
+}
+
+/// An absolute path on a member's host; `${member}` is its name.
+pub(in crate::config) fn host_path(
+    node: &Node,
+    member: &str,
+    sink: &mut Sink<'_>,
+) -> Option<PathBuf> {
+    let path = PathBuf::from(filled(node, member, sink)?);
+    if !path.is_absolute() || path.components().any(|part| part == Component::ParentDir) {
+        // As written: what is shared by all members is one problem.
+        let written = node.as_str().unwrap_or_default();
+        let message = format!("{written:?} is not an absolute path without `..`");
+        sink.add(&codes::BAD_PATH, &node.span, message);
+        return None;
+    }
+    Some(plain(&path))
+}
+
+/// A text with `${member}` filled in; nothing else is.
+pub(in crate::config) fn filled(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<String> {
+    let written = text(node, sink)?;
+    let got = written.replace("${member}", member);
+    if got.contains("${") || got.contains('\0') {
+        let message = format!("{written:?} holds something that is not filled in");
+        sink.add_help(&codes::BAD_PATH, &node.span, message, "only `${member}` is replaced");
+        return None;
+    }
+    Some(got)
+}
+
+/// An `http` or `https` URL without user, query and trailing slash; `bare` allows no path either.
+pub(in crate::config) fn url(node: &Node, bare: bool, sink: &mut Sink<'_>) -> Option<String> {
+    let got = text(node, sink)?.trim_end_matches('/');
+    let parsed = reqwest::Url::parse(got).ok().filter(|url| {
+        let web = matches!(url.scheme(), "http" | "https") && url.has_host();
+        let plain = url.username().is_empty() && url.password().is_none() && url.query().is_none();
+        let port = !bare || (url.path() == "/" && explicit_port(got).is_some());
+        web && plain && port
+    });
+    if parsed.is_none() {
+        // not repeated: it may hold a password, and this is logged
+        let message = if got.contains(['@', '?']) {
+            "a URL cannot have a user, a password or a query here".to_owned()
+        } else {
+            format!("{got:?} is not a URL that can be used here")
+        };
+        let help = if bare {
+            "write scheme, host and port only, as https://10.0.0.1:2379"
+        } else {
+            "write scheme, host and path only, as https://prometheus.example.net"
+        };
+        sink.add_help(&codes::BAD_URL, &node.span, message, help);
+        return None;
+    }
+    Some(lower_case(got))
+}
+
+/// Scheme and host in lower case: they mean the same, and everybody after this compares text.
+fn lower_case(url: &str) -> String {
+    let host = url.find("://").map_or(0, |at| at + 3);
+    let path = url[host..].find('/').map_or(url.len(), |at| host + at);
+    format!("{}{}", url[..path].to_ascii_lowercase(), &url[path..])
+}
+
+/// The port as it is written.
+fn explicit_port(url: &str) -> Option<u16> {
+    url.rsplit_once(':').and_then(|(_, port)| port.parse().ok())
+}
+
+/// The host of a URL or of `host:port`.
+pub(in crate::config) fn host_of(target: &str) -> Option<String> {
+    if let Ok(url) = reqwest::Url::parse(target)
+        && let Some(host) = url.host_str()
+    {
+        return Some(host.trim_matches(['[', ']']).to_owned());
+    }
+    target.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']).to_owned())
+}
+
+/// A URL, or `host:port`.
+pub(in crate::config) fn target(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
+    let got = text(node, sink)?;
+    if got.contains("://") {
+        return url(node, false, sink);
+    }
+    let parts = got.rsplit_once(':');
+    if parts.is_none_or(|(host, port)| host.is_empty() || port.parse::<u16>().is_err()) {
+        let message = format!("{got:?} is neither a URL nor host:port");
+        sink.add(&codes::BAD_URL, &node.span, message);
+        return None;
+    }
+    Some(got.to_owned())
+}
+
+/// `10MiB` in bytes, within bounds.
+pub(in crate::config) fn size(
+    node: &Node,
+    bounds: &RangeInclusive<u64>,
+    sink: &mut Sink<'_>,
+) -> Option<u64> {
+    let got = text(node, sink)?;
+    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30)];
+    let read = units.iter().find_map(|(unit, shift)| {
+        let whole = got.strip_suffix(unit)?.parse::<u64>().ok()?;
+        whole.checked_mul(1 << shift)
+    });
+    match read {
+        None => {
+            let message = format!("`{got}` is not a size");
+            sink.add_help(&codes::BAD_UNIT, &node.span, message, "write KiB, MiB or GiB, as 10MiB");
+            None
+        }
+        Some(bytes) if !bounds.contains(&bytes) => {
+            let (low, high) = (bounds.start() >> 10, bounds.end() >> 10);
+            let message = format!("{got} is not within {low}KiB and {high}KiB");
+            sink.add(&codes::OUT_OF_RANGE, &node.span, message);
+            None
+        }
+        Some(bytes) => Some(bytes),
+    }
+}
+
+/// `2x` as 2.0.
+pub(in crate::config) fn factor(node: &Node, sink: &mut Sink<'_>) -> Option<f64> {
+    let got = text(node, sink)?;
+    let read = got.strip_suffix('x').and_then(|number| number.parse::<f64>().ok());
+    let read = read.filter(|factor| (1.0..=100.0).contains(factor));
+    if read.is_none() {
+        let message = format!("`{got}` is not a factor from 1x to 100x");
+        sink.add_help(&codes::BAD_UNIT, &node.span, message, "write 2x: twice the data's size");
+    }
+    read
+}
+
+/// A name of a member or host: it stands in paths and commands.
+pub(in crate::config) fn name(
+    name: &str,
+    span: &std::ops::Range<usize>,
+    sink: &mut Sink<'_>,
+) -> bool {
+    let fits = is_name(name);
+    if !fits {
+        let message = format!("{name:?} is not a name that can be used here");
+        let help = "use letters, digits, `.`, `_` and `-`, no sign first, 63 at most";
+        sink.add_help(&codes::BAD_NAME, span, message, help);
+    }
+    fits
+}
+
+/// A map with one known key, or what is reported.
+pub(in crate::config) fn only<'n>(
+    node: &'n Node,
+    key: &'static str,
+    sink: &mut Sink<'_>,
+) -> Option<&'n Node> {
+    let mut fields = Fields::of(node, sink)?;
+    let found = fields.need(key, sink);
+    fields.finish(sink);
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lower_case;
+
+    #[test]
+    fn scheme_and_host_of_a_url_are_written_in_one_way() {
+        for (written, kept) in [
+            ("HTTPS://10.0.0.1:2379", "https://10.0.0.1:2379"),
+            ("Http://ETCD-1.Example:2379", "http://etcd-1.example:2379"),
+            ("https://PROM.example/Base", "https://prom.example/Base"),
+        ] {
+            assert_eq!(lower_case(written), kept);
+        }
+    }
+}

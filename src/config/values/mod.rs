@@ -1,0 +1,5 @@
+//! Reads and resolves single configuration values.
+
+pub(super) mod dns;
+pub(super) mod field;
+pub(super) mod resolve_path;

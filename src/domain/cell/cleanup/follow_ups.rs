@@ -1,0 +1,151 @@
+//! Checks a rebuilt cluster after ten minutes, and watches seven days for old members. These checks never repair.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    base::{id::EtcdId, time::Time},
+    cell::{Draft, effect::Effect},
+    journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
+    rules::{action::Call, expr::Value},
+    run::state::Run,
+};
+
+/// When the proof is repeated.
+const PROOF_AFTER: Duration = Duration::from_mins(10);
+/// How long a due proof is tried before it counts as failed.
+const PROOF_WITHIN: Duration = Duration::from_mins(10);
+/// How long old members are looked out for.
+const OLD_MEMBERS_FOR: Duration = Duration::from_hours(168);
+
+/// The follow-ups that follow a rebuild: for old members from the moment the loss is written down,
+/// whatever becomes of the run; the proof again only where it succeeded.
+pub(in crate::cell) fn after(run: &Run, kind: FollowUpKind, now: Time) -> Option<Record> {
+    let cluster_id = run.built?;
+    let (from, until) = match kind {
+        FollowUpKind::Proof => {
+            let due = now.after(PROOF_AFTER);
+            (due, due.after(PROOF_WITHIN))
+        }
+        FollowUpKind::OldMembers => (now, now.after(OLD_MEMBERS_FOR)),
+        FollowUpKind::Leftovers | FollowUpKind::Marks => (now, now), // they end when nothing is left
+    };
+    Some(Record::FollowUpSet(FollowUp { run: run.id, kind, from, until, cluster_id }))
+}
+
+impl Draft {
+    /// Attends to the follow-ups, after each look.
+    pub(in crate::cell) fn check_follow_ups(&mut self) {
+        let due = self.cell.state.follow_ups.iter().filter(|follow_up| follow_up.from <= self.now);
+        for follow_up in due.cloned().collect::<Vec<_>>() {
+            match follow_up.kind {
+                FollowUpKind::Proof => self.start_proof(follow_up),
+                FollowUpKind::Marks => self.start_unmarking(follow_up),
+                FollowUpKind::OldMembers => {
+                    if let Some(report) = self.old_members(&follow_up) {
+                        self.write(Record::FollowUpReported(report));
+                    }
+                }
+                FollowUpKind::Leftovers => {
+                    if let Some(report) = self.leftovers_end(&follow_up) {
+                        self.write(Record::FollowUpReported(report));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Compares all members once more.
+    fn start_proof(&mut self, follow_up: FollowUp) {
+        let Some(proof) = self.cell.setup.catalogue.values().find(|spec| spec.proves) else {
+            return;
+        };
+        let action = proof.name.to_owned();
+        if std::mem::replace(&mut self.cell.sight.proving, true) {
+            return;
+        }
+        let cluster_id = Value::str(follow_up.cluster_id.to_string());
+        let call = Call::new(
+            action,
+            BTreeMap::from([("cluster_id".to_owned(), cluster_id)]),
+            follow_up.run,
+            self.now,
+        );
+        self.effects.push(Effect::Prove(follow_up, call));
+    }
+
+    /// All members hold the same, ten minutes later, or not. What is not well is tried again at every
+    /// look, so that a finding ends when its cause does.
+    pub(in crate::cell) fn proved(&mut self, follow_up: &FollowUp, equal: Option<bool>) {
+        self.cell.sight.proving = false;
+        let (run, kind) = (follow_up.run, follow_up.kind);
+        let late = self.now >= follow_up.until;
+        let (is_well, text) = match equal {
+            Some(true) => (true, "all members still hold the same"),
+            Some(false) => {
+                (false, "the members do not hold the same any more: stop clients, compare by hand")
+            }
+            None if late => (false, "the members could not be compared again; compare by hand"),
+            None => return, // a member moves or is silent: at the next look
+        };
+        let known = self.cell.state.findings.get(&(run, kind));
+        if !is_well && known.is_some_and(|known| known.text == text) {
+            return;
+        }
+        let report = FollowUpReport { run, kind, is_well, ended: is_well, text: text.to_owned() };
+        self.write(Record::FollowUpReported(report));
+    }
+
+    /// Members of the old cluster that answer again. What is found is told until it is gone, also
+    /// past the time of the follow-up.
+    fn old_members(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
+        let key = (follow_up.run, follow_up.kind);
+        let foreign = &self.cell.sight.foreign;
+        let set = self.cell.look().and_then(|look| look.evidence.voters.as_ref());
+        let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
+        let replaced = self.cell.sight.observed.as_ref().and_then(|row| row.rebuilt_from());
+        let are_old = foreign.values().all(|id| Some(*id) == replaced);
+        let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
+        let foreign: Vec<_> = foreign.chain(self.unlisted(follow_up.cluster_id)).collect();
+        let found = (!foreign.is_empty()).then(|| {
+            let (names, ours) = (foreign.join(", "), follow_up.cluster_id);
+            if leads && are_old {
+                format!(
+                    "old members are back with their old data: {names}; the rebuilt cluster {ours} is not \
+                     harmed; stop them, then move their data aside and keep it, for it may hold what counts \
+                     as lost"
+                )
+            } else {
+                let doubt = if leads { "not all are of the one that it replaced" } else { "that one has no leader" };
+                format!(
+                    "members answer that are not of the rebuilt cluster {ours}: {names}; and {doubt}: \
+                     find out which one people work with before anything is stopped"
+                )
+            }
+        });
+        let ended = self.now >= follow_up.until && found.is_none();
+        let known = self.cell.state.findings.get(&key).map(|report| report.text.clone());
+        if found == known && !ended {
+            return None;
+        }
+        let is_well = found.is_none();
+        let text = found.unwrap_or_else(|| "no old member answers".into());
+        Some(FollowUpReport { run: follow_up.run, kind: follow_up.kind, is_well, ended, text })
+    }
+
+    /// Who answers as a member of this cluster that its current list does not name: by nothing else are old
+    /// members told from those of a cluster that kept its id.
+    fn unlisted(&self, cluster: EtcdId) -> Vec<String> {
+        let changes = self.cell.state.open_run().is_some_and(Run::is_active);
+        let look = self.cell.look().filter(|look| look.judgement.voters_current && !changes);
+        let list = look.and_then(|look| Some((look, look.evidence.voters.as_ref()?)));
+        let Some((look, set)) = list.filter(|(_, set)| set.cluster_id == cluster) else {
+            return Vec::new();
+        };
+        let is_listed = |id: EtcdId| set.members.values().any(|listed| listed.id == id);
+        let answers = look.evidence.members.iter();
+        let answers = answers.filter_map(|(name, row)| Some((name, row.client.value()?)));
+        let old = answers
+            .filter(|(_, status)| status.cluster_id == cluster && !is_listed(status.member_id));
+        old.map(|(name, status)| format!("{name} (member {})", status.member_id)).collect()
+    }
+}

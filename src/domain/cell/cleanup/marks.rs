@@ -1,0 +1,141 @@
+//! Removes the cordons, taints and pauses that a run could not remove itself.
+//!
+//! They go only through an API server, and that may be waiting for the next run. So such a run ends without, and a
+//! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
+//! bears the run's own name, so it harms nothing however late and however often it comes. The manifest of a static
+//! pod that had to be left aside, on a host that was away, is put back in the same way, and waits for no API server:
+//! it may be that of the only one.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    base::{id::EtcdId, time::Time},
+    cell::{Cell, Draft, effect::Effect},
+    inventory::Mode,
+    journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
+    rules::{
+        action::{Call, Changes},
+        bindings::{self, Bindings},
+        playbook::model::{Destroys, Entry, StepKind},
+    },
+    run::{
+        event::{EntryKey, List},
+        parking,
+        state::{Run, Stage},
+        values,
+    },
+};
+
+/// For how long such a run keeps all other repairs of a cluster waiting.
+const PARKED_MAX: Duration = Duration::from_secs(30);
+
+impl Cell {
+    /// The call that takes a step's mark off, where this entry is one and needs no reading of the cluster.
+    pub(in crate::cell) fn unmarking(
+        &self,
+        run: &Run,
+        (key, entry): &(EntryKey, &Entry),
+        now: Time,
+    ) -> Option<Call> {
+        let StepKind::Action(marks) = &run.plan.step(&key.step)?.kind else { return None };
+        let spec = self.setup.catalogue.get(marks.action.as_str())?;
+        let is_wanted = entry.when.is_none() || run.entries.get(key).is_some_and(|row| row.started);
+        let is_mark =
+            spec.changes == Changes::Nodes || (spec.stateless && key.list == List::Finally);
+        if !is_mark || spec.undo != Some(&entry.call.action) || !is_wanted {
+            return None;
+        }
+        let mut values = values::names(run, &key.step.scope());
+        values.insert("cluster".into(), bindings::cluster_value(self.inventory()));
+        let bindings = Bindings { values, cluster: self.inventory().clone(), now };
+        let args = entry.call.args.iter();
+        let args = args.map(|(name, arg)| Some((name.clone(), arg.fill(&bindings).ok()?)));
+        let args = args.collect::<Option<BTreeMap<_, _>>>()?;
+        Some(Call::new(entry.call.action.clone(), args, run.id, now))
+    }
+
+    /// All such calls that a run has not made, for its last step first.
+    fn unmarkings(&self, run: &Run, now: Time) -> Vec<Call> {
+        parking::left(run).iter().rev().filter_map(|left| self.unmarking(run, left, now)).collect()
+    }
+
+    /// Whether a run has been parked for a while, and nothing that it left or that is in doubt needs a person: marks,
+    /// and services that hold no data.
+    pub(in crate::cell) fn is_parked_needlessly(&self, run: &Run, now: Time) -> bool {
+        if run.parked.as_ref().is_none_or(|parked| now.since(parked.at) < PARKED_MAX) {
+            return false;
+        }
+        if run.plan.is_routine() {
+            return true; // it has touched nothing but our own files
+        }
+        let doubted =
+            run.steps.iter().filter(|(_, row)| matches!(row.stage, Stage::Doubted { .. }));
+        let doubted: Vec<_> = doubted.filter_map(|(path, _)| run.plan.step(path)).collect();
+        let left = parking::left(run);
+        let is_silent = self.nodes_seen().is_some_and(|seen| !seen.servers.is_answering());
+        let is_stuck = !doubted.is_empty()
+            || run.entries.values().any(|row| row.stage.is_broken())
+            || (is_silent && !left.is_empty());
+        is_stuck
+            && !self.is_left_to_people(now)
+            && run.plan.destroys == Destroys::Nothing
+            && doubted
+                .iter()
+                .all(|step| matches!(&step.kind, StepKind::Action(call) if call.traits.stateless))
+            && left
+                .iter()
+                .all(|one| one.1.call.traits.stateless || self.unmarking(run, one, now).is_some())
+    }
+}
+
+impl Draft {
+    /// Notes that a run ends with marks left.
+    pub(in crate::cell) fn look_out_for_marks(&mut self, run: &Run) {
+        let left = self.cell.unmarkings(run, self.now);
+        if run.unwind.is_none() || left.is_empty() {
+            return;
+        }
+        let (run, kind, now) = (run.id, FollowUpKind::Marks, self.now);
+        let cluster_id = EtcdId::default(); // a rebuilt etcd holds them, too
+        self.write(Record::FollowUpSet(FollowUp { run, kind, from: now, until: now, cluster_id }));
+        let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
+        let text = format!(
+            "{run} ended without {}: that is tried again until it is done; the log says what refuses it",
+            left.join(", ")
+        );
+        let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
+        self.write(Record::FollowUpReported(report));
+    }
+
+    /// Has them taken off, where that can be done now. An open run may rely on one that it found in place, unless
+    /// it has done nothing but ask.
+    pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
+        let may = self.cell.state.open_run().is_none_or(Run::only_asks)
+            && self.cell.inventory().mode != Mode::Observe
+            && !self.cell.is_left_to_people(self.now);
+        let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };
+        let needs_api = |call: &Call| {
+            let spec = self.cell.setup.catalogue.get(call.action.as_str());
+            spec.is_some_and(|spec| !spec.verbs.is_empty())
+        };
+        let mut calls = self.cell.unmarkings(run, self.now);
+        calls.sort_by_key(needs_api); // an API server that hangs takes all the time there is
+        let answers = self.cell.nodes_seen().is_some_and(|seen| seen.servers.is_answering());
+        if (answers || !calls.iter().all(needs_api))
+            && self.cell.sight.unmarking.insert(follow_up.run)
+        {
+            self.effects.push(Effect::Unmark(follow_up, calls));
+        }
+    }
+
+    /// What came of that; what failed is tried again after the next look.
+    pub(in crate::cell) fn unmarked(&mut self, follow_up: &FollowUp, is_done: bool) {
+        let (run, kind) = (follow_up.run, follow_up.kind);
+        self.cell.sight.unmarking.remove(&run);
+        if is_done {
+            let text = format!("what {run} had left is taken back");
+            let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
+            self.write(Record::FollowUpReported(report));
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Removes the files that runs keep on hosts, on request or beyond `backups.keep`.
+//!
+//! It is the only way by which a member's old data is ever deleted, and no playbook can take it. The order is durable
+//! before anything goes. Members go one at a time, each right after a look at which every guard is asked again; the
+//! first no ends the order, so none waits for a later day on which nobody thinks of it. What a restart cut off is
+//! done again, under the same guards.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use crate::{
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
+    cell::{Cell, Draft, commands::types::OrderError, effect::Effect},
+    inventory::Mode,
+    journal::{
+        kept::{Aside, Kept, KeptChanged, KeptEvent, Worth, folders},
+        record::{Attribution, FollowUpKind, Record},
+    },
+    rules::{
+        action::{Changes, Keeps},
+        playbook::model::{StepKind, calls},
+    },
+    run::{
+        event::{List, Outcome},
+        lists, parking,
+        state::{Run, Stage},
+    },
+};
+
+/// Before `backups.keep` tries again what came to nothing: each try is journalled for good.
+const AGAIN: Duration = Duration::from_hours(24);
+
+impl Cell {
+    /// Why what a run keeps is not removed now, whoever wants it.
+    pub fn why_kept(&self, run: RunId, now: Time) -> Option<String> {
+        let kept = self.state.kept.get(&run)?;
+        if kept.worth == Worth::NotPutBack {
+            let why = "the run did not take back all that it did, so this may be a member's only data: \
+                       look into it, and remove it by hand";
+            return Some(why.into());
+        }
+        if self.inventory().etcd.stateful_set().is_some() {
+            return Some("the volumes of pods are not reached: remove it by hand".into());
+        }
+        if self.next_to_go(run, kept).is_none() {
+            let why = "the inventory names other hosts or places than those that the run used: remove \
+                       the rest by hand";
+            return Some(why.into());
+        }
+        self.still_needed(run).or_else(|| self.not_at_rest(now))
+    }
+
+    fn next_to_go<'k>(&self, run: RunId, kept: &'k Kept) -> Option<&'k Aside> {
+        kept.left().find(|aside| aside.is_of(self.inventory(), run))
+    }
+
+    /// Who looks for what was lost, or mends what was left, may need what any run keeps.
+    fn still_needed(&self, run: RunId) -> Option<String> {
+        if let Some(loss) = self.state.open_loss().map(|loss| loss.id) {
+            return Some(format!("{loss} is not acknowledged: `quorate ack {loss}` first"));
+        }
+        let all = || self.state.follow_ups.iter();
+        if let Some(left) = all().find(|one| one.kind == FollowUpKind::Leftovers) {
+            return Some(format!("something is left to do: `quorate runs {}`", left.run));
+        }
+        if let Some(found) = self.state.findings.values().next() {
+            return Some(format!("this was found after {}: {}", found.run, found.text));
+        }
+        // what a rebuild lost may come back on a disk that a later run puts aside
+        let watches = all().filter(|one| one.run == run || one.kind != FollowUpKind::Marks);
+        let last = watches.max_by_key(|one| one.until)?;
+        Some(format!("what {} did is watched until {} at least", last.run, last.until))
+    }
+
+    /// Old data is of no use only beside a cluster that has all its members, and is left alone.
+    fn not_at_rest(&self, now: Time) -> Option<String> {
+        if self.inventory().mode == Mode::Observe {
+            return Some("the cluster is only observed".into());
+        }
+        if self.is_left_to_people(now) {
+            return Some("the cluster is paused, or in a maintenance window".into());
+        }
+        if let Some(open) = self.state.open_run().filter(|open| !open.plan.is_routine()) {
+            return Some(format!("{} has not ended", open.id));
+        }
+        let look = self.look().filter(|_| self.sight.failed.is_none());
+        let is_whole = look.is_some_and(|look| {
+            look.judgement.voters_current && look.judgement.is_well(|| true) == Some(true)
+        });
+        if !is_whole || !self.not_whole().is_empty() || !self.sight.foreign.is_empty() {
+            let name = self.name();
+            return Some(format!("not every member is a healthy voter: `quorate clusters {name}`"));
+        }
+        self.claimed_by_another(look?).map(ToString::to_string)
+    }
+
+    /// The oldest beyond `backups.keep` that may go now.
+    fn beyond_keep(&self, now: Time) -> Option<RunId> {
+        let all = self.state.kept.iter().rev();
+        let counted = all.filter(|(_, kept)| kept.worth == Worth::Replaced && kept.is_there());
+        let beyond = counted.skip(self.inventory().etcd.backups.keep);
+        let due = beyond.filter(|(run, kept)| {
+            kept.stopped.as_ref().is_none_or(|(at, _)| now.since(*at) >= AGAIN)
+                && self.why_kept(**run, now).is_none()
+        });
+        due.map(|(run, _)| *run).min()
+    }
+
+    /// What the steps of a run may have left, by member; and whether one of them put data aside.
+    fn left_aside<'r>(&self, run: &'r Run) -> (BTreeMap<&'r str, BTreeSet<Keeps>>, bool) {
+        let (mut all, mut has_moved) = (BTreeMap::<_, BTreeSet<_>>::new(), false);
+        for (path, row) in &run.steps {
+            let Some(kind @ StepKind::Action(call)) = run.plan.step(path).map(|it| &it.kind) else {
+                continue;
+            };
+            let keeps = self.setup.catalogue.get(call.action.as_str()).and_then(|it| it.keeps);
+            let did_nothing =
+                matches!(&row.stage, Stage::Failed { failure, .. } if failure.did_nothing);
+            let may_have = !did_nothing && lists::applies(row, List::Finally);
+            let keeps = keeps.filter(|_| row.in_doubt || may_have);
+            if let Some((member, keeps)) = kind.member(&row.args).zip(keeps) {
+                all.entry(member).or_default().insert(keeps);
+                has_moved |= call.traits.changes == Changes::Data;
+            }
+        }
+        (all, has_moved)
+    }
+}
+
+impl Draft {
+    fn write_kept(&mut self, run: RunId, event: KeptEvent) {
+        self.write(Record::KeptChanged(KeptChanged { run, event }));
+    }
+
+    /// Writes down what a run keeps that ends now. Backups and drills tidy up by themselves, unless they are cut off.
+    pub(in crate::cell) fn append_kept(&mut self, run: &Run, outcome: Outcome) {
+        let (cluster, (left, has_moved)) = (self.cell.inventory(), self.cell.left_aside(run));
+        let aside = left.into_iter().filter_map(|(name, kinds)| {
+            let member = cluster.member(name)?;
+            let own = kinds.into_iter().flat_map(|keeps| folders(cluster, member, run.id, keeps));
+            let (folders, member, host) = (own.collect(), member.name.clone(), member.host.clone());
+            Some(Aside { member, host, folders, removed_at: None })
+        });
+        let aside: Vec<Aside> = aside.collect();
+        let is_backup = calls(&run.plan.steps).iter().any(|call| call.traits.measures);
+        if aside.is_empty() || (is_backup && !has_moved && outcome != Outcome::Cancelled) {
+            return;
+        }
+        let is_put_back = || parking::left(run).iter().all(|(key, _)| key.list != List::Undo);
+        let worth = match outcome {
+            Outcome::Succeeded if has_moved => Worth::Replaced,
+            Outcome::Succeeded => Worth::Untold,
+            Outcome::Failed | Outcome::Undone | Outcome::Cancelled | Outcome::Parked => {
+                if is_put_back() {
+                    Worth::Untold
+                } else {
+                    Worth::NotPutBack
+                }
+            }
+        };
+        self.write_kept(run.id, KeptEvent::Noted { aside, worth });
+    }
+
+    /// A person's word that it may go.
+    pub(in crate::cell) fn clean(
+        &mut self,
+        run: RunId,
+        said: Attribution,
+    ) -> Result<String, OrderError> {
+        let is_open = self.cell.state.open_run().is_some_and(|open| open.id == run);
+        let why = match self.cell.state.kept.get(&run).filter(|kept| kept.is_there()) {
+            None if is_open => Some("it has not ended".into()),
+            None => Some("it is not known to keep anything".into()),
+            Some(kept) if kept.is_going() => Some("that is under way already".into()),
+            Some(_) => self.cell.why_kept(run, self.now),
+        };
+        if let Some(why) = why {
+            let message = format!("{run} is not cleaned up: {why}");
+            return Err(OrderError::Conflict { message, run: Some(run) });
+        }
+        self.write_kept(run, KeptEvent::Ordered { by: said.by, reason: said.reason });
+        Ok(format!("what {run} keeps is being removed: `quorate runs {run}` shows what came of it"))
+    }
+
+    /// Has the next member's removed, after a look.
+    pub(in crate::cell) fn start_cleaning(&mut self) {
+        if self.cell.sight.cleaning || self.cell.is_stopping {
+            return;
+        }
+        let ordered = self.cell.state.kept.iter().find(|(_, kept)| kept.is_going());
+        let ordered = ordered.map(|(run, _)| *run);
+        let Some(run) = ordered.or_else(|| self.cell.beyond_keep(self.now)) else { return };
+        if ordered.is_none() {
+            let keep = self.cell.inventory().etcd.backups.keep;
+            let (by, reason) =
+                ("backups.keep".into(), format!("that of {keep} later repairs stays"));
+            self.write_kept(run, KeptEvent::Ordered { by, reason });
+        }
+        if let Some(why) = self.cell.why_kept(run, self.now) {
+            self.write_kept(run, KeptEvent::Stopped { why });
+            return;
+        }
+        let next = self.cell.state.kept.get(&run).and_then(|kept| self.cell.next_to_go(run, kept));
+        if let Some(aside) = next.cloned() {
+            self.cell.sight.cleaning = true;
+            self.effects.push(Effect::Clean(run, aside));
+        }
+    }
+
+    /// What came of that.
+    pub(in crate::cell) fn cleaned(
+        &mut self,
+        run: RunId,
+        member: &MemberName,
+        bytes: &Result<u64, String>,
+    ) {
+        self.cell.sight.cleaning = false;
+        let event = match bytes {
+            Ok(bytes) => KeptEvent::Removed { member: member.clone(), bytes: *bytes },
+            Err(why) => KeptEvent::Stopped { why: format!("{member}: {why}") },
+        };
+        self.write_kept(run, event);
+        self.look_soon();
+    }
+}

@@ -1,0 +1,382 @@
+//! Records, withdraws and expires attestations that a member is permanently lost.
+//!
+//! A word settles that a member's data may be given up, so it is about one member of one history. It
+//! ends at the first look that finds that member alive, when the member is taken out or added anew, when the
+//! cluster is built anew, at its time, or when it is taken back: the next outage is another one.
+
+use std::fmt::Write as _;
+
+use uuid::Uuid;
+
+use super::types::{OrderError, Terms};
+use crate::{
+    base::{
+        id::{EtcdId, MemberName, RunId},
+        small::SmallMap,
+        time::Time,
+    },
+    cell::{Cell, Draft},
+    etcd::{
+        probe::{
+            evidence::{Attestation, DataState, ListedMember, Permanence, VoterSet},
+            observation::Observation,
+        },
+        verdict::{Judgement, MemberState},
+    },
+    journal::record::{Attested, Attribution, Record, WordEnded},
+};
+
+impl Cell {
+    /// Whether a member counts as alive only by its readings from before a run that has turned back, and nothing shows it
+    /// now: the way back waits for its host, and keeps the others down meanwhile.
+    fn is_held_unheard(&self, look: &Observation, member: &MemberName) -> bool {
+        let run = self.state.open_run().filter(|run| run.unwind.is_some());
+        run.is_some_and(|run| run.quiesced.contains_key(member)) && is_unheard(look, member)
+    }
+}
+
+/// Whether neither a member nor its host answers, nor do the others follow it.
+pub(in crate::cell) fn is_unheard(look: &Observation, member: &MemberName) -> bool {
+    let Some(now) = look.evidence.members.get(member) else { return false };
+    let has_host = look.evidence.hosts.get(&now.host).is_some_and(|host| host.reachable);
+    let leads = look.judgement.voters_current && look.judgement.leader.as_ref() == Some(member);
+    // a host that was asked nothing passes for reachable
+    !((has_host && now.process.asked()) || now.is_heard() || leads)
+}
+
+impl Draft {
+    /// A member will not come back.
+    pub(in crate::cell) fn attest(
+        &mut self,
+        member: MemberName,
+        said: Attribution,
+        terms: Terms,
+    ) -> Result<String, OrderError> {
+        let state = self.attestable(&member)?;
+        let cluster = self.cell.name();
+        let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
+        self.must_not_live(&member, &state, is_doubted, terms)?;
+        if let Some(since) = terms.since.filter(|since| *since > self.now) {
+            let text =
+                format!("since: {since} is in the future: when did {member} last take part?");
+            return Err(OrderError::Invalid(text));
+        }
+        let readings = self.cell.look().and_then(|look| look.evidence.members.get(&member));
+        if let Some(why) = readings.and_then(|readings| readings.refusal()) {
+            let text = format!("{member} answers, and only does not let quorate ask: {why}");
+            return Err(OrderError::Invalid(text));
+        }
+        let in_its_place = readings.and_then(|one| Some(one.client.value()?.member_id));
+        let in_its_place = in_its_place.filter(|id| state.id.is_some_and(|own| own != *id));
+        // what lies there then is the other one's
+        let is_there = state.data == Some(DataState::Present) && in_its_place.is_none();
+        if is_there && !terms.despite_data {
+            return Err(OrderError::Invalid(self.can_be_read(&member, &state)));
+        }
+        let is_anothers = readings.is_some_and(|one| one.data.is_anothers());
+        if is_anothers && in_its_place.is_none() && !terms.despite_data {
+            return Err(anothers(&member, &state));
+        }
+        let new_machine = self.new_machine(&member, terms)?;
+        let is_settled = terms.despite_data || new_machine.is_some();
+        if !is_settled && self.cell.may_serve(self.cell.look(), &member) {
+            return Err(unseen(&member, &state));
+        }
+        let (at, until) = (self.now, self.now.after(terms.lasts));
+        let mut text = match in_its_place {
+            None if is_doubted => gives_up_what_it_had(&member, until),
+            None => format!("{member} of {cluster} counts as gone for good until {until}"),
+            Some(id) => format!(
+                "your word on {member} of {cluster} is kept until {until}, but does not count while another \
+                 member ({id}) answers in its place: stop that one; or, if the whole cluster was restored on \
+                 purpose, give your word on each of the members last seen"
+            ),
+        };
+        if is_there {
+            text.push_str("; its data stays where it is, ");
+            text.push_str(&self.held_at_most(&member));
+        }
+        if let Some(machine) = new_machine {
+            let machine = machine.as_simple();
+            write!(
+                text,
+                "; what machine {machine} shows as {} is believed from now on",
+                state.host
+            )
+            .expect("writing to a string cannot fail");
+        }
+        let attestation = Attestation {
+            by: said.by,
+            reason: said.reason,
+            at,
+            until,
+            since: terms.since,
+            id: state.id,
+            epoch: self.cell.sight.observed.as_deref().map(|row| row.epoch),
+            despite_data: terms.despite_data,
+            new_machine,
+        };
+        self.write(Record::Attested(Attested { member, attestation }));
+        Ok(text)
+    }
+
+    /// No word is taken on one that is alive; where that is in doubt, only with `--despite-data`.
+    fn must_not_live(
+        &self,
+        member: &MemberName,
+        state: &MemberState,
+        is_doubted: bool,
+        terms: Terms,
+    ) -> Result<(), OrderError> {
+        let is_unheard =
+            self.cell.look().is_some_and(|look| self.cell.is_held_unheard(look, member));
+        let is_alive = state.alive == Some(true) || self.leads(member);
+        if !is_alive || ((is_doubted || is_unheard) && terms.despite_data) {
+            return Ok(());
+        }
+        let run = self.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
+        Err(run.map_or_else(|| lives(member, is_doubted), |run| held(member, run.id)))
+    }
+
+    /// One that no entry names is not asked, and the others may say that it leads them.
+    fn leads(&self, member: &MemberName) -> bool {
+        let judgement = self.cell.look().map(|look| &look.judgement);
+        judgement.is_some_and(|it| it.voters_current && it.leader.as_ref() == Some(member))
+    }
+
+    /// The machine that stands in the place of the member's, where the word is about that, too. Who gives it
+    /// without is told that there is one: the member may live on the old one.
+    fn new_machine(&self, member: &MemberName, terms: Terms) -> Result<Option<Uuid>, OrderError> {
+        let row = self.cell.sight.observed.as_deref();
+        let seen = row.zip(self.cell.look());
+        let other = seen.and_then(|(row, look)| row.another_machine(member, &look.evidence));
+        match (other, terms.new_machine) {
+            (Some((now, _)), true) => Ok(Some(now)),
+            (Some((now, then)), false) if !terms.despite_data => {
+                let (now, then) = (now.as_simple(), then.as_simple());
+                Err(OrderError::Invalid(format!(
+                    "another machine ({now}) answers in the place of {member}, and not the one that it served on \
+                     ({then}). If that one is off for good and this one has taken its place, say so with \
+                     --new-machine; else correct the host's address"
+                )))
+            }
+            (Some(_) | None, false) => Ok(None),
+            (None, true) => Err(OrderError::Invalid(format!(
+                "no other machine than the one on which {member} served answers there: leave out \
+                 --new-machine, or start the new one first"
+            ))),
+        }
+    }
+
+    /// Whether a member follows a leader in a cluster that is not believed: that is behind what was seen, or the member is on
+    /// other data than then. A word on it gives up what it had.
+    fn is_doubted(&self, look: &Observation, member: &MemberName) -> bool {
+        let known = self.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
+        let Some(readings) = look.evidence.members.get(member) else { return false };
+        let mark = readings.data.value().and_then(|data| data.mark.as_ref());
+        let status = readings.client.value().filter(|status| status.leader.is_some());
+        let is_its_own =
+            |set: &VoterSet| status.is_some_and(|status| status.cluster_id == set.cluster_id);
+        let is_other = known.zip(mark).is_some_and(|(then, now)| then != now)
+            || look.evidence.voters.as_ref().is_some_and(is_its_own);
+        status.is_some() && is_other && !look.judgement.voters_current
+    }
+
+    /// Whoever the cluster's page lists can be spoken of, in the inventory or not.
+    fn attestable(&self, member: &MemberName) -> Result<MemberState, OrderError> {
+        let cluster = self.cell.name();
+        let unknown = || OrderError::NotFound(format!("member {member} in {cluster}"));
+        let Some(look) = self.cell.look() else {
+            self.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
+            let message = format!(
+                "{cluster} was not looked at since quorate started or its entry changed, so whether {member} lives is not \
+                 known; try again in some seconds"
+            );
+            return Err(OrderError::Conflict { message, run: None });
+        };
+        let state = look.judgement.members.get(member).cloned();
+        state.ok_or_else(unknown)
+    }
+
+    fn can_be_read(&self, member: &MemberName, state: &MemberState) -> String {
+        format!(
+            "the data of {member} can still be read on {}, {}: start the member, it needs no other repair. \
+             If it must be given up all the same, say so with --despite-data",
+            state.host,
+            self.held_at_most(member)
+        )
+    }
+
+    /// What is at stake with a member's data.
+    fn held_at_most(&self, member: &MemberName) -> String {
+        let Some(row) = self.cell.sight.observed.as_deref() else {
+            return format!("and it is not known up to which revision {member} has it");
+        };
+        let (revision, at) = (row.voters.revision, row.at);
+        let best = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let others = best.filter(|(name, state)| *name != member && state.alive == Some(true));
+        let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
+        let best = best.map_or("no other live member says its revision".to_owned(), |best| {
+            format!("the best of those that live is {} at revision {}", best.1, best.0)
+        });
+        let chosen = self.cell.state.open_run().and_then(Self::chosen);
+        if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
+            let revision = chosen.kept.revision;
+            return format!(
+                "and is the best that the open run has read, at revision {revision}; {best}"
+            );
+        }
+        let own = self.cell.look().and_then(|look| look.evidence.members.get(member));
+        match own.and_then(|readings| readings.data.value()?.holds) {
+            Some((least, most)) => {
+                let range = if least == most { String::new() } else { format!(" to {most}") };
+                format!(
+                    "and holds revision {least}{range} by its own files, where the cluster was at \
+                     revision {revision} at {at}; {best}"
+                )
+            }
+            None => format!(
+                "and may hold all up to revision {revision}, where the cluster was at {at}, and what came since; {best}"
+            ),
+        }
+    }
+
+    /// A person takes a word back.
+    pub(super) fn revoke(
+        &mut self,
+        member: MemberName,
+        said: &Attribution,
+    ) -> Result<String, OrderError> {
+        if !self.cell.state.attested.contains_key(&member) {
+            let what = format!("word on member {member} in {}", self.cell.name());
+            return Err(OrderError::NotFound(what));
+        }
+        let text = format!("{member} of {} may come back again", self.cell.name());
+        let why = format!("taken back by {}: {}", said.by, said.reason);
+        self.write(Record::WordEnded(WordEnded { member, why }));
+        Ok(text)
+    }
+
+    /// A word is on a member, not on its name: where the inventory gives that name to another place, the word
+    /// stays with the one that it was given on.
+    fn rename_words(&mut self, listed: &SmallMap<MemberName, ListedMember>) {
+        let words = &self.cell.state.attested;
+        let renamed = words.iter().filter_map(|(member, word)| {
+            let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == word.id)?;
+            (name != member).then(|| (member.clone(), name.clone(), word.clone()))
+        });
+        for (old, member, attestation) in renamed.collect::<Vec<_>>() {
+            let why = format!("the member that it was given on is {member} by now");
+            if !self.cell.state.attested.contains_key(&member) {
+                self.write(Record::Attested(Attested { member, attestation }));
+            }
+            self.write(Record::WordEnded(WordEnded { member: old, why }));
+        }
+    }
+
+    /// Ends the words that a look contradicts.
+    pub(in crate::cell) fn end_words(&mut self, look: &Observation) {
+        let current = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+        if let Some(set) = current {
+            self.rename_words(&set.members);
+        }
+        let epoch = self.cell.sight.observed.as_deref().map(|row| row.epoch);
+        let ended = |(member, word): (&MemberName, &Attestation)| {
+            let Some(state) = look.judgement.members.get(member) else {
+                let why = "it is not a member any more".to_owned();
+                return current.map(|_| WordEnded { member: member.clone(), why });
+            };
+            let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
+            let why = if word.id.zip(listed).is_some_and(|(then, now)| then != now) {
+                "another member has its name now"
+            } else if state.alive == Some(true)
+                && !self.is_doubted(look, member)
+                && !self.cell.is_held_unheard(look, member)
+            {
+                "it was seen alive"
+            } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
+                "the cluster was rebuilt since"
+            } else if !word.despite_data && has_own_data(look, member, state) {
+                "its data can be read again"
+            } else {
+                return None;
+            };
+            Some(WordEnded { member: member.clone(), why: why.to_owned() })
+        };
+        let ended: Vec<WordEnded> = self.cell.state.attested.iter().filter_map(ended).collect();
+        for word in ended {
+            self.write(Record::WordEnded(word));
+        }
+    }
+}
+
+fn gives_up_what_it_had(member: &MemberName, until: Time) -> String {
+    format!(
+        "what {member} had before is given up; until its cluster is believed, or {until}, it counts as gone for good \
+         when it ends"
+    )
+}
+
+fn held(member: &MemberName, run: RunId) -> OrderError {
+    let message = format!(
+        "{run} holds {member}, which counts as alive as it was before that. If its machine is gone for good, \
+         give your word with --despite-data once the run has turned back and neither {member} nor its host answers; \
+         if it parks instead, `quorate abandon` it first"
+    );
+    OrderError::Conflict { message, run: Some(run) }
+}
+
+fn anothers(member: &MemberName, state: &MemberState) -> OrderError {
+    OrderError::Invalid(format!(
+        "the data directory of {member} on {} holds another member's data, as where people have restored \
+         a cluster there: a rebuild puts it aside, and counts none of its writes as lost. Ask whose it is. \
+         If it is not needed, say so with --despite-data",
+        state.host
+    ))
+}
+
+fn unseen(member: &MemberName, state: &MemberState) -> OrderError {
+    OrderError::Invalid(format!(
+        "nobody sees whether {member} still runs: {}. It may only be cut off from quorate, and serve others: \
+         a rebuild would then make a second cluster that takes writes. Power it off first, then say so \
+         with --despite-data",
+        state.why
+    ))
+}
+
+/// Why no word is taken on a member that is alive.
+fn lives(member: &MemberName, is_doubted: bool) -> OrderError {
+    let way = if is_doubted {
+        "If what it holds now is to be the cluster, whatever is missing in it, say so with --despite-data"
+    } else {
+        "If it is to be given up, stop it first"
+    };
+    OrderError::Invalid(format!("{member} is alive: it cannot be attested gone. {way}"))
+}
+
+/// Whether a member's data can be read, and is its own.
+fn has_own_data(look: &Observation, member: &MemberName, state: &MemberState) -> bool {
+    let readings = look.evidence.members.get(member);
+    let answering = readings.and_then(|one| Some(one.client.value()?.member_id));
+    let owner = readings.and_then(|one| one.data.value()?.owner);
+    let is_own = |id: Option<EtcdId>| id.zip(state.id).is_none_or(|(its, own)| its == own);
+    state.data == Some(DataState::Present) && is_own(answering) && is_own(owner)
+}
+
+/// The words that a judgement rests on, for whoever approves.
+pub(in crate::cell) fn lines(cell: &Cell, judgement: &Judgement, now: Time) -> Vec<String> {
+    let counts = |member: &MemberName| {
+        let state = judgement.members.get(member);
+        state.is_some_and(|state| state.permanence == Some(Permanence::Attested))
+    };
+    let words = cell.state.attested.iter();
+    let words = words.filter(|(member, word)| word.is_given(now) && counts(member));
+    let line = |(member, word): (&MemberName, &Attestation)| {
+        let since = word.since.map_or(String::new(), |since| format!(", since {since}"));
+        let Attestation { by, reason, at, until, .. } = word;
+        format!(
+            "{member} is gone for good{since}: the word of {by} of {at}, good until {until}: {reason}"
+        )
+    };
+    words.map(line).collect()
+}

@@ -1,0 +1,120 @@
+//! Starts a playbook on an operator's request, under the same guards as a response.
+//!
+//! The one thing to know: what a person may pass over is only when something is done, never whether it is
+//! right. Where data may be lost the run asks, as always.
+
+use std::sync::Arc;
+
+use super::types::{ByHand, OrderError};
+use crate::{
+    base::id::RunId,
+    cell::{Draft, guards},
+    incident::decision::{Action, Decision, Reason},
+    inventory::Mode,
+    journal::record::Record,
+    rules::playbook::model::{Destroys, Playbook},
+    run::{
+        event::{RunEvent, RunRecord},
+        plan::Ordered,
+    },
+};
+
+/// What an operator may pass over.
+const OVERRIDABLE: [Reason; 7] = [
+    Reason::Paused,
+    Reason::Maintenance,
+    Reason::Cooldown,
+    Reason::Tolerance,
+    Reason::Approval,
+    Reason::Backoff,
+    Reason::Attempts,
+];
+
+impl Draft {
+    /// Begins the run, or says what is in the way.
+    pub(super) fn run_by_hand(&mut self, by_hand: ByHand) -> Result<String, OrderError> {
+        let ByHand { cluster: _, playbook, params, said, overrides } = by_hand;
+        if let Some(reason) = overrides.iter().find(|reason| !OVERRIDABLE.contains(reason)) {
+            return Err(OrderError::Invalid(never(*reason)));
+        }
+        let found = self.cell.setup.rules.playbooks.get(playbook.as_str()).cloned();
+        let playbook = found.ok_or_else(|| OrderError::NotFound(format!("playbook {playbook}")))?;
+        let plan = self.cell.plan(&playbook, params);
+        let mut plan = plan.map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
+        let aim = self.cell.aim(&plan, self.now);
+        let of = (&*playbook, &plan, &aim);
+        let decision = guards::by_hand(&self.cell, of, &overrides, self.now);
+        if decision.action != Action::Run {
+            return Err(self.in_the_way(&playbook, &decision));
+        }
+        // what a person weighs is asked, whatever the mode
+        let weighed = aim.guards(&self.cell, false);
+        let is_weighed = weighed.iter().any(|guard| {
+            guard.decision(self.now).is_some_and(|decision| decision.action == Action::Ask)
+        });
+        let asks = aim.always_asks(&plan) || self.cell.must_be_shown(&plan);
+        let pause = guards::pause_text(&self.cell, self.now);
+        let window = self.cell.maintenance(None, self.now);
+        plan.ordered = Some(Ordered {
+            response: aim.response.map(|response| response.name.clone()),
+            labels: aim.subject.labels,
+            pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
+            maintenance: window.filter(|_| overrides.contains(&Reason::Maintenance)),
+            // a backup or a drill gives way to repairs, whether or not it has a schedule
+            is_routine: playbook.may_be_scheduled()
+                && (playbook.calls().iter().any(|call| call.traits.measures)
+                    || self
+                        .cell
+                        .inventory()
+                        .schedule
+                        .iter()
+                        .any(|(name, _)| *name == playbook.name)),
+        });
+        let run = RunId(self.cell.ids.make(self.now));
+        let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();
+        let despite = if despite.is_empty() {
+            String::new()
+        } else {
+            format!(", despite {}", despite.join(", "))
+        };
+        // one look is no grace: what destroys something asks once more, whatever the mode
+        let is_unasked = plan.destroys == Destroys::Nothing && !is_weighed && !asks;
+        let mode = if is_unasked { self.cell.inventory().mode } else { Mode::Propose };
+        let event = RunEvent::RunStarted {
+            incident: None,
+            plan: Arc::new(plan),
+            mode: mode.into(),
+            by: format!("{} by hand{despite}: {}", said.by, said.reason),
+        };
+        self.write(Record::Run(RunRecord { run, event }));
+        Ok(format!("{run} has begun: `quorate runs {run}` shows it, and what it asks"))
+    }
+
+    fn in_the_way(&self, playbook: &Playbook, decision: &Decision) -> OrderError {
+        let reason = decision.reason.filter(|reason| OVERRIDABLE.contains(reason));
+        let way = reason
+            .map_or(String::new(), |reason| format!("; `--override {reason}` passes over that"));
+        let run = self.cell.state.open_run().map(|run| run.id);
+        if run.is_some() && decision.reason == Some(Reason::Conflict) {
+            return OrderError::Conflict { message: decision.text.clone(), run };
+        }
+        let reason = decision.reason.map_or("", Reason::label);
+        let message = format!("{} is not run: {reason}: {}{way}", playbook.name, decision.text);
+        OrderError::Conflict { message, run }
+    }
+}
+
+/// Why a guard is not passed over, and what is done instead.
+fn never(reason: Reason) -> String {
+    let asks = [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
+    if asks.contains(&reason) {
+        return format!(
+            "{reason} is not passed over at the start: the run asks, and `quorate approve` answers"
+        );
+    }
+    if reason == Reason::Permanence {
+        return "permanence is not passed over: `quorate attest` says that a member is gone".into();
+    }
+    let may = OVERRIDABLE.map(Reason::label).join(", ");
+    format!("{reason} cannot be passed over; only {may} can")
+}

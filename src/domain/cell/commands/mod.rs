@@ -1,0 +1,6 @@
+//! Operator commands: approve, deny, resume, abandon, acknowledge, attest, pause and run.
+
+pub(super) mod attestations;
+mod handlers;
+mod manual_run;
+pub mod types;

@@ -1,0 +1,328 @@
+//! Lists the equivalent commands of a plan for an approver, without running anything.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    base::{id::RunId, time::Time},
+    cell::{
+        Cell,
+        executor::step::args_of,
+        variables::{add_look, add_nodes},
+    },
+    etcd::probe::observation::Observation,
+    rules::{
+        action::Call,
+        bindings::{self, Bindings},
+        expr::{Expr, Value},
+        playbook::{
+            model::{ActionCall, Arg, Entry, Step, StepKind},
+            params::Param,
+        },
+    },
+    run::{
+        event::EntryKey,
+        path::Path,
+        plan::{Plan, inside},
+        state::{Run, StepRun},
+        values,
+    },
+};
+
+/// Every command of a plan in order, for a person, as it would be carried out on the cluster as it
+/// was last seen; what depends on an output that nobody can know yet is shown as `<…>`.
+pub fn commands(plan: &Plan, cell: &Cell, now: Time) -> Vec<String> {
+    before_a_run(plan, cell, now).of(plan)
+}
+
+/// What a plan's expressions see before it is run.
+pub(super) fn foreseen(plan: &Plan, cell: &Cell, now: Time) -> Bindings {
+    before_a_run(plan, cell, now).bindings
+}
+
+fn before_a_run<'a>(plan: &Plan, cell: &'a Cell, now: Time) -> Listing<'a> {
+    let mut values = BTreeMap::new();
+    let params = plan.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
+    values.insert("params".into(), Value::map(params));
+    if let Some(look) = cell.look() {
+        add_look(&mut values, look);
+    }
+    values.extend(expected_choice(plan, cell));
+    Listing::new(cell, values, RunId(uuid::Uuid::nil()), None, now)
+}
+
+/// What is left of a run from this step on, with what it knows by now.
+pub(super) fn commands_left(
+    run: &Run,
+    from: &Path,
+    cell: &Cell,
+    look: &Observation,
+    now: Time,
+) -> Vec<String> {
+    // of what is called first, then of who called it
+    let around = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
+    let scopes = around.filter(|scope| scope.is_root() || run.calls.contains_key(scope));
+    let left = scopes.flat_map(|scope| {
+        let mut values = values::names(run, &scope);
+        add_look(&mut values, look);
+        let listing = Listing::new(cell, values, run.id, Some(run), now);
+        let mut listing = Listing { from: Some(from), ..listing };
+        listing.list(steps_of(&run.plan, &scope), &scope, &Shown::new());
+        listing.out
+    });
+    left.collect()
+}
+
+/// Which of these lines names the first step that cannot be taken back.
+pub fn no_return_at(plan: &Plan, commands: &[String]) -> Option<usize> {
+    let step_of = |line: &String| {
+        let (path, _) = line.strip_prefix("# ")?.split_once(": ")?;
+        plan.step(&path.parse().ok()?)
+    };
+    commands.iter().position(|line| step_of(line).is_some_and(|step| step.irreversible))
+}
+
+/// The steps of the run, or of a playbook that it calls.
+fn steps_of<'p>(plan: &'p Plan, scope: &Path) -> &'p [Step] {
+    let called = plan.step(scope).and_then(inside);
+    if scope.is_root() { &plan.steps } else { called.unwrap_or_default() }
+}
+
+/// What the plan does, past its point of no return, to one member that is not in yet.
+pub(in crate::cell) fn member_commands(
+    run: &Run,
+    cell: &Cell,
+    member: &str,
+    now: Time,
+) -> Vec<String> {
+    let Some(passed) = &run.past_return else { return Vec::new() };
+    let scope = passed.scope();
+    let mut listing = Listing::new(cell, known(run, &scope, cell), run.id, None, now);
+    let all = steps_of(&run.plan, &scope).iter();
+    let after = all.skip_while(|step| step.name.as_str() != passed.name());
+    for step in after.skip(1) {
+        if let StepKind::Foreach { item, steps, .. } = &step.kind
+            && steps.iter().any(|step| matches!(step.kind, StepKind::Action(_)))
+        {
+            let path = scope.step(step.name.as_str());
+            listing.iteration(&path, item, member.to_owned(), steps, &Shown::new());
+        }
+    }
+    listing.out
+}
+
+/// What starts a member of the cluster that the run left: what passed the point of no return, of
+/// this member. Empty where that started nothing.
+pub(in crate::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> Vec<String> {
+    let step = run.past_return.as_ref().and_then(|path| run.plan.step(path));
+    let Some(StepKind::Action(action)) = step.map(|step| &step.kind) else { return Vec::new() };
+    if !action.traits.releases {
+        return Vec::new();
+    }
+    let begun = run.past_return.as_ref().and_then(|path| run.steps.get(path));
+    let own = begun.filter(|row| action.traits.member(&row.args) == Some(member));
+    let own = own.map(|row| args_of(&row.args));
+    let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
+    let (action, run) = (action.action.clone(), run.id);
+    cell.setup.commands.commands(&Call::new(action, args, run, Time(0)))
+}
+
+/// The commands of one entry of `undo` or `finally`: as it was started, else as it would be.
+pub(in crate::cell) fn entry_commands(
+    run: &Run,
+    cell: &Cell,
+    key: &EntryKey,
+    entry: &Entry,
+    now: Time,
+) -> Vec<String> {
+    let started = run.entries.get(key).filter(|row| row.started);
+    let args = if let Some(row) = started {
+        args_of(&row.args)
+    } else {
+        let mut values = known(run, &key.step.scope(), cell);
+        let output = run.steps.get(&key.step).and_then(StepRun::output);
+        let output = output.and_then(Value::from_json).map(|output| ("output", output));
+        values.insert("self".into(), Value::map(output));
+        let listing = Listing::new(cell, values, run.id, Some(run), now);
+        listing.args(&entry.call, &Shown::new())
+    };
+    let action = entry.call.action.clone();
+    cell.setup.commands.commands(&Call::new(action, args, run.id, Time(0)))
+}
+
+/// What a run's expressions see in a scope, by the last look.
+fn known(run: &Run, scope: &Path, cell: &Cell) -> BTreeMap<String, Value> {
+    let mut values = values::names(run, scope);
+    if let Some(look) = cell.look() {
+        add_look(&mut values, look);
+    }
+    values
+}
+
+/// The survivor that the choice would come to by what was last seen, under the name the playbook
+/// gives it.
+fn expected_choice(plan: &Plan, cell: &Cell) -> Option<(String, Value)> {
+    let survivor = cell.look()?.survivor.as_deref()?;
+    let name = choice_in(&plan.steps)?.register.clone()?;
+    let names = cell.inventory().etcd.members.iter().map(|member| member.name.as_str());
+    let others = names.filter(|name| *name != survivor).map(Value::str).collect();
+    let fields = [("member", Value::str(survivor)), ("others", Value::list(others))];
+    Some((name, Value::map(fields)))
+}
+
+fn choice_in(steps: &[Step]) -> Option<&Step> {
+    let chooses =
+        |step: &Step| matches!(&step.kind, StepKind::Action(action) if action.traits.chooses);
+    steps.iter().find_map(|step| if chooses(step) { Some(step) } else { choice_in(inside(step)?) })
+}
+
+/// Loop variables and what is shown for them.
+type Shown = Vec<(String, String)>;
+
+struct Listing<'a> {
+    cell: &'a Cell,
+    bindings: Bindings,
+    id: RunId,
+    run: Option<&'a Run>,
+    /// The step that asks: a loop around it is not over.
+    from: Option<&'a Path>,
+    out: Vec<String>,
+}
+
+impl<'a> Listing<'a> {
+    fn new(
+        cell: &'a Cell,
+        mut values: BTreeMap<String, Value>,
+        id: RunId,
+        run: Option<&'a Run>,
+        now: Time,
+    ) -> Self {
+        values.insert("cluster".into(), bindings::cluster_value(cell.inventory()));
+        add_nodes(&mut values, cell);
+        let bindings = Bindings { values, cluster: cell.inventory().clone(), now };
+        Self { cell, bindings, id, run, from: None, out: Vec::new() }
+    }
+
+    fn of(mut self, plan: &Plan) -> Vec<String> {
+        self.list(&plan.steps, &Path::root(), &Shown::new());
+        self.out
+    }
+
+    fn list(&mut self, steps: &[Step], scope: &Path, shown: &Shown) {
+        let [cluster, params] = ["cluster", "params"]
+            .map(|name| self.bindings.values.get(name).cloned().unwrap_or(Value::Null));
+        let is_out = |when: &Expr| bindings::rule_out(&cluster, &params, when);
+        for step in steps.iter().filter(|step| !step.when.as_ref().is_some_and(is_out)) {
+            let path = scope.step(step.name.as_str());
+            if self.run.is_some_and(|run| run.steps.contains_key(&path)) {
+                continue; // done, or the question itself
+            }
+            match &step.kind {
+                StepKind::Foreach { item, steps, items, .. } => {
+                    match self.run.filter(|run| run.items.contains_key(&path)) {
+                        None => self.foreach(&path, items, item, steps, shown),
+                        Some(run) if self.from.is_some_and(|from| from.is_of(&path)) => {
+                            for name in run.items_of(&path) {
+                                self.iteration(&path, item, name.to_string(), steps, shown);
+                            }
+                        }
+                        Some(_) => {} // it is over
+                    }
+                }
+                StepKind::Call { playbook, with, params, steps } => {
+                    if self.run.is_none_or(|run| !run.calls.contains_key(&path)) {
+                        self.comment(&path, &format!("calls {playbook}"));
+                        let given = self.given(with, params, shown);
+                        let own = self.bindings.values.insert("params".to_owned(), given);
+                        self.list(steps, &path, &Shown::new());
+                        self.bindings.values.extend(own.map(|own| ("params".to_owned(), own)));
+                    }
+                }
+                StepKind::Action(call) => self.action(&path, step, call, shown),
+                StepKind::Wait { until, .. } => {
+                    self.comment(&path, &format!("wait until {}", one_line(until.source())));
+                }
+                StepKind::Expect { that, .. } => {
+                    self.comment(&path, &format!("expect {}", one_line(that.source())));
+                }
+                StepKind::RecordLoss { .. } => self.comment(&path, "record the loss"),
+                StepKind::RecordNote(_) => self.comment(&path, "record a note"),
+                StepKind::Approve(_) => self.comment(&path, "a person is asked"),
+            }
+        }
+    }
+
+    fn foreach(&mut self, path: &Path, items: &Expr, item: &str, steps: &[Step], shown: &Shown) {
+        self.comment(path, &format!("for each {item} in {}", one_line(items.source())));
+        let known = items.eval(&self.bindings).ok();
+        let known = known.as_ref().and_then(Value::as_list).map(|list| {
+            list.iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
+        });
+        for name in known.unwrap_or_else(|| vec![format!("<{item}>")]) {
+            self.iteration(path, item, name, steps, shown);
+        }
+    }
+
+    fn iteration(&mut self, path: &Path, item: &str, name: String, steps: &[Step], shown: &Shown) {
+        let mut inner = shown.clone();
+        inner.push((item.to_owned(), name.clone()));
+        let hidden = self.bindings.values.insert(item.to_owned(), Value::str(name.as_str()));
+        self.list(steps, &path.iteration(name), &inner);
+        match hidden {
+            Some(hidden) => self.bindings.values.insert(item.to_owned(), hidden),
+            None => self.bindings.values.remove(item),
+        };
+    }
+
+    fn args(&self, call: &ActionCall, shown: &Shown) -> BTreeMap<String, Value> {
+        call.args.iter().map(|(name, arg)| (name.clone(), self.arg(arg, shown))).collect()
+    }
+
+    /// What is known of it: one part that is not hides no other.
+    fn arg(&self, arg: &Arg, shown: &Shown) -> Value {
+        match arg {
+            Arg::Literal(value) => value.clone(),
+            Arg::Template(template) => template
+                .fill(&self.bindings)
+                .unwrap_or_else(|_| placeholder(template.source(), shown)),
+            Arg::List(items) => {
+                Value::list(items.iter().map(|item| self.arg(item, shown)).collect())
+            }
+            Arg::Map(fields) => Value::map(
+                fields.iter().map(|(name, field)| (name.as_str(), self.arg(field, shown))),
+            ),
+        }
+    }
+
+    /// The parameters of a called playbook, as far as they are known.
+    fn given(&self, with: &BTreeMap<String, Arg>, params: &[Param], shown: &Shown) -> Value {
+        Value::map(params.iter().filter_map(|param| {
+            let given = with.get(&param.name).map(|arg| self.arg(arg, shown));
+            Some((param.name.as_str(), given.or_else(|| param.default.clone())?))
+        }))
+    }
+
+    fn action(&mut self, path: &Path, step: &Step, call: &ActionCall, shown: &Shown) {
+        let args = self.args(call, shown);
+        let when = step.when.as_ref();
+        let when =
+            when.map_or(String::new(), |when| format!(" (when {})", one_line(when.source())));
+        self.comment(path, &format!("{}{when}", call.action));
+        let call = Call::new(call.action.clone(), args, self.id, Time(0));
+        self.out.extend(self.cell.setup.commands.commands(&call));
+    }
+
+    fn comment(&mut self, path: &Path, what: &str) {
+        self.out.push(format!("# {path}: {what}"));
+    }
+}
+
+pub(super) fn one_line(source: &str) -> String {
+    source.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+fn placeholder(source: &str, shown: &Shown) -> Value {
+    let named = shown.iter().find(|(name, _)| source == format!("${{{name}}}"));
+    let text = named
+        .map_or_else(|| source.replace("${", "<").replace('}', ">"), |(_, shown)| shown.clone());
+    Value::str(text)
+}

@@ -1,0 +1,309 @@
+//! Predicts from the last probe which steps of a plan would run, without running anything.
+//!
+//! It claims no more than can be known before a run. What rests on the output of a step is a hole. What rests on the
+//! cluster, behind a step that may change it, is told as it is now and marked so. `undo` and `finally` are left out.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::command_preview::{foreseen, one_line};
+use crate::{
+    base::time::Time,
+    cell::{Cell, variables::missing},
+    rules::{
+        bindings::Bindings,
+        expr::{EvalError, Expr, Trace, Value},
+        playbook::{
+            model::{Arg, Step, StepKind},
+            params::Param,
+        },
+    },
+    run::{path::Path, plan::Plan},
+};
+
+/// The variables that a run reads anew at each step.
+const LIVE: [&str; 4] = ["etcd", "hosts", "api", "nodes"];
+
+/// Characters of a value that are shown: a list of members, not a whole node.
+const VALUE_MAX: usize = 100;
+
+/// Items of a loop that are gone through: the members of any cluster. Its `in` tells how many there are.
+const ITEMS_MAX: usize = 9;
+
+/// One step, of one item where it stands in a loop.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Foreseen {
+    /// As `fence[m2].stop`; an item that is not known yet stands as `<m>`.
+    pub path: String,
+    /// How deep it stands in loops and calls.
+    pub depth: usize,
+    /// The action's name, or what else it is.
+    pub does: String,
+    /// `runs`, `skipped`, `fails`, or `open` until the run.
+    pub outcome: String,
+    /// Whether it is the point of no return.
+    pub irreversible: bool,
+    /// Its conditions, in the order in which a run reads them.
+    pub conditions: Vec<Condition>,
+    /// What its arguments lack until the run.
+    pub holes: BTreeSet<String>,
+}
+
+/// An expression, with what it comes to now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The key that it stands at: `when`, `in`, `until`, `expect`, `verify`.
+    pub key: String,
+    /// As it is written.
+    pub source: String,
+    /// Its value; `None` where it has none.
+    pub value: Option<String>,
+    /// What it lacks until the run, where it has no value for that.
+    pub holes: BTreeSet<String>,
+    /// What is not known of the cluster, or wrong, where it has no value for that.
+    pub missing: Option<String>,
+    /// Whether it reads the cluster, and a step before it may change that.
+    pub may_change: bool,
+    /// What it rests on, as `etcd.verdict = "lost"`.
+    pub readings: Vec<String>,
+}
+
+/// Every step in order, and `verify` behind them.
+pub fn steps(plan: &Plan, cell: &Cell, now: Time) -> Vec<Foreseen> {
+    let mut bindings = foreseen(plan, cell, now);
+    bindings.values.insert("steps".into(), Value::map([] as [(&str, Value); 0]));
+    let scope = Scope::default();
+    let mut walk = Walk { bindings, scope, has_changed: false, out: Vec::new() };
+    walk.steps(&plan.steps, &Path::root(), 0);
+    if let Some(verify) = &plan.verify {
+        let mut last = Foreseen::new("verify".into(), 0, "wait".into());
+        last.conditions.push(walk.condition("verify", verify).0);
+        walk.out.push(last);
+    }
+    walk.out
+}
+
+impl Foreseen {
+    fn new(path: String, depth: usize, does: String) -> Self {
+        let (outcome, conditions, holes) = ("runs".into(), Vec::new(), BTreeSet::new());
+        Self { path, depth, does, outcome, irreversible: false, conditions, holes }
+    }
+}
+
+/// What the names of one playbook, or one turn of a loop, mean beside their values.
+#[derive(Clone, Default)]
+struct Scope {
+    /// What will never be there: the outputs of steps that are skipped whatever happens.
+    never: BTreeSet<String>,
+    /// Parameters that the caller fills in the run.
+    open: BTreeSet<String>,
+}
+
+impl Scope {
+    fn is_hole(&self, path: &str) -> bool {
+        match path.split('.').next().unwrap_or_default() {
+            "params" => self.open.contains(path),
+            root => root != "cluster" && !LIVE.contains(&root) && !self.never.contains(path),
+        }
+    }
+}
+
+struct Walk {
+    bindings: Bindings,
+    scope: Scope,
+    /// Whether a step so far may have changed the cluster.
+    has_changed: bool,
+    out: Vec<Foreseen>,
+}
+
+impl Walk {
+    fn steps(&mut self, steps: &[Step], scope: &Path, depth: usize) {
+        for step in steps {
+            let path = scope.step(step.name.as_str());
+            let mut told = Foreseen::new(path.to_string(), depth, does(&step.kind));
+            told.irreversible = step.irreversible;
+            let place = self.out.len();
+            if self.is_reached(step, &mut told) {
+                self.step(step, &path, told);
+            } else {
+                self.out.push(told);
+            }
+            // what stands in a loop or a call is no surer than that is
+            if self.out[place].outcome == "open" {
+                for inside in self.out[place..].iter_mut().filter(|one| one.outcome != "skipped") {
+                    inside.outcome = "open".into();
+                }
+            }
+        }
+    }
+
+    /// Reads `when`; whether the step may be begun.
+    fn is_reached(&mut self, step: &Step, told: &mut Foreseen) -> bool {
+        let Some(when) = &step.when else { return true };
+        let (when, value) = self.condition("when", when);
+        let outcome = match value.as_ref().and_then(Value::as_bool) {
+            Some(true) => "runs",
+            Some(false) => "skipped",
+            None if when.missing.is_some() && !when.may_change => "fails",
+            None => "open",
+        };
+        let is_never = outcome == "skipped" && !when.may_change;
+        if is_never {
+            self.scope.never.insert(format!("steps.{}", step.name));
+            self.scope.never.extend(step.register.clone());
+        }
+        told.outcome = outcome.into();
+        told.conditions.push(when);
+        matches!(outcome, "runs" | "open")
+    }
+
+    fn step(&mut self, step: &Step, path: &Path, mut told: Foreseen) {
+        let depth = told.depth + 1;
+        match &step.kind {
+            StepKind::Action(call) => {
+                told.holes = call.args.values().flat_map(|arg| self.holes(arg)).collect();
+                self.has_changed |= call.traits.changes.is_of_cluster();
+            }
+            StepKind::Wait { until, .. } => told.conditions.push(self.condition("until", until).0),
+            StepKind::Expect { that, .. } => {
+                let (that, value) = self.condition("expect", that);
+                match value.as_ref().and_then(Value::as_bool) {
+                    Some(true) => {}
+                    Some(false) if !that.may_change && told.outcome == "runs" => {
+                        told.outcome = "fails".into();
+                    }
+                    Some(false) | None => told.outcome = "open".into(),
+                }
+                told.conditions.push(that);
+            }
+            StepKind::Foreach { items, item, until, steps, .. } => {
+                let (items, value) = self.condition("in", items);
+                told.conditions.push(items);
+                told.conditions.extend(until.iter().map(|until| self.condition("until", until).0));
+                let names = value.as_ref().and_then(Value::as_list);
+                if names.is_none() {
+                    told.outcome = "open".into();
+                }
+                self.out.push(told);
+                return self.turns(item, names, steps, path, depth);
+            }
+            StepKind::Call { with, params, steps, .. } => {
+                told.holes = with.values().flat_map(|arg| self.holes(arg)).collect();
+                self.out.push(told);
+                return self.call(with, params, steps, path, depth);
+            }
+            StepKind::RecordLoss { .. } | StepKind::RecordNote(_) | StepKind::Approve(_) => {}
+        }
+        self.out.push(told);
+    }
+
+    /// Where the items are not known there is one turn, whose item is a hole.
+    fn turns(
+        &mut self,
+        item: &str,
+        names: Option<&[Value]>,
+        steps: &[Step],
+        path: &Path,
+        depth: usize,
+    ) {
+        let names = names.map(|names| names.iter().take(ITEMS_MAX).map(Value::as_str).collect());
+        for name in names.unwrap_or_else(|| vec![None]) {
+            let outer = (self.bindings.values.clone(), self.scope.clone());
+            self.bindings.values.extend(name.map(|name| (item.to_owned(), Value::str(name))));
+            let name = name.map_or_else(|| format!("<{item}>"), str::to_owned);
+            self.steps(steps, &path.iteration(name), depth);
+            (self.bindings.values, self.scope) = outer;
+        }
+    }
+
+    /// A playbook that is called sees the cluster and its own names, and none of its caller's.
+    fn call(
+        &mut self,
+        with: &BTreeMap<String, Arg>,
+        params: &[Param],
+        steps: &[Step],
+        path: &Path,
+        depth: usize,
+    ) {
+        let (mut given, mut scope) = (Vec::new(), Scope::default());
+        for param in params {
+            let Some(arg) = with.get(&param.name) else {
+                given.extend(param.default.clone().map(|value| (param.name.as_str(), value)));
+                continue;
+            };
+            match arg.fill(&self.bindings).ok().filter(|_| self.holes(arg).is_empty()) {
+                Some(value) => given.push((param.name.as_str(), value)),
+                None => drop(scope.open.insert(format!("params.{}", param.name))),
+            }
+        }
+        let outer = (self.bindings.values.clone(), std::mem::replace(&mut self.scope, scope));
+        self.bindings.values.insert("params".into(), Value::map(given));
+        self.steps(steps, path, depth);
+        (self.bindings.values, self.scope) = outer;
+    }
+
+    fn trace(&self, expr: &Expr) -> Trace {
+        let mut trace = expr.trace(&self.bindings, &|path| self.scope.is_hole(path));
+        if trace.value.is_ok() {
+            trace.holes.clear(); // it is decided without them
+        }
+        trace
+    }
+
+    fn holes(&self, arg: &Arg) -> BTreeSet<String> {
+        match arg {
+            Arg::Literal(_) => BTreeSet::new(),
+            Arg::Template(text) => {
+                text.expressions().flat_map(|one| self.trace(one).holes).collect()
+            }
+            Arg::List(items) => items.iter().flat_map(|item| self.holes(item)).collect(),
+            Arg::Map(fields) => fields.values().flat_map(|field| self.holes(field)).collect(),
+        }
+    }
+
+    fn condition(&self, key: &str, expr: &Expr) -> (Condition, Option<Value>) {
+        let Trace { value, readings, is_cut, holes, roots } = self.trace(expr);
+        let readings = readings.iter().map(|(path, found)| match found {
+            Some(found) => format!("{path} = {}", shown(found)),
+            None => format!("{path} is absent"),
+        });
+        let lacks = |error: &EvalError| match error {
+            EvalError::Unknown { path, .. } => format!("{path} is not known"),
+            EvalError::Error { .. } | EvalError::Spent => missing(error),
+        };
+        let condition = Condition {
+            key: key.into(),
+            source: one_line(expr.source()),
+            value: value.as_ref().ok().map(shown),
+            missing: value.as_ref().err().filter(|_| holes.is_empty()).map(lacks),
+            holes,
+            may_change: self.has_changed && LIVE.iter().any(|live| roots.contains(*live)),
+            readings: readings.chain(is_cut.then(|| "and more".to_owned())).collect(),
+        };
+        (condition, value.ok())
+    }
+}
+
+fn does(kind: &StepKind) -> String {
+    match kind {
+        StepKind::Action(call) => call.action.clone(),
+        StepKind::Foreach { item, .. } => format!("for each {item}"),
+        StepKind::Call { playbook, .. } => format!("calls {playbook}"),
+        StepKind::Wait { .. } => "wait".into(),
+        StepKind::Expect { .. } => "expect".into(),
+        StepKind::RecordLoss { .. } | StepKind::RecordNote(_) => "record".into(),
+        StepKind::Approve(_) => "approve".into(),
+    }
+}
+
+fn shown(value: &Value) -> String {
+    let text = value.to_json().to_string();
+    let Some((end, _)) = text.char_indices().nth(VALUE_MAX) else { return text };
+    let count = value.as_list().map(<[Value]>::len).or_else(|| value.as_map().map(BTreeMap::len));
+    format!(
+        "{}…{}",
+        &text[..end],
+        count.map(|count| format!(" ({count} in all)")).unwrap_or_default()
+    )
+}

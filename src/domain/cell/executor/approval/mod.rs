@@ -1,0 +1,510 @@
+//! Requests approval, and checks that it still applies before the point of no return.
+
+pub mod command_preview;
+pub mod dry_run;
+mod summary;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{Draft, Moved, cancel::gives_back};
+use crate::{
+    base::{
+        id::{EtcdId, MemberName},
+        time::Time,
+    },
+    cell::{
+        commands::attestations,
+        effect::Note,
+        guards::{self, Declares, Expected},
+    },
+    etcd::{
+        health::versions,
+        probe::{
+            evidence::{Epoch, MemberEvidence},
+            observation::Observation,
+        },
+        recovery::{
+            digest::{self, Survivor},
+            loss::Loss,
+        },
+        verdict::Judgement,
+    },
+    incident::decision::{Decision, Reason},
+    inventory::Mode,
+    rules::{
+        action::{Changes, ErrorKind, Failure},
+        expr::Value,
+        output::Choice,
+        playbook::model::{ActionCall, Destroys, OnError, Show, Step, StepKind, needs_no_survivor},
+    },
+    run::{
+        event::{Ask, Gist, RunEvent},
+        path::Path,
+        plan::inside,
+        state::{Run, Stage},
+        todo::At,
+    },
+};
+
+/// What is said of an approval whose basis changed.
+const VOID: &str = "what was approved is not what is there any more: the survivor, a member or a \
+                    permanence changed since; everything is put back, approve again";
+
+/// How long a question stands where the response names no limit.
+const APPROVAL_TIMEOUT: Duration = Duration::from_mins(15);
+
+impl Draft {
+    /// `approve`: passes once a person, or in mode `auto` the guards, said yes.
+    pub(super) fn approve_step(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Moved {
+        let show = if run.plan.destroys == Destroys::Data { &Show::ALL } else { show };
+        match self.consent(run, at, show) {
+            Consent::Given { digest, mut reachable } => {
+                let ask = run.ask.iter().filter(|(step, _)| *step == at.path);
+                reachable.extend(ask.flat_map(|(_, ask)| ask.reachable.iter().cloned()));
+                let reachable = reachable.iter().map(|name| Value::str(name.as_str())).collect();
+                let by_person = run.approval.is_some() && has_asked(run, at);
+                let output = [
+                    ("digest", Value::str(digest)),
+                    ("reachable", Value::list(reachable)),
+                    ("by_person", Value::Bool(by_person)),
+                ];
+                self.done(run, at, &Value::map(output));
+                true
+            }
+            Consent::Asked => true,
+            Consent::Later => false,
+        }
+    }
+
+    /// Whether a step may begin that changes something of the cluster. Where the playbook asks nothing
+    /// by itself, the question comes before the first of them. `Err`: come again.
+    pub(super) fn may_change(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        call: &ActionCall,
+    ) -> Result<(), Moved> {
+        if !asks_before(run, at, call, self.denial(run).is_some()) {
+            return Ok(());
+        }
+        match self.consent(run, at, &Show::ALL) {
+            Consent::Given { .. } => Ok(()),
+            Consent::Asked => Err(true),
+            Consent::Later => Err(false),
+        }
+    }
+
+    /// Asks who has to say yes, or takes the answer.
+    fn consent(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Consent {
+        let not_before = self.asked_for(run, at);
+        // the yes to another question is none to this one
+        let answer = run.approval.as_ref().filter(|_| has_asked(run, at));
+        let approved = answer.map(|yes| yes.digest.as_str());
+        let Some(look) = self.look_for_consent(run, at, not_before, approved) else {
+            return Consent::Later;
+        };
+        let Some(look) = look else {
+            let text = "the cluster could not be looked at";
+            self.fail_unstarted(run, at, Failure::new(ErrorKind::Unavailable, text));
+            return Consent::Asked;
+        };
+        let chosen = Self::chosen(run);
+        let digest = self.digest(run, &look, chosen.as_ref());
+        let asked = match answer {
+            Some(yes) if yes.digest != digest => {
+                // not a member is fenced for an approval of something else
+                Err(Failure::new(ErrorKind::RefusedByGuard, VOID))
+            }
+            Some(_) => match self.why_unwanted(run).or_else(|| self.against(run, has_weighed(run)))
+            {
+                Some(why) => Err(Failure::new(ErrorKind::RefusedByGuard, why)),
+                None => self.must_have_told(run, &look).map(|()| None),
+            },
+            None => self.who_decides(run, &look, chosen.as_ref()),
+        };
+        match asked {
+            Ok(None) => return Consent::Given { digest, reachable: reachable(&look) },
+            Ok(Some(Person { why })) => {
+                let mut ask = self.question(run, at, &look, chosen.as_ref(), (digest, show));
+                ask.why = why;
+                let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
+                self.record(run.id, event);
+            }
+            Err(failure) => self.fail_unstarted(run, at, failure),
+        }
+        Consent::Asked
+    }
+
+    /// Whether a person is asked. In mode `auto` that is where the loss, an earlier one or the daily limit
+    /// is theirs to weigh; what no yes could change ends the run at once.
+    fn who_decides(
+        &mut self,
+        run: &Run,
+        look: &Observation,
+        chosen: Option<&Choice>,
+    ) -> Result<Option<Person>, Failure> {
+        let is_auto = Mode::from(run.mode) == Mode::Auto;
+        if is_auto || gives_back(run) {
+            self.guards(run, look, chosen, true)?;
+        }
+        if !is_auto {
+            return Ok(Some(Person { why: self.against(run, false) }));
+        }
+        let decision = self.decision_of(run, look, chosen, false);
+        let Some(reason) = decision.reason else {
+            let backup = chosen.filter(|chosen| chosen.has_better_backup);
+            let backup = backup.map(|_| "a backup holds more than the survivor".to_owned());
+            let denial = self.denial(run).map(|(by, why)| format!("{by} said no before: {why}"));
+            return Ok(backup.or(denial).map(|why| Person { why: Some(why) }));
+        };
+        let response = self.cell.answered(run).map(|(response, _)| response.name.clone());
+        self.notes.extend(response.map(|response| Note::Skipped { response, reason }));
+        Ok(Some(Person { why: Some(format!("{reason}: {}", decision.text)) }))
+    }
+
+    /// Who said no to this playbook during this trouble, and why, unless somebody has said yes since. That holds whatever
+    /// the mode or the guards have become.
+    fn denial(&self, run: &Run) -> Option<&(String, String)> {
+        let incident = self.incident(run.incident?)?;
+        // it may have been ordered by hand, before any alert came
+        let led = self.cell.sight.observed.as_ref().map(|row| row.at);
+        let since = led.map_or(incident.opened_at, |at| at.min(incident.opened_at));
+        let runs = self.cell.state.runs.values().rev().filter(|other| {
+            other.incident.map_or(other.started_at >= since, |id| id == incident.id)
+        });
+        let mut same = runs.filter(|other| other.plan.playbook == run.plan.playbook);
+        same.find(|other| other.denied.is_some() || other.approval.is_some())?.denied.as_ref()
+    }
+
+    /// What the fault domain of a run has against it by now, first thing first.
+    pub(super) fn against(&self, run: &Run, is_weighed: bool) -> Option<String> {
+        let guards = self.cell.aim_of(run).guards_again(&self.cell, run, is_weighed);
+        let held = guards.iter().filter_map(|guard| guard.decision(self.now));
+        let held =
+            held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
+        held.reduce(|all, one| format!("{all}; {one}"))
+    }
+
+    /// Evidence for a question, or for taking its answer, is from after it became due.
+    fn asked_for(&self, run: &Run, at: &At<'_>) -> Time {
+        let answered = run.approval.as_ref().map(|yes| yes.at);
+        let before = run.steps.values().map(|row| row.at).max().unwrap_or(run.started_at);
+        let due = answered.filter(|_| has_asked(run, at));
+        due.unwrap_or(before).max(self.cell.driving.floor)
+    }
+
+    fn question(
+        &self,
+        run: &Run,
+        at: &At<'_>,
+        look: &Observation,
+        chosen: Option<&Choice>,
+        (digest, show): (String, &[Show]),
+    ) -> Ask {
+        let mut warnings = chosen.map_or_else(
+            || passed_over(run).chain(notes(run)).collect(),
+            |chosen| chosen.notes.clone(),
+        );
+        warnings.extend(unmasked(run, look));
+        let tools = self.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
+            versions::older_joiners(tools, &chosen.member, look.judgement.voters.iter())
+        }));
+        warnings.extend(attestations::lines(&self.cell, &look.judgement, self.now));
+        if Mode::from(run.mode) != Mode::Auto {
+            warnings.extend(self.cell.unseen(Some(look))); // else it is why the run asks
+        }
+        let subject = self.cell.aim_of(run).evidence(&self.cell);
+        let evidence = subject.iter().cloned().chain(evidence_lines(&look.judgement));
+        let evidence = evidence.chain(warnings.iter().cloned()).collect();
+        let kept = chosen.map(|chosen| chosen.kept.revision);
+        let gist =
+            summary::of(&look.judgement, run.plan.destroys, chosen.map(|chosen| &chosen.member));
+        let gist = Gist { subject, kept, warnings, ..gist };
+        let ask = Ask {
+            digest,
+            why: None,
+            survivor: chosen.map(|chosen| chosen.member.clone()),
+            show: show.to_vec(),
+            loss: self.loss_of(chosen),
+            evidence,
+            gist: Some(gist),
+            reachable: reachable(look),
+            aside: self.cell.not_put_back(look).iter().map(|left| left.member.into()).collect(),
+            commands: command_preview::commands_left(run, &at.path, &self.cell, look, self.now),
+            until: self.now.after(self.approval_timeout(run)),
+        };
+        ask.showing(show)
+    }
+
+    fn approval_timeout(&self, run: &Run) -> Duration {
+        let answered = self.cell.answered(run);
+        answered.map_or(APPROVAL_TIMEOUT, |(response, _)| response.approval.timeout)
+    }
+
+    /// Waits for the answer; a question that nobody answers takes the run back.
+    pub(super) fn await_answer(&mut self, run: &Run, at: &At<'_>, until: Time) -> Moved {
+        if self.now < until {
+            self.wake_at(until);
+            return false;
+        }
+        let failure = Failure::new(ErrorKind::Timeout, "nobody answered in time");
+        self.fail_unstarted(run, at, failure);
+        true
+    }
+
+    /// The same for a question whose step is not reached any more, since another item of its loop has failed.
+    pub(super) fn end_stray_question(&mut self, run: &Run) -> Moved {
+        let open = run.ask.as_ref().filter(|_| run.is_asking() && run.past_return.is_none());
+        let is_late = open.is_some_and(|(_, ask)| self.is_time(ask.until));
+        if is_late {
+            self.cancel(run.id, "nobody answered in time");
+        }
+        is_late
+    }
+
+    /// Right before the point of no return: the digest must be the one that was approved, and the
+    /// loss no more than was accepted; without an approval the guards are asked again.
+    pub(super) fn recheck(&self, run: &Run, look: Option<&Observation>) -> Result<(), Failure> {
+        let refused = |text: String| Failure::new(ErrorKind::RefusedByGuard, text);
+        let look = look.ok_or_else(|| refused("the cluster could not be looked at".into()))?;
+        let chosen = Self::chosen(run);
+        let digest = self.digest(run, look, chosen.as_ref());
+        let upper = self.loss_of(chosen.as_ref()).and_then(|loss| loss.upper.most());
+        match (run.consent(), Mode::from(run.mode)) {
+            (Some(approval), _) => {
+                if approval.digest != digest {
+                    return Err(refused(VOID.into()));
+                }
+                // an unknown bound was shown, and accepted as unknown, where none is named
+                if let Some(most) = approval.max_loss
+                    && upper.is_none_or(|upper| upper > most)
+                {
+                    let upper = upper.map_or("unknown".to_owned(), |upper| upper.to_string());
+                    return Err(refused(format!(
+                        "up to {upper} revisions could be lost, {most} were accepted"
+                    )));
+                }
+                self.must_have_told(run, look)?;
+                self.guards(run, look, chosen.as_ref(), true)
+            }
+            (None, Mode::Auto) => {
+                if run.passed_digest().is_some_and(|before| before != digest) {
+                    return Err(refused(
+                        "the survivor or the members changed since the guards passed".into(),
+                    ));
+                }
+                self.guards(run, look, chosen.as_ref(), false)
+            }
+            (None, Mode::Observe | Mode::Propose) => {
+                Err(refused("nobody approved this run".into()))
+            }
+        }
+    }
+
+    /// A yes gives up no data that has come into sight since the question, as with a host that is back.
+    fn must_have_told(&self, run: &Run, look: &Observation) -> Result<(), Failure> {
+        let asked = run.ask.as_ref().filter(|_| run.plan.destroys == Destroys::Data);
+        let Some((_, ask)) = asked else { return Ok(()) };
+        let mut aside = self.cell.not_put_back(look).into_iter();
+        let Some(left) = aside.find(|left| !ask.aside.contains(left.member)) else { return Ok(()) };
+        let text = format!("{left}. The question did not tell that; the next attempt asks anew");
+        Err(Failure::new(ErrorKind::RefusedByGuard, text))
+    }
+
+    /// The guards that a run asks again, with what is known of the loss by now. What a person
+    /// approved (loss, open loss, daily limit) is not asked again.
+    pub(super) fn guards(
+        &self,
+        run: &Run,
+        look: &Observation,
+        chosen: Option<&Choice>,
+        approved: bool,
+    ) -> Result<(), Failure> {
+        let decision = self.decision_of(run, look, chosen, approved);
+        match decision.reason {
+            None => Ok(()),
+            Some(reason) => {
+                let text = format!("{reason}: {}", decision.text);
+                Err(Failure::new(ErrorKind::RefusedByGuard, text))
+            }
+        }
+    }
+
+    fn decision_of(
+        &self,
+        run: &Run,
+        look: &Observation,
+        chosen: Option<&Choice>,
+        approved: bool,
+    ) -> Decision {
+        let aim = self.cell.aim_of(run);
+        let declares = Declares {
+            destroys: run.plan.destroys,
+            destroyed: run.plan.destroyed.clone(),
+            needs_no_survivor: needs_no_survivor(&run.plan.steps),
+            by_person: approved,
+            loss: Expected::Chosen(self.loss_of(chosen).map(Box::new)),
+            despite_pause: run.plan.ordered.as_ref().and_then(|by_hand| by_hand.pause.clone()),
+            despite_maintenance: run.plan.despite_maintenance(),
+            only_reads: false, // what only reads asks nobody
+            of_domain: aim.guards_again(&self.cell, run, approved),
+        };
+        guards::running_decision(&self.cell, aim.domain(), look, &declares, self.now)
+    }
+
+    /// What going on with what was chosen loses, as far as it is known now.
+    pub(super) fn loss_of(&self, chosen: Option<&Choice>) -> Option<Loss> {
+        let Choice { kept, may_be_foreign, .. } = chosen?;
+        if *may_be_foreign { Some(Loss::untold(kept)) } else { self.cell.known().expect_loss(kept) }
+    }
+
+    /// What an approval is bound to, as it is now.
+    pub(super) fn digest(&self, run: &Run, look: &Observation, chosen: Option<&Choice>) -> String {
+        let version = |name: &MemberName, readings: &MemberEvidence| {
+            let readings = run.quiesced.get(name).unwrap_or(readings);
+            let version = readings.client.value().map(|status| status.version.clone());
+            let version =
+                version.or_else(|| readings.peer.value().map(|peer| peer.version.clone()));
+            // one that is just being started says nothing yet
+            version.or_else(|| self.cell.sight.observed.as_ref()?.versions.get(name).cloned())
+        };
+        let members = look.evidence.members.iter();
+        let versions = members.filter_map(|(name, row)| Some((name.clone(), version(name, row)?)));
+        let nothing = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
+        digest::digest(
+            &look.judgement,
+            self.cell.sight.observed.as_ref().map_or(nothing, |observed| observed.epoch),
+            chosen.map(|chosen| Survivor { id: chosen.id, revision: chosen.kept.revision }),
+            Mode::from(run.mode),
+            &versions.collect(),
+            &run.plan.digest,
+        )
+    }
+}
+
+/// How a question stands.
+enum Consent {
+    /// The answer is yes; to this digest, and while the hosts of these members answer.
+    Given { digest: String, reachable: BTreeSet<MemberName> },
+    /// Something was written down: the question, or why there is none.
+    Asked,
+    /// It needs a look first.
+    Later,
+}
+
+/// Who has to be asked.
+struct Person {
+    /// Why, where quorate could have decided otherwise.
+    why: Option<String>,
+}
+
+/// Whether a question comes before this action: it changes something of the cluster, nobody has said
+/// yes yet, and no `approve` of the playbook was passed or is sure to come.
+fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> bool {
+    let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
+    if !call.traits.changes.is_of_cluster() || run.past_return.is_some() || has_started {
+        return false;
+    }
+    if run.approval.is_some() {
+        return has_asked(run, at); // what was approved is compared with what is there
+    }
+    if run.passed_digest().is_some() || asks_later(run, &at.path) {
+        return false;
+    }
+    Mode::from(run.mode) != Mode::Auto
+        || was_denied
+        || (run.plan.destroys == Destroys::Data && !run.has_changed(Changes::is_of_cluster))
+}
+
+/// Whether an `approve` is sure to come after this step, in its scope or in one around it.
+pub(super) fn asks_later(run: &Run, path: &Path) -> bool {
+    let Some(own) = run.plan.step(path) else { return false };
+    let scope = path.scope();
+    let beside = run.plan.step(&scope).and_then(inside).unwrap_or(&run.plan.steps);
+    let mut later = beside.iter().skip_while(|step| step.name != own.name).skip(1);
+    later.any(always_asks) || asks_later(run, &scope)
+}
+
+/// A loop may be empty, and a call that is passed over may fail before its question.
+fn always_asks(step: &Step) -> bool {
+    step.when.is_none()
+        && match &step.kind {
+            StepKind::Approve(_) => true,
+            StepKind::Call { steps, .. } => {
+                step.on_error == OnError::Fail && steps.iter().any(always_asks)
+            }
+            StepKind::Foreach { .. }
+            | StepKind::Action(_)
+            | StepKind::Wait { .. }
+            | StepKind::Expect { .. }
+            | StepKind::RecordLoss { .. }
+            | StepKind::RecordNote(_) => false,
+        }
+}
+
+/// The members whose hosts answer.
+fn reachable(look: &Observation) -> BTreeSet<MemberName> {
+    let answers = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+    let members = look.evidence.members.iter().filter(|(_, one)| answers(&one.host));
+    members.map(|(name, _)| name.clone()).collect()
+}
+
+/// Whether a person was shown what is against the run.
+fn has_weighed(run: &Run) -> bool {
+    run.ask.as_ref().is_some_and(|(_, ask)| ask.why.is_some())
+}
+
+/// Whether the last question was this step's.
+fn has_asked(run: &Run, at: &At<'_>) -> bool {
+    run.ask.as_ref().is_some_and(|(step, _)| *step == at.path)
+}
+
+/// What failed so far and was passed over.
+fn passed_over(run: &Run) -> impl Iterator<Item = String> {
+    run.steps.iter().filter_map(|(path, row)| match &row.stage {
+        Stage::Failed { failure, last: true } => Some(format!("{path}: {}", failure.message)),
+        Stage::Failed { .. }
+        | Stage::Started
+        | Stage::Done { .. }
+        | Stage::Skipped
+        | Stage::Disproved
+        | Stage::Doubted { .. } => None,
+    })
+}
+
+/// The notes that the playbook has recorded so far.
+fn notes(run: &Run) -> impl Iterator<Item = String> {
+    run.steps.iter().filter_map(|(path, row)| {
+        let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
+        row.output().filter(|_| is_note)?["note"].as_str().map(str::to_owned)
+    })
+}
+
+/// The judgement, a line each, for people.
+pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
+    let head = format!("verdict {}: {}", judgement.quorum, judgement.reason);
+    let members = judgement.members.iter().map(|(name, state)| {
+        let revision =
+            state.revision.map_or(String::new(), |revision| format!(", revision {revision}"));
+        let class = state.permanence.map_or(String::new(), |class| format!(", {}", class.label()));
+        format!("{name}: {}{revision}{class}", state.why)
+    });
+    std::iter::once(head).chain(members).collect()
+}
+
+/// What a rebuild does to members that somebody wants off.
+fn unmasked(run: &Run, look: &Observation) -> Option<String> {
+    let members = look.evidence.members.iter();
+    let masked: Vec<&str> = members
+        .filter(|(name, one)| run.quiesced.get(*name).unwrap_or(one).masked)
+        .map(|(name, _)| name.as_str())
+        .collect();
+    let rebuilds = run.plan.destroys == Destroys::Data;
+    (rebuilds && !masked.is_empty()).then(|| {
+        format!(
+            "masked by somebody, or blocked by an earlier run: {}. Say yes only if that is over: this run unmasks and starts whom it can reach",
+            masked.join(", ")
+        )
+    })
+}

@@ -1,0 +1,58 @@
+//! Summarises an approval request: which members are down, and the alternatives.
+//!
+//! It leaves out only members that serve, the survivor, which has a line of its own, and words that the verdict has already.
+
+use crate::{
+    base::id::MemberName,
+    etcd::verdict::{Judgement, MemberState},
+    rules::playbook::model::Destroys,
+    run::event::Gist,
+};
+
+/// What a judgement gives of a question's gist.
+pub(in crate::cell::executor) fn of(
+    judgement: &Judgement,
+    destroys: Destroys,
+    survivor: Option<&MemberName>,
+) -> Gist {
+    let serves =
+        |one: &MemberState| one.alive == Some(true) && one.serving && one.revision.is_some();
+    let others = judgement
+        .members
+        .iter()
+        .filter(|(name, member)| !serves(member) && Some(*name) != survivor);
+    Gist {
+        verdict: format!("{}: {}", judgement.quorum, judgement.reason),
+        away: others.map(|(name, member)| away(name, member, &judgement.reason)).collect(),
+        instead: instead(judgement).filter(|_| destroys == Destroys::Data),
+        ..Gist::default()
+    }
+}
+
+fn away(name: &MemberName, member: &MemberState, verdict: &str) -> String {
+    let how = match (member.permanence, member.alive) {
+        (Some(class), _) => format!("is gone for good ({})", class.label()),
+        (None, Some(true)) => "runs and does not answer".into(),
+        (None, Some(false)) => "is down, and may come back".into(),
+        (None, None) => "may or may not run".into(),
+    };
+    let why =
+        if verdict.contains(&member.why) { String::new() } else { format!(": {}", member.why) };
+    let revision = member.revision.map(|revision| format!(", revision {revision}"));
+    format!("{name} {how}{why}{}", revision.unwrap_or_default())
+}
+
+/// Whatever was acknowledged is on one member of every majority.
+fn instead(judgement: &Judgement) -> Option<String> {
+    let lives = |name: &&MemberName| {
+        judgement.members.get(*name).is_some_and(|member| member.alive == Some(true))
+    };
+    let (alive, dead): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(lives);
+    let lacking = (judgement.voters.len() / 2 + 1).checked_sub(alive.len());
+    let lacking = lacking.filter(|lacking| *lacking > 0 && !dead.is_empty())?;
+    let dead: Vec<&str> = dead.into_iter().map(MemberName::as_str).collect();
+    Some(format!(
+        "if {lacking} of {} can come back with the data, say no: then there is a quorum, and nothing is lost",
+        dead.join(", ")
+    ))
+}

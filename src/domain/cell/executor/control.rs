@@ -1,0 +1,368 @@
+//! Steps without an action: loops, waits, `expect` and `verify`.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{
+    Draft, Moved, POLL, Wait, Waiting,
+    variables::{reads_nodes, reads_the_cluster},
+};
+use crate::{
+    base::{id::PlaybookName, time::Time},
+    cell::{effect::Place, variables::missing},
+    rules::{
+        action::{Changes, ErrorKind, Failure},
+        bindings::Bindings,
+        expr::{EvalError, Expr, Template, Value},
+        playbook::{
+            model::{Arg, Destroys, StepKind},
+            params::Param,
+        },
+    },
+    run::{
+        event::RunEvent,
+        next::VERIFY_TIMEOUT,
+        plan::{ITEMS_MAX, Plan},
+        state::{Run, Unwind},
+        todo::At,
+    },
+};
+
+/// How a condition that is read again and again stands.
+enum Read {
+    /// It is read again later.
+    Later,
+    /// It was true for long enough.
+    True,
+    /// It is false, for the first time in this reading.
+    False,
+    /// It did not come true in time; what was missing.
+    Late(String),
+}
+
+impl Draft {
+    pub(super) fn expand(&mut self, run: &Run, at: &At<'_>) -> Moved {
+        match self.is_wanted(run, at) {
+            Some(true) => {}
+            Some(false) => return true,
+            None => return false,
+        }
+        match &at.step.kind {
+            StepKind::Foreach { items, .. } => self.expand_loop(run, at, items),
+            StepKind::Call { playbook, with, params, .. } => {
+                self.expand_call(run, at, playbook, with, params)
+            }
+            StepKind::Action(_)
+            | StepKind::Wait { .. }
+            | StepKind::Expect { .. }
+            | StepKind::RecordLoss { .. }
+            | StepKind::RecordNote(_)
+            | StepKind::Approve(_) => false, // begun, never expanded
+        }
+    }
+
+    fn expand_call(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        playbook: &PlaybookName,
+        with: &BTreeMap<String, Arg>,
+        params: &[Param],
+    ) -> Moved {
+        let Some(filled) = self.fill(run, at, with, &[]) else { return false };
+        let filled = filled.map_err(|error| format!("{} is not known", missing(&error)));
+        let given = filled.and_then(|given| {
+            run.plan.accept(playbook, params, given).map_err(|wrong| wrong.join("; "))
+        });
+        match given {
+            Ok(params) => {
+                self.record(run.id, RunEvent::CallStarted { step: at.path.clone(), params });
+            }
+            Err(why) => self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, why)),
+        }
+        true
+    }
+
+    fn expand_loop(&mut self, run: &Run, at: &At<'_>, items: &Expr) -> Moved {
+        let wait = (Wait::At(Place::Step(at.path.clone())), at.step.timeout);
+        let Some(found) = self.until_known(run, at, wait, items, |items, names| items.eval(names))
+        else {
+            return false;
+        };
+        match found {
+            Ok(value) => match in_order(&value, &run.plan) {
+                Ok(items) => {
+                    self.record(run.id, RunEvent::ForeachStarted { step: at.path.clone(), items });
+                }
+                Err(wrong) => {
+                    let text = format!("`in: {}` {wrong}", items.source());
+                    self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
+                }
+            },
+            Err(error) => {
+                let text = format!("`in` cannot be evaluated: {} is not known", missing(&error));
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
+            }
+        }
+        true
+    }
+
+    /// What an expression comes to; `None`: come again. A reading that one look missed is read again, as for `expect`.
+    pub(super) fn until_known<T>(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        (wait, patience): (Wait, Duration),
+        expr: &Expr,
+        read: impl Fn(&Expr, &Bindings) -> Result<T, EvalError>,
+    ) -> Option<Result<T, EvalError>> {
+        let now = self.now;
+        let next = self.cell.driving.waits.get(&wait).map(|waiting| waiting.next);
+        if next.is_some_and(|next| !self.is_time(next)) {
+            return None;
+        }
+        let not_before = next.map_or(self.fresh(), |next| next.max(self.fresh()));
+        let found = read(expr, &self.bindings(run, Some(at), expr.source(), not_before)?);
+        let waiting = self.cell.driving.waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
+        let may_change = reads_the_cluster(expr.source()) || reads_nodes(expr.source());
+        if found.is_ok() || !may_change || now.since(waiting.began) >= patience {
+            return Some(found);
+        }
+        let next = now.after(POLL);
+        self.cell.driving.waits.insert(wait, Waiting { next, ..waiting });
+        self.wake_at(next);
+        None
+    }
+
+    pub(super) fn until(&mut self, run: &Run, at: &At<'_>, until: &Expr, item: &Arc<str>) -> Moved {
+        let fresh = self.fresh();
+        let Some(truth) = self.truth(run, Some(at), until, fresh, &[]) else { return false };
+        if truth == Ok(true) {
+            let event = RunEvent::ForeachStopped { step: at.path.clone(), item: item.clone() };
+            self.record(run.id, event);
+        } else {
+            self.cell.driving.checked.insert(at.path.iteration(item.clone()));
+        }
+        true
+    }
+
+    pub(super) fn wait(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        until: &Expr,
+        [r#for, timeout, poll]: [Duration; 3],
+    ) -> Moved {
+        let wait = Wait::At(Place::Step(at.path.clone()));
+        match self.reread(run, Some(at), &wait, until, [r#for, timeout, poll], &[]) {
+            Read::Later | Read::False => false,
+            Read::True => {
+                self.done(run, at, &Value::map([] as [(&str, Value); 0]));
+                true
+            }
+            Read::Late(missed) => {
+                let why = self.why_unknown();
+                let text = format!("did not come true in time ({missed}){why}: {}", until.source());
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
+                true
+            }
+        }
+    }
+
+    pub(super) fn expect(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        that: &Expr,
+        message: &Template,
+    ) -> Moved {
+        let wait = Wait::At(Place::Step(at.path.clone()));
+        let limits = [Duration::ZERO, at.step.timeout, POLL];
+        match self.reread(run, Some(at), &wait, that, limits, &[]) {
+            Read::Later => false,
+            Read::True => {
+                self.done(run, at, &Value::map([] as [(&str, Value); 0]));
+                true
+            }
+            Read::False => {
+                let Some(text) = self.text(run, at, message) else { return false };
+                let text = text.ok().and_then(|text| text.as_str().map(str::to_owned));
+                let text = text.unwrap_or_else(|| format!("does not hold: {}", that.source()));
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, text));
+                true
+            }
+            Read::Late(missed) => {
+                let text = format!("{missed}{}: {}", self.why_unknown(), that.source());
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
+                true
+            }
+        }
+    }
+
+    /// Why the run's last look came to no verdict, or to no voters: what a person needs who reads that it is not known.
+    fn why_unknown(&self) -> String {
+        let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_ref());
+        match look.map(|look| &look.judgement) {
+            Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
+            Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
+                format!(" (the cluster has no quorum, so nobody tells who votes: {})", seen.reason)
+            }
+            Some(_) | None => String::new(),
+        }
+    }
+
+    pub(super) fn verify(&mut self, run: &Run, verify: &Expr) -> Moved {
+        let limits = [Duration::ZERO, VERIFY_TIMEOUT, POLL];
+        match self.reread(run, None, &Wait::Verify, verify, limits, &[]) {
+            Read::Later | Read::False => return false,
+            Read::True => self.record(run.id, RunEvent::Verified),
+            Read::Late(missed) => {
+                let why = format!(
+                    "`verify` did not come true within 60 s ({missed}): {}",
+                    verify.source()
+                );
+                let failure = Failure::new(ErrorKind::Timeout, why);
+                self.record(run.id, RunEvent::VerifyFailed { failure });
+            }
+        }
+        self.cell.driving.waits.remove(&Wait::Verify);
+        true
+    }
+
+    /// Whether an entry is needed; what is not known is read again until the entry's limit. `None`:
+    /// come again.
+    pub(super) fn is_needed(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        place: &Place,
+        (when, itself): (&Expr, &Value),
+        limit: Duration,
+    ) -> Option<Result<bool, Failure>> {
+        let wait = Wait::At(place.clone());
+        let extra = [("self", itself.clone())];
+        // who votes is not told before the quorum is back, and the repair of that waits for this run
+        let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_given_up)
+            && run.plan.destroys != Destroys::Data
+            && run.has_changed(|what| what == Changes::Membership)
+            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+        let read = if waits_in_vain {
+            match self.truth(run, Some(at), when, self.fresh(), &extra)? {
+                Ok(is_needed) => return Some(Ok(is_needed)),
+                Err(error) => Read::Late(format!("{} is not known", missing(&error))),
+            }
+        } else {
+            self.reread(run, Some(at), &wait, when, [Duration::ZERO, limit, POLL], &extra)
+        };
+        match read {
+            Read::Later => None,
+            Read::True => Some(Ok(true)),
+            Read::False => Some(Ok(false)),
+            Read::Late(missed) => {
+                let (cause, when) = (self.why_unknown(), when.source());
+                let why = format!("whether it is needed is not known ({missed}){cause}: {when}");
+                Some(Err(Failure::new(ErrorKind::Invalid, why)))
+            }
+        }
+    }
+
+    /// Reads a condition again where it is time, and says how it stands.
+    fn reread(
+        &mut self,
+        run: &Run,
+        at: Option<&At<'_>>,
+        wait: &Wait,
+        condition: &Expr,
+        [r#for, timeout, poll]: [Duration; 3],
+        extra: &[(&str, Value)],
+    ) -> Read {
+        let now = self.now;
+        let next = self.just_looked().filter(|_| r#for.is_zero()).unwrap_or(now);
+        let first = || Waiting { next, ..Waiting::from(now) };
+        let mut waiting = self.cell.driving.waits.remove(wait).unwrap_or_else(first);
+        self.stand_still(run, &mut waiting);
+        self.cell.driving.waits.insert(wait.clone(), waiting.clone());
+        let deadline = waiting.began.after(timeout);
+        self.wake_at(deadline);
+        if now < waiting.next {
+            self.wake_at(waiting.next);
+            return self.late(wait, &waiting, deadline);
+        }
+        let not_before = waiting.next.max(self.cell.driving.floor);
+        let Some(truth) = self.truth(run, at, condition, not_before, extra) else {
+            return self.late(wait, &waiting, deadline);
+        };
+        self.judge_wait(wait, waiting, &truth, [r#for, poll], deadline)
+    }
+
+    fn judge_wait(
+        &mut self,
+        wait: &Wait,
+        mut waiting: Waiting,
+        truth: &Result<bool, EvalError>,
+        [r#for, poll]: [Duration; 2],
+        deadline: Time,
+    ) -> Read {
+        let now = self.now;
+        waiting.next = now.after(poll);
+        let mut is_false = false;
+        match truth {
+            Ok(true) => {
+                let since = *waiting.holds.get_or_insert(now);
+                if now.since(since) >= r#for {
+                    self.cell.driving.waits.remove(wait);
+                    return Read::True;
+                }
+                waiting.next = waiting.next.min(since.after(r#for));
+            }
+            Ok(false) => {
+                is_false = true;
+                (waiting.holds, waiting.missed) = (None, "it is false".to_owned());
+            }
+            Err(error) => {
+                let missed = format!("{} is not known", missing(error));
+                (waiting.holds, waiting.missed) = (None, missed);
+            }
+        }
+        self.wake_at(waiting.next);
+        self.cell.driving.waits.insert(wait.clone(), waiting.clone());
+        match self.late(wait, &waiting, deadline) {
+            Read::Later if is_false => Read::False,
+            read @ (Read::Later | Read::True | Read::False | Read::Late(_)) => read,
+        }
+    }
+
+    fn late(&mut self, wait: &Wait, waiting: &Waiting, deadline: Time) -> Read {
+        if self.now < deadline {
+            return Read::Later;
+        }
+        self.cell.driving.waits.remove(wait);
+        Read::Late(waiting.missed.clone())
+    }
+}
+
+impl Waiting {
+    pub(super) fn from(now: Time) -> Self {
+        let missed = "it could not be read".to_owned();
+        Self { since: now, began: now, holds: None, next: now, missed }
+    }
+}
+
+/// Items in the order of the inventory, names it does not know sorted behind; each once. What is no
+/// list of names is nothing a loop may take a part of.
+fn in_order(value: &Value, plan: &Plan) -> Result<Vec<Arc<str>>, String> {
+    let wrong = |found: &Value| format!("is {}, wanted a list of names", found.type_name());
+    let names = value.as_list().ok_or_else(|| wrong(value))?;
+    let name = |item: &Value| {
+        let name = item.as_str().map(Arc::from);
+        name.ok_or_else(|| format!("has {} in its list, wanted names", item.type_name()))
+    };
+    let mut items = names.iter().map(name).collect::<Result<Vec<Arc<str>>, _>>()?;
+    items.sort();
+    items.dedup();
+    if items.len() > ITEMS_MAX {
+        return Err(format!("has {} items, more than {ITEMS_MAX}", items.len()));
+    }
+    let place = |item: &Arc<str>| plan.members.iter().position(|name| name.as_str() == &**item);
+    items.sort_by_key(|item| place(item).unwrap_or(usize::MAX));
+    Ok(items)
+}

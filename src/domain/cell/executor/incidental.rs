@@ -1,0 +1,35 @@
+//! Handles notes and silences, whose failure never fails a run.
+
+use super::Draft;
+use crate::{
+    base::id::RunId,
+    cell::effect::Place,
+    rules::{
+        action::{Call, Failure},
+        expr::Value,
+    },
+};
+
+impl Draft {
+    /// Nobody has to look at such a call, whatever of it may go on.
+    pub(super) fn passed_over(&self, run: RunId, place: &Place, failure: Failure) -> Failure {
+        let is_incidental = self.stored_call(run, place).is_some_and(|(it, _)| it.is_incidental);
+        Failure { still_running: failure.still_running && !is_incidental, ..failure }
+    }
+
+    /// Takes out of a silence what any response listens to, and names that as `spared`. A silenced alert opens no
+    /// incident: a repair would keep the next one from being made, and people from being called about it.
+    pub(super) fn spare_signals(&self, call: &mut Call) {
+        let setup = &self.cell.setup;
+        if !setup.catalogue.get(call.action.as_str()).is_some_and(|row| row.silences) {
+            return;
+        }
+        let is_heard = |name: &Value| name.as_str().is_none_or(|name| setup.rules.listens_to(name));
+        let names = call.args.get("alerts").and_then(Value::as_list).unwrap_or_default();
+        let (spared, rest): (Vec<_>, Vec<_>) = names.iter().cloned().partition(is_heard);
+        if !spared.is_empty() {
+            call.args.insert("alerts".into(), Value::list(rest));
+            call.args.insert("spared".into(), Value::list(spared));
+        }
+    }
+}

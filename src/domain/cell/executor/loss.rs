@@ -1,0 +1,160 @@
+//! Records a run's data loss once: when the rebuilt member leads, or when the run is abandoned past the point of no
+//! return.
+
+use super::{Draft, Moved, step::entry_of};
+use crate::{
+    base::id::{EtcdId, LossId, RunId},
+    cell::{cleanup::follow_ups, variables::missing},
+    etcd::{
+        probe::observation::Observation,
+        recovery::loss::{Loss, LossRecord, LossState},
+    },
+    journal::record::{FollowUpKind, Record},
+    rules::{
+        action::{Changes, ErrorKind, Failure},
+        expr::{Template, Value},
+        output::{Choice, Rebuilt},
+        playbook::model::{ActionCall, Destroys, StepKind},
+    },
+    run::{
+        event::RunEvent,
+        state::{Run, Stage},
+        todo::At,
+    },
+};
+
+impl Draft {
+    /// `record: {loss: …}`: the record and the step's result are one commit.
+    pub(super) fn record_loss(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        survivor: &Template,
+        rebuilt: &Template,
+    ) -> Moved {
+        let Some(survivor) = self.text(run, at, survivor) else { return false };
+        let Some(rebuilt) = self.text(run, at, rebuilt) else { return false };
+        let fresh = self.fresh();
+        let Some(look) = self.look_since(run, fresh) else { return false };
+        let known = survivor.and_then(|survivor| Ok((survivor, rebuilt?)));
+        let loss = match known {
+            Ok((survivor, rebuilt)) => self.loss(run, look.as_deref(), &survivor, &rebuilt),
+            Err(error) => Err(format!("{} is not known", missing(&error))),
+        };
+        let loss = match loss {
+            Ok(loss) => loss,
+            Err(why) => {
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, why));
+                return true;
+            }
+        };
+        let output = Value::map([("loss", Value::str(loss.id.to_string()))]);
+        self.write(Record::LossRecorded(loss));
+        if let Some(follow_up) = follow_ups::after(run, FollowUpKind::OldMembers, self.now) {
+            self.write(follow_up);
+        }
+        let event = RunEvent::StepDone {
+            step: at.path.clone(),
+            output: output.to_json(),
+            changed: true,
+            released: None,
+            built: None,
+        };
+        self.record(run.id, event);
+        true
+    }
+
+    fn loss(
+        &mut self,
+        run: &Run,
+        look: Option<&Observation>,
+        survivor: &Value,
+        rebuilt: &Value,
+    ) -> Result<LossRecord, String> {
+        let lacks = || "the survivor's or the rebuilt member's output lacks member, id or revision";
+        let chosen = Choice::read(survivor).ok_or_else(lacks)?;
+        let rebuilt = Rebuilt::read(rebuilt).ok_or_else(lacks)?;
+        let record = self.loss_record(run, look, &chosen, vec![rebuilt.id]);
+        Ok(LossRecord { restored_revision: rebuilt.revision, ..record })
+    }
+
+    fn loss_record(
+        &mut self,
+        run: &Run,
+        look: Option<&Observation>,
+        chosen: &Choice,
+        rebuilt: Vec<EtcdId>,
+    ) -> LossRecord {
+        let status = look.and_then(|look| {
+            look.evidence.members.get(chosen.member.as_str())?.client.value().cloned()
+        });
+        let loss = run.loss.clone().unwrap_or_else(|| Loss::untold(&chosen.kept));
+        let state = if loss.is_nothing() { LossState::Nothing } else { LossState::Possible };
+        LossRecord {
+            id: LossId(self.cell.ids.make(self.now)),
+            cluster: self.cell.name().clone(),
+            run: run.id,
+            survivor: chosen.member.clone(),
+            survivor_id: chosen.id,
+            retained_revision: chosen.kept.revision,
+            restored_revision: None,
+            raft_term: status.as_ref().map_or(0, |status| status.raft_term),
+            raft_index: status.as_ref().map_or(0, |status| status.raft_index),
+            loss: Box::new(loss),
+            excluded: chosen.excluded.clone(),
+            discarded_entries: chosen.discarded,
+            rebuilt,
+            at: self.now,
+            version: status
+                .map(|status| status.version)
+                .or_else(|| chosen.version.clone())
+                .unwrap_or_default(),
+            state,
+        }
+    }
+
+    /// Whether the cluster that a run built answers although the run never started it: people have passed its point
+    /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
+    pub(in crate::cell) fn is_built_in_use(&self, run: &Run) -> bool {
+        let Some((chosen, look)) = Self::chosen(run).zip(self.cell.look()) else { return false };
+        let answers = look.evidence.members.iter();
+        let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
+        answers.any(|(name, status)| {
+            let is_built = if *name == chosen.member {
+                status.member_id != chosen.id || is_swapped(run)
+            } else {
+                status.leader.is_some() && is_swapped(run) // people have added it
+            };
+            is_built && Some(status.cluster_id) == run.built
+        })
+    }
+
+    /// A run that is given up past the point of no return lost what it lost all the same.
+    pub(in crate::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
+        let Some(run) = self.cell.state.runs.get(&run).cloned() else { return };
+        let is_recorded = self.cell.state.losses.values().any(|loss| loss.run == run.id);
+        if is_recorded || run.plan.destroys != Destroys::Data {
+            return;
+        }
+        let Some(chosen) = Self::chosen(&run) else { return };
+        let look = self.cell.sight.look.clone();
+        let loss = self.loss_record(&run, look.as_deref(), &chosen, Vec::new());
+        self.write(Record::LossRecorded(loss));
+        if let Some(follow_up) = follow_ups::after(&run, FollowUpKind::OldMembers, self.now) {
+            self.write(follow_up);
+        }
+    }
+}
+
+/// Whether a step has put data in place, and no entry has moved any since.
+fn is_swapped(run: &Run) -> bool {
+    let moves = |call: &ActionCall| call.traits.changes == Changes::Data;
+    let is_done = |stage: &Stage| matches!(stage, Stage::Done { .. });
+    let done = run.steps.iter().filter(|(_, row)| is_done(&row.stage));
+    let is_put_in = done.filter_map(|(path, _)| run.plan.step(path)).any(
+        |step| matches!(&step.kind, StepKind::Action(call) if moves(call) && !call.traits.fences),
+    );
+    let undone = run.entries.iter().filter(|(_, row)| is_done(&row.stage));
+    let mut undone = undone.filter_map(|(key, _)| entry_of(&run.plan, key));
+    is_put_in && !undone.any(|entry| moves(&entry.call))
+}

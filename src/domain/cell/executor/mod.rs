@@ -1,0 +1,304 @@
+//! Executes the open run: does whatever [`next`] says can be done now.
+//!
+//! What needs a call or a look asks for it and goes on when the answer comes in as an input; what
+//! needs time asks to be woken. Order of one step: `Started` durable, act, result durable. It keeps
+//! only what is under way; everything else is read from the run, so a run that somebody else changed
+//! is noticed at the next turn, and a resumed one takes the same turns as one that was never
+//! interrupted. That a run parks is decided by its frontier, never here.
+
+pub mod approval;
+mod calls;
+mod cancel;
+mod control;
+pub(super) mod in_flight;
+mod incidental;
+mod interruption;
+mod legacy;
+mod loss;
+mod observation_retry;
+mod second_cluster;
+mod step;
+mod undo;
+mod unreachable_hosts;
+mod variables;
+
+use std::time::Duration;
+
+pub use self::approval::evidence_lines;
+use self::in_flight::{InFlight, RunObservation, UnderWay, Wait, Waiting};
+use super::{
+    Draft,
+    cleanup::follow_ups,
+    effect::{CallKey, Place},
+    incidents::decide::is_destructive,
+    input::{Answer, Answered},
+};
+use crate::{
+    base::{
+        id::RunId,
+        time::{Time, format_duration},
+    },
+    etcd::probe::observation::Observation,
+    journal::record::{FollowUpKind, Record},
+    rules::{
+        action::{ErrorKind, Failure},
+        playbook::model::Destroys,
+    },
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        next, parking,
+        state::{Run, Unwind},
+        todo::Todo,
+    },
+};
+
+/// Oldest reading an expression outside of a `wait` may see, and the oldest evidence on which the
+/// point of no return is passed.
+const AGE_MAX: Duration = Duration::from_secs(5);
+/// Between two reads of what is not known yet.
+const POLL: Duration = Duration::from_millis(500);
+/// Turns of one step of the cell: what is left is done in the next ones, so that a long loop without
+/// effects keeps no other cluster waiting.
+const TURNS_AT_ONCE: usize = 8;
+/// Turns without a rest: far more than any playbook has to do without waiting. A run that takes more
+/// never rests, which is a bug of ours and stops the cell, visibly.
+const TURNS_MAX: usize = 1_000_000;
+
+/// Whether a turn changed anything, so that the frontier is another.
+type Moved = bool;
+
+impl Draft {
+    /// Does what the open run can do now. Where quorate stops that is nothing: what was written down
+    /// as started and then not begun would be in doubt after the restart.
+    pub(super) fn drive(&mut self) {
+        if self.cell.is_stopping {
+            return;
+        }
+        self.notice_standstill();
+        self.take_turns();
+        self.keep_time();
+    }
+
+    fn take_turns(&mut self) {
+        for _ in 0..TURNS_AT_ONCE {
+            let run = self.cell.state.open_run().filter(|run| run.is_active()).cloned();
+            let Some(run) = run else {
+                self.cell.driving = InFlight::default();
+                return;
+            };
+            if self.cell.driving.run != Some(run.id) {
+                let is_taken_up = !run.steps.is_empty();
+                self.cell.driving =
+                    InFlight { run: Some(run.id), is_taken_up, ..InFlight::default() };
+            }
+            if !self.turn(&run) {
+                self.cell.driving.turns = 0;
+                return;
+            }
+            self.cell.driving.turns += 1;
+        }
+        let InFlight { turns, run, .. } = &self.cell.driving;
+        assert!(*turns < TURNS_MAX, "the run {run:?} never rests");
+        self.wake_at(self.now);
+    }
+
+    fn turn(&mut self, run: &Run) -> Moved {
+        // what a person gave up comes to its end: its calls fail, where nobody is there to take them
+        let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
+        if self.cell.setup.is_retired && !is_given_up {
+            let why = format!(
+                "cluster {} is not in the inventory any more: nothing more is done to it; put it back, \
+                 then resume or abandon the run",
+                self.cell.name()
+            );
+            let armed = parking::armed(run);
+            self.record(run.id, RunEvent::RunParked { why, armed });
+            return true;
+        }
+        if self.halt_legacy_run(run) || self.cut_rollback_short(run) {
+            return true;
+        }
+        if let Some(why) = self.cell.makes_way(run, self.now) {
+            self.cancel(run.id, &why);
+            return true;
+        }
+        let checked = self.cell.driving.checked.clone();
+        let todos = next::next(run, &checked);
+        todos.into_iter().any(|todo| self.one(run, todo)) || self.end_stray_question(run)
+    }
+
+    fn one(&mut self, run: &Run, todo: Todo<'_>) -> Moved {
+        match todo {
+            Todo::Begin(at) => self.begin(run, &at, false),
+            Todo::Retry(at, not_before) => {
+                self.is_time(Self::tries_again(run, &at, not_before)) && self.begin(run, &at, true)
+            }
+            Todo::Resolve(at) => self.resolve(run, &at),
+            Todo::Expand(at) => self.expand(run, &at),
+            Todo::Until(at, until, item) => self.until(run, &at, until, &item),
+            Todo::Await(at, until) => self.await_answer(run, &at, until),
+            Todo::Entry(key, at, entry) => self.entry(run, key, &at, entry),
+            Todo::RetryEntry(key, at, entry, not_before) => {
+                self.is_time(not_before) && self.entry(run, key, &at, entry)
+            }
+            Todo::ResolveEntry(key, at, entry) => self.resolve_entry(run, key, &at, entry),
+            Todo::Unwind(outcome, failure) => self.unwind(run, outcome, failure),
+            Todo::Park(parking) => {
+                let said = [self.cell.idle_voters(), self.may_come_up(run), Some(parking.why)];
+                let said: Vec<String> = said.into_iter().flatten().collect();
+                let (why, armed) = (said.join(". "), parking.armed);
+                self.record(run.id, RunEvent::RunParked { why, armed });
+                true
+            }
+            Todo::Verify(verify) => self.verify(run, verify),
+            Todo::Finish(outcome, failure) => {
+                self.end(run, outcome, failure);
+                true
+            }
+        }
+    }
+
+    /// Whether a time has come; else it is waited for.
+    fn is_time(&mut self, at: Time) -> bool {
+        if self.now < at {
+            self.wake_at(at);
+        }
+        self.now >= at
+    }
+
+    /// Adds an event of a run.
+    fn record(&mut self, run: RunId, event: RunEvent) {
+        self.write(Record::Run(RunRecord { run, event }));
+    }
+
+    /// The run's own limit; after the point of no return it only ends what has not begun.
+    fn out_of_time(&self, run: &Run) -> Option<Failure> {
+        let limit = run.plan.timeout;
+        (run.worked(self.now) > limit).then(|| {
+            let text = format!("the run has lasted for longer than {}", format_duration(limit));
+            Failure::new(ErrorKind::Timeout, text)
+        })
+    }
+
+    /// Goes back. Where nobody said yes nothing has failed; where the subject is well again, the failure
+    /// is only how that was noticed.
+    fn unwind(&mut self, run: &Run, outcome: Outcome, failure: Failure) -> Moved {
+        let mut outcome = outcome;
+        if outcome == Outcome::Undone && run.refusal().is_some() {
+            outcome = Outcome::Cancelled;
+        } else if outcome == Outcome::Undone {
+            let fresh = self.fresh();
+            let Some(look) = self.look_since(run, fresh) else { return false };
+            let aim = self.cell.aim_of(run);
+            let is_back = |look: &Observation| {
+                aim.domain().is_back(&self.cell, Some(look), &aim.subject)
+                    && !self.is_confirmed(run.id, Some(look))
+            };
+            let is_anothers = |look: &Observation| self.cell.claimed_by_another(look).is_some();
+            if look.is_some_and(|look| is_back(&look) || is_anothers(&look)) {
+                outcome = Outcome::Cancelled;
+            }
+        }
+        self.turn_back(run.id, outcome, failure);
+        true
+    }
+
+    /// Begins the way back, and says what that will not reach.
+    fn turn_back(&mut self, id: RunId, mut outcome: Outcome, mut failure: Failure) {
+        let (catalogue, run) = (&self.cell.setup.catalogue, self.cell.state.runs.get(&id));
+        let stays = |action: &str| catalogue.get(action).is_some_and(|row| row.stays);
+        // of people's scripts and requests only they can say whether anything stays: it is told, and no more
+        let is_own =
+            |action: &str| catalogue.get(action).is_some_and(|row| row.changes_by.is_some());
+        let staying = run.and_then(|run| run.may_have_done(stays));
+        if let Some(step) = staying.or_else(|| run?.done_for_good(is_own)) {
+            let cause = failure.message.trim_end_matches('.');
+            failure.message = format!("{cause}. Nothing takes back what step {step} has done");
+        }
+        if staying.is_some() && outcome == Outcome::Undone {
+            outcome = Outcome::Failed;
+        }
+        self.record(id, RunEvent::UnwindStarted { outcome, failure, undo: true });
+    }
+
+    fn end(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {
+        if is_destructive(run) && outcome == Outcome::Succeeded {
+            let follow_up = follow_ups::after(run, FollowUpKind::Proof, self.now);
+            if let Some(follow_up) = follow_up {
+                self.write(follow_up);
+            }
+        }
+        self.look_out_for_leftovers(run);
+        self.look_out_for_marks(run);
+        self.append_kept(run, outcome);
+        self.record(run.id, RunEvent::RunFinished { outcome, failure });
+        self.run_ended(run.id, outcome);
+        self.look_soon();
+    }
+
+    /// Whether what the run answers still holds, as its response confirms it on this look or the last one.
+    /// Where no response leads to it, a person saw what it is for.
+    fn is_confirmed(&self, run: RunId, look: Option<&Observation>) -> bool {
+        let Some(run) = self.cell.state.runs.get(&run) else { return false };
+        if run.incident.is_none() && run.plan.destroys == Destroys::Nothing {
+            return true; // who ordered it knows what it is for
+        }
+        let Some((response, subject)) = self.cell.answered(run) else {
+            return run.incident.is_none() && run.plan.destroys != Destroys::Data;
+        };
+        self.cell.is_confirmed(response, &subject, look, self.now)
+    }
+
+    /// An answer of a call.
+    pub(super) fn take_answer(&mut self, answer: &Answer) {
+        let Answer { key: CallKey { run, place }, result } = answer.clone();
+        if self.cell.driving.run != Some(run) {
+            return; // of a run that is over, or from before a restart: it is asked for again
+        }
+        let Some(under_way) = self.cell.driving.under_way.remove(&place) else { return };
+        if matches!(under_way, UnderWay::Reading(_)) && !self.is_next(run, &place) {
+            return; // the run went another way since it was read
+        }
+        match (under_way, result) {
+            (UnderWay::Reading(call), Answered::Before(result)) => {
+                self.read(run, place, call, result);
+            }
+            (UnderWay::Acting, Answered::Acted(result)) => {
+                self.forget_readings();
+                self.acted(run, &place, result);
+            }
+            (UnderWay::Acting, Answered::Unbegun(why)) => {
+                self.take_up();
+                *self.cell.driving.late.entry(place.clone()).or_default() += 1;
+                self.unbegun(run, place, why);
+            }
+            (UnderWay::Probing(call), Answered::Probed(probed)) => {
+                self.forget_readings();
+                self.probed(run, &place, &call, probed);
+            }
+            // an answer to what was not asked: the place is asked for again
+            (
+                UnderWay::Reading(_)
+                | UnderWay::Acting
+                | UnderWay::Probing(_)
+                | UnderWay::Ready { .. },
+                _,
+            ) => {}
+        }
+    }
+
+    /// Whether the frontier still asks for what is done at this place.
+    fn is_next(&self, run: RunId, place: &Place) -> bool {
+        let Some(run) = self.cell.state.runs.get(&run) else { return false };
+        next::next(run, &self.cell.driving.checked).iter().any(|todo| match place {
+            Place::Step(step) => todo.begins() == Some(step),
+            Place::Entry(entry) => todo.entry() == Some(entry),
+        })
+    }
+
+    /// After an effect nothing that was read before counts.
+    pub(super) fn forget_readings(&mut self) {
+        self.cell.driving.look = None;
+        self.cell.driving.floor = self.now;
+    }
+}

@@ -1,0 +1,460 @@
+//! Starts forward steps, records their results and resolves those in doubt.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde_json::Value as Json;
+
+use super::{AGE_MAX, Draft, Moved, POLL, UnderWay, Wait, Waiting};
+use crate::{
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
+    cell::{
+        effect::{Ask, CallKey, CallWanted, Effect, Place},
+        variables::missing,
+    },
+    rules::{
+        action::{Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::Value,
+        playbook::{
+            model::{ActionCall, Entry, StepKind},
+            traits::ActionTraits,
+        },
+    },
+    run::{
+        event::{EntryKey, List, RunEvent},
+        path::Path,
+        plan::Plan,
+        state::{Run, Stage, StepRun},
+        todo::At,
+    },
+};
+
+/// How long a `when` that is unknown is read again: a host that is away for longer has not just missed a look.
+const WHEN_MAX: Duration = Duration::from_secs(10);
+
+impl Draft {
+    /// Begins (or tries again) a step, as far as it can be done now.
+    pub(super) fn begin(&mut self, run: &Run, at: &At<'_>, again: bool) -> Moved {
+        let place = Place::Step(at.path.clone());
+        if run.is_asking() {
+            return false; // nothing beside the question begins
+        }
+        match self.cell.driving.at(&place) {
+            Some(UnderWay::Ready { call, before, since }) => {
+                if self.is_halted_meanwhile(run, at) {
+                    return true;
+                }
+                return self.start(run, at, (&call, &before), since);
+            }
+            Some(UnderWay::Reading(_) | UnderWay::Acting | UnderWay::Probing(_)) => return false,
+            None => {}
+        }
+        if !again && let Some(failure) = self.out_of_time(run) {
+            self.fail_unstarted(run, at, failure);
+            return true;
+        }
+        // what never started was perhaps never wanted: a try that only failed to tell does not count
+        let first = run.steps.get(&at.path).is_none_or(|row| !row.started);
+        if (first || run.may_skip_again(&at.path)) && !self.is_waited_for(&place) {
+            match self.is_wanted(run, at) {
+                Some(true) => {}
+                Some(false) => return true,
+                None => return false,
+            }
+        }
+        match &at.step.kind {
+            StepKind::Action(call) => {
+                let may = self.may_approach(run, call).and_then(|()| self.may_go_on(run, at, call));
+                let may = may.and_then(|()| self.may_pass_return(run, at));
+                let may = may.and_then(|()| self.may_start_again(run, at));
+                let may = may.and_then(|()| self.may_change(run, at, call));
+                match may.and_then(|()| self.may_fence(run, at, call)) {
+                    Ok(()) => self.prepare(run, at, call),
+                    Err(moved) => moved,
+                }
+            }
+            StepKind::Wait { until, r#for, timeout, poll } => {
+                self.wait(run, at, until, [*r#for, *timeout, *poll])
+            }
+            StepKind::Expect { that, message } => self.expect(run, at, that, message),
+            StepKind::RecordLoss { survivor, rebuilt } => {
+                self.record_loss(run, at, survivor, rebuilt)
+            }
+            StepKind::RecordNote(text) => {
+                let Some(note) = self.text(run, at, text) else { return false };
+                let note = note.unwrap_or_else(|error| Value::str(missing(&error)));
+                self.done(run, at, &Value::map([("note", note)]));
+                true
+            }
+            StepKind::Approve(show) => self.approve_step(run, at, show),
+            StepKind::Foreach { .. } | StepKind::Call { .. } => false, // never begun as a leaf
+        }
+    }
+
+    fn is_waited_for(&self, place: &Place) -> bool {
+        self.cell.driving.waits.contains_key(&Wait::At(place.clone()))
+    }
+
+    /// Evaluates `when`; `Some(false)`: written down as skipped, or failed where it is unknown;
+    /// `None`: come again.
+    pub(super) fn is_wanted(&mut self, run: &Run, at: &At<'_>) -> Option<bool> {
+        let Some(when) = &at.step.when else { return Some(true) };
+        let (wait, patience) = (Wait::When(at.path.clone()), WHEN_MAX.min(at.step.timeout));
+        match self.until_known(run, at, (wait, patience), when, |when, names| when.truth(names))? {
+            Ok(true) => Some(true),
+            Ok(false) => {
+                self.record(run.id, RunEvent::StepSkipped { step: at.path.clone() });
+                Some(false)
+            }
+            Err(error) => {
+                let text = format!("`when` cannot be evaluated: {} is not known", missing(&error));
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
+                Some(false)
+            }
+        }
+    }
+
+    /// A failure before anything was started.
+    pub(super) fn fail_unstarted(&mut self, run: &Run, at: &At<'_>, failure: Failure) {
+        let event = RunEvent::StepFailed { step: at.path.clone(), failure, last: true };
+        self.record(run.id, event);
+    }
+
+    /// A result without an effect of its own.
+    pub(super) fn done(&mut self, run: &Run, at: &At<'_>, output: &Value) {
+        let event = RunEvent::StepDone {
+            step: at.path.clone(),
+            output: output.to_json(),
+            changed: false,
+            released: None,
+            built: None,
+        };
+        self.record(run.id, event);
+    }
+
+    /// Fills the arguments in, and has what stands there read.
+    fn prepare(&mut self, run: &Run, at: &At<'_>, action: &ActionCall) -> Moved {
+        let Some(args) = self.arguments(run, at, action) else { return false };
+        let args = match args {
+            Ok(args) => args,
+            Err(failure) => {
+                self.fail_unstarted(run, at, failure);
+                return true;
+            }
+        };
+        let row = run.steps.get(&at.path);
+        let mut call = self.make_call(run, action, args, row);
+        if action.traits.chooses {
+            self.add_observed(&mut call);
+        } else if action.traits.measures {
+            self.add_rebuilds(&mut call);
+        } else if action.traits.is_final && action.traits.changes == Changes::Membership {
+            self.add_following(&mut call);
+        }
+        let place = Place::Step(at.path.clone());
+        // a later try sees its own traces: the first reading counts
+        let known = row.filter(|row| row.started).and_then(|row| Value::from_json(&row.before));
+        if let Some(before) = known {
+            let ready = UnderWay::Ready { call, before, since: self.now };
+            self.cell.driving.under_way.insert(place, ready);
+            return true;
+        }
+        self.ask(run.id, place, &call, Ask::Before, at.step.timeout);
+        false
+    }
+
+    /// What stands there is known, or could not be read.
+    pub(super) fn read(
+        &mut self,
+        run: RunId,
+        place: Place,
+        call: Call,
+        result: Result<Value, Failure>,
+    ) {
+        match (result, place) {
+            (Ok(before), place) => {
+                let ready = UnderWay::Ready { call, before, since: self.now };
+                self.cell.driving.under_way.insert(place, ready);
+            }
+            (Err(failure), Place::Step(step)) => self.failed_try(run, &step, failure, true),
+            (Err(failure), Place::Entry(entry)) => self.failed_entry(run, &entry, failure, true),
+        }
+    }
+
+    /// Writes `Started` down and has it done. Right before the point of no return everything is
+    /// looked at once more, on evidence that is not older than what was just read.
+    fn start(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        (call, before): (&Call, &Value),
+        since: Time,
+    ) -> Moved {
+        let StepKind::Action(action) = &at.step.kind else { return false };
+        let (place, mut begin_by) = (Place::Step(at.path.clone()), None);
+        // a further try of what was started already is beyond asking: it only goes forward
+        if at.step.irreversible && run.past_return.as_ref() != Some(&at.path) {
+            let Some(look) = self.last_look(since) else { return false };
+            if let Err(failure) = self.recheck(run, look.as_deref()) {
+                self.cell.driving.under_way.remove(&place);
+                self.fail_unstarted(run, at, failure);
+                return true;
+            }
+            // the disk and its turn may take long: what was looked at must not grow old meanwhile
+            begin_by = self.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX));
+        }
+        if let Err(moved) = self.check_legacy_guard(run, at, action, call) {
+            return moved;
+        }
+        let stale_at = match self.stale_at(run, at, action) {
+            Ok(by) => by,
+            Err(moved) => return moved,
+        };
+        let quiesced = match action.traits.quiesces.then(|| self.quiesced_by(run, at, call)) {
+            Some(Ok(quiesced)) => quiesced,
+            Some(Err(moved)) => return moved,
+            None => None,
+        };
+        // what is lost is lost with the first try; a later one finds the cluster that it made
+        let is_passed = at.step.irreversible && run.past_return.is_none();
+        let chosen = Self::chosen(run).filter(|_| is_passed);
+        let loss = self.loss_of(chosen.as_ref()).map(Box::new);
+        let started = RunEvent::StepStarted {
+            step: at.path.clone(),
+            attempt: run.steps.get(&at.path).map_or(0, |row| row.attempts) + 1,
+            args: args_json(call),
+            before: before.to_json(),
+            quiesced,
+            irreversible: at.step.irreversible,
+            loss,
+        };
+        self.record(run.id, started);
+        let (key, what) = (CallKey { run: run.id, place }, Ask::Act(before.clone()));
+        let (call, timeout) = (call.clone(), at.step.timeout);
+        self.want(CallWanted { key, call, what, timeout, begin_by, stale_at });
+        true
+    }
+
+    /// Has a call asked; its answer comes in later.
+    pub(super) fn ask(
+        &mut self,
+        run: RunId,
+        place: Place,
+        call: &Call,
+        what: Ask,
+        timeout: Duration,
+    ) {
+        let (key, call) = (CallKey { run, place }, call.clone());
+        self.want(CallWanted { key, call, what, timeout, begin_by: None, stale_at: None });
+    }
+
+    pub(super) fn want(&mut self, wanted: CallWanted) {
+        let under_way = match &wanted.what {
+            Ask::Before => UnderWay::Reading(wanted.call.clone()),
+            Ask::Act(_) => UnderWay::Acting,
+            Ask::Probe(_) => UnderWay::Probing(wanted.call.clone()),
+        };
+        self.cell.driving.under_way.insert(wanted.key.place.clone(), under_way);
+        self.effects.push(Effect::Call(Box::new(wanted)));
+    }
+
+    /// What was written down as started never began: an entry is done again, and would else be in doubt.
+    pub(super) fn unbegun(&mut self, run: RunId, place: Place, why: String) {
+        let event = match place {
+            Place::Step(step) => RunEvent::StepDisproved { step, finding: why },
+            Place::Entry(entry) => {
+                let failure = Failure::new(ErrorKind::Unavailable, why);
+                RunEvent::EntryFailed { entry, failure, last: false }
+            }
+        };
+        self.record(run, event);
+    }
+
+    /// What a call that acted came to. What could not be ended at its limit may go on: it is in doubt,
+    /// and neither tried again nor taken back before somebody has looked.
+    pub(super) fn acted(&mut self, run: RunId, place: &Place, result: Result<Done, Failure>) {
+        let Some(result) = self.unless_lost(run, place, result) else { return };
+        let result = result.map_err(|failure| self.passed_over(run, place, failure));
+        match (place, result) {
+            (_, Err(failure))
+                if failure.still_running && self.is_told_later(run, place, &failure) => {}
+            (Place::Step(step), Ok(done)) => {
+                if let Some((traits, call)) = self.stored_call(run, place) {
+                    let done = self.with_expected_loss(&traits, done);
+                    let event = step_done(step.clone(), &traits, &call, &done);
+                    self.record(run, event);
+                }
+            }
+            (Place::Step(step), Err(failure)) if failure.still_running => {
+                let (step, why) = (step.clone(), failure.message);
+                self.record(run, RunEvent::StepDoubted { step, why });
+            }
+            (Place::Entry(entry), Err(failure)) if failure.still_running => {
+                let (entry, why) = (entry.clone(), failure.message);
+                self.record(run, RunEvent::EntryDoubted { entry, why });
+            }
+            (Place::Step(step), Err(failure)) => self.refused_or_failed(run, step, failure),
+            (Place::Entry(entry), Ok(done)) => self.entry_done(run, entry, &done),
+            (Place::Entry(entry), Err(failure)) => self.failed_entry(run, entry, failure, false),
+        }
+    }
+
+    /// A step that was started and has no result: ask reality, never repeat blindly.
+    pub(super) fn resolve(&mut self, run: &Run, at: &At<'_>) -> Moved {
+        let place = Place::Step(at.path.clone());
+        if let Some(under_way) = self.cell.driving.under_way.get(&place) {
+            if matches!(under_way, UnderWay::Acting) && run.unwind.is_some() && is_cut_off(at) {
+                self.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+            }
+            return false;
+        }
+        let Some(row) = run.steps.get(&at.path) else { return false };
+        let StepKind::Action(action) = &at.step.kind else {
+            let finding = "it has no effect of its own".to_owned();
+            let event = RunEvent::StepDisproved { step: at.path.clone(), finding };
+            self.record(run.id, event);
+            return true;
+        };
+        // what only a person can tell of is done again on his word, and taken back as it is
+        let is_told = run.unwind.is_some() || row.is_forgiven();
+        match action.traits.on_resume {
+            OnResume::Park if !is_told => {
+                let why = "whether it took effect nobody can tell but you, and it is never repeated by itself. Look, then `resume` does it once more".to_owned();
+                self.record(run.id, RunEvent::StepDoubted { step: at.path.clone(), why });
+                true
+            }
+            OnResume::Rerun | OnResume::Park => {
+                // it cleans up after itself: done again, or taken back as if it had been done
+                let failure = if let Stage::Failed { failure, .. } = &row.stage {
+                    failure.clone() // asked about on the way back: why it failed is known
+                } else {
+                    let text = "it was cut off before its result was known";
+                    Failure::new(ErrorKind::Other, text)
+                };
+                let last = run.unwind.is_some();
+                let event = RunEvent::StepFailed { step: at.path.clone(), failure, last };
+                self.record(run.id, event);
+                true
+            }
+            OnResume::Probe => {
+                let now = self.now;
+                let waits = &mut self.cell.driving.waits;
+                let wait = waits.entry(Wait::Probe(place.clone()));
+                let next = wait.or_insert_with(|| Waiting::from(now)).next;
+                if !self.is_time(next) {
+                    return false;
+                }
+                let call = self.make_call(run, action, args_of(&row.args), Some(row));
+                let before = Value::from_json(&row.before).unwrap_or(Value::Null);
+                self.ask(run.id, place, &call, Ask::Probe(before), at.step.timeout);
+                false
+            }
+        }
+    }
+
+    /// What reality says of a call in doubt.
+    pub(super) fn probed(&mut self, run: RunId, place: &Place, call: &Call, probed: Probed) {
+        let Place::Step(step) = place else {
+            self.probed_entry(run, place, call, probed);
+            return;
+        };
+        let Some(found) = self.cell.state.runs.get(&run).cloned() else { return };
+        let event = match probed {
+            Probed::Done(done) => {
+                let Some((traits, call)) = self.stored_call(run, place) else { return };
+                step_done(step.clone(), &traits, &call, &done)
+            }
+            Probed::NotDone { finding } => RunEvent::StepDisproved { step: step.clone(), finding },
+            Probed::Unknown(why) if found.unwind.is_some() => {
+                // on the way back what cannot be disproved is taken back
+                let failure = Failure::new(ErrorKind::Other, why);
+                RunEvent::StepFailed { step: step.clone(), failure, last: true }
+            }
+            Probed::Unknown(why) => match self.untold(&found, step, why) {
+                Some(event) => event,
+                None => return,
+            },
+        };
+        self.cell.driving.waits.remove(&Wait::Probe(place.clone()));
+        self.record(run, event);
+    }
+
+    /// What cannot be told yet is asked again until the step's limit: a host that just came up, or a
+    /// cluster that has no leader at this moment, says more a little later.
+    fn untold(&mut self, run: &Run, step: &Path, why: String) -> Option<RunEvent> {
+        let is_forgiven = run.steps.get(step).is_some_and(StepRun::is_forgiven);
+        if run.repeats(step) || (is_forgiven && run.starts_again(step)) {
+            let failure = Failure::new(ErrorKind::Other, why);
+            return Some(RunEvent::StepFailed { step: step.clone(), failure, last: false });
+        }
+        let (now, wait) = (self.now, Wait::Probe(Place::Step(step.clone())));
+        let waits = &mut self.cell.driving.waits;
+        let mut waiting = waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
+        self.stand_still(run, &mut waiting);
+        waiting.next = now.after(POLL);
+        self.cell.driving.waits.insert(wait, waiting.clone());
+        let late = run.plan.step(step).is_none_or(|of| now >= waiting.began.after(of.timeout));
+        late.then(|| RunEvent::StepDoubted { step: step.clone(), why })
+    }
+
+    /// The declarations and the journalled call of what is under way at a place.
+    pub(super) fn stored_call(&self, run: RunId, place: &Place) -> Option<(ActionTraits, Call)> {
+        let run = self.cell.state.runs.get(&run)?;
+        let (action, row) = match place {
+            Place::Step(step) => {
+                let StepKind::Action(action) = &run.plan.step(step)?.kind else { return None };
+                (action, run.steps.get(step)?)
+            }
+            Place::Entry(key) => (&entry_of(&run.plan, key)?.call, run.entries.get(key)?),
+        };
+        let call = self.make_call(run, action, args_of(&row.args), Some(row));
+        Some((action.traits.clone(), call))
+    }
+}
+
+/// Whether nobody waits for a step's result on the way back: it touches only our own files, or asks an API server,
+/// or restarts what holds no data. A copy may take minutes, a drain half an hour, and a host may be off.
+fn is_cut_off(at: &At<'_>) -> bool {
+    let StepKind::Action(ActionCall { traits, .. }) = &at.step.kind else { return false };
+    let is_harmless = !traits.changes.is_of_cluster() || traits.changes == Changes::Nodes;
+    traits.stateless || (traits.on_resume == OnResume::Rerun && is_harmless)
+}
+
+/// The entry of a plan.
+pub(super) fn entry_of<'p>(plan: &'p Plan, key: &EntryKey) -> Option<&'p Entry> {
+    let step = plan.step(&key.step)?;
+    let entries = match key.list {
+        List::Undo => &step.undo,
+        List::Finally => &step.finally,
+    };
+    entries.get(key.index)
+}
+
+/// Arguments as they are journalled.
+pub(super) fn args_json(call: &Call) -> Json {
+    Value::map(call.args.iter().map(|(name, value)| (name.as_str(), value.clone()))).to_json()
+}
+
+/// Arguments as they were journalled.
+pub(super) fn args_of(args: &Json) -> BTreeMap<String, Value> {
+    let value = Value::from_json(args);
+    let fields = value.as_ref().and_then(Value::as_map).into_iter().flatten();
+    fields.map(|(name, value)| (name.to_string(), value.clone())).collect()
+}
+
+fn step_done(step: Path, traits: &ActionTraits, call: &Call, done: &Done) -> RunEvent {
+    RunEvent::StepDone {
+        step,
+        output: done.output.to_json(),
+        changed: done.changed,
+        released: released(traits, call),
+        built: traits.cluster_built(&done.output),
+    }
+}
+
+/// The member that a successful call sets going again.
+pub(super) fn released(traits: &ActionTraits, call: &Call) -> Option<MemberName> {
+    call.text("member").filter(|_| traits.releases).map(MemberName::from)
+}

@@ -1,0 +1,203 @@
+//! Waits for unreachable hosts after the point of no return and during a rollback.
+//!
+//! Most come back: a machine boots, somebody plugs a cable in again. Until then what needs one is tried again,
+//! and the time of what waits for one stands still, both within bounds; then a person is asked. Before the point
+//! of no return a run turns back instead, and the way back waits for them for a shorter time.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{Draft, Waiting, step::entry_of};
+use crate::{
+    base::{
+        id::{HostName, RunId},
+        time::Time,
+    },
+    cell::{Cell, commands::attestations, effect::Place},
+    inventory::Member,
+    rules::{
+        action::{ErrorKind, Failure, OnResume},
+        playbook::model::{Destroys, StepKind},
+    },
+    run::{
+        event::{EntryKey, RunEvent},
+        path::Path,
+        state::{Run, Stage, StepRun},
+        todo::At,
+    },
+};
+
+/// For how long one step waits for its host: a large server boots within it.
+const AWAY_MAX: Duration = Duration::from_mins(15);
+/// Between two tries of what would have been given up.
+const AGAIN: Duration = Duration::from_secs(5);
+
+/// The member on whose host an entry works: that of its step.
+fn member_of<'r>(run: &'r Run, key: &EntryKey) -> Option<&'r str> {
+    entry_of(&run.plan, key)?.call.args.get("member")?;
+    run.plan.step(&key.step)?.kind.member(&run.steps.get(&key.step)?.args)
+}
+
+impl Cell {
+    /// A host that the last look did not reach and with whose member this run has begun.
+    fn away(&self, run: &Run) -> Option<&HostName> {
+        let passed = run.steps.get(run.past_return.as_ref()?)?.order;
+        let hosts = &self.look()?.evidence.hosts;
+        let mut silent = hosts.iter().filter(|(_, host)| !host.reachable).peekable();
+        silent.peek()?;
+        let is_given_up = |row: &StepRun| {
+            row.order > passed && matches!(row.stage, Stage::Failed { last: true, .. })
+        };
+        if run.steps.values().any(is_given_up) {
+            return None; // it was waited for, and the run goes on without it
+        }
+        let begun = run.steps.iter().filter(|(_, row)| row.started);
+        let members = begun.filter_map(|(path, row)| run.plan.step(path)?.kind.member(&row.args));
+        let members: BTreeSet<&str> = members.collect();
+        let all = &self.inventory().etcd.members;
+        let has_begun = |host: &HostName| {
+            all.iter().any(|one| one.host == *host && members.contains(one.name.as_str()))
+        };
+        silent.map(|(host, _)| host).find(|host| has_begun(host))
+    }
+
+    /// Whether people have given up the member that an entry is about, since its step: an older word is of a disk that
+    /// was lost before, on a host that may only boot.
+    pub(super) fn is_given_up_since(&self, run: &Run, key: &EntryKey, now: Time) -> bool {
+        let word = member_of(run, key).and_then(|member| self.state.attested.get(member));
+        let word = word.filter(|word| now < word.until);
+        word.zip(run.steps.get(&key.step)).is_some_and(|(word, step)| word.at > step.at)
+    }
+
+    /// The host that the way back waits for, and how a person ends that.
+    fn awaits_back(&self, run: &Run) -> Option<String> {
+        let look = self.look()?;
+        run.entries.iter().find_map(|(key, row)| {
+            matches!(row.stage, Stage::Failed { last: false, .. }).then_some(())?;
+            let Member { name, host, .. } = self.inventory().member(member_of(run, key)?)?;
+            if look.evidence.hosts.get(host)?.reachable || self.is_given_up_since(run, key, row.at)
+            {
+                return None;
+            }
+            let way = if attestations::is_unheard(look, name) {
+                let word = format!("quorate attest {} {name} --gone --despite-data", self.name());
+                format!("If that machine is off for good: {word} --reason …")
+            } else {
+                format!("{name} itself runs: let quorate in there again")
+            };
+            let waits =
+                "is out of reach, and all that is left to take back waits for it for some minutes";
+            Some(format!("{host} {waits}. {way}"))
+        })
+    }
+
+    /// Which host a run waits for; nothing where it goes on.
+    pub fn awaits(&self, run: &Run) -> Option<String> {
+        if let Some(unwind) = &run.unwind {
+            return self.awaits_back(run).filter(|_| run.is_active() && !unwind.is_given_up());
+        }
+        run.past_return.as_ref().filter(|_| run.is_active())?;
+        let tried = run.steps.iter().find_map(|(path, row)| {
+            let Stage::Failed { failure, last: false } = &row.stage else { return None };
+            let retry = &run.plan.step(path)?.retry;
+            let until = row.away.filter(|_| row.next_try() > retry.attempts)?.after(AWAY_MAX);
+            Some(format!("{}. Step {path} is tried again until {until}", failure.message))
+        });
+        let waits = || {
+            let since = self.driving.waits.values().map(|waiting| waiting.since).min()?;
+            let (host, until) = (self.away(run)?, since.after(AWAY_MAX));
+            Some(format!("{host} is out of reach, and is waited for until {until}"))
+        };
+        let text = tried.or_else(|| waits().filter(|_| self.driving.run == Some(run.id)))?;
+        Some(format!("{text}; then a person is asked"))
+    }
+}
+
+impl Draft {
+    /// A failed try; `last` where no other may follow.
+    pub(super) fn failed_try(
+        &mut self,
+        run: RunId,
+        step: &Path,
+        failure: Failure,
+        unstarted: bool,
+    ) {
+        let Some(found) = self.cell.state.runs.get(&run) else { return };
+        let Some(row_of) = found.plan.step(step) else { return };
+        let row = found.steps.get(step);
+        let next = row.map_or(1, StepRun::next_try);
+        let tries = if unstarted { next } else { next - 1 };
+        // on the way back nothing is tried again
+        let last = found.unwind.is_some()
+            || (row_of.retry.is_last(tries, &failure)
+                && !self.is_awaited(found, step, &failure, unstarted));
+        let event = RunEvent::StepFailed { step: step.clone(), failure, last };
+        self.record(run, event);
+    }
+
+    /// Whether a step that would be given up waits for its host instead. What was begun, and of which it was
+    /// found since that it had no effect, is done again, save what is never repeated unasked.
+    fn is_awaited(&self, run: &Run, step: &Path, failure: &Failure, unstarted: bool) -> bool {
+        let since = run.steps.get(step).and_then(|row| row.away).unwrap_or(self.now);
+        let repeats = matches!(run.plan.step(step).map(|step| &step.kind),
+            Some(StepKind::Action(call)) if call.traits.on_resume != OnResume::Park);
+        let is_away = if unstarted {
+            failure.may_pass()
+        } else {
+            repeats && failure.kind == ErrorKind::Unavailable
+        };
+        // the point of no return itself is passed on fresh evidence only, and a run that destroys no data makes way
+        // for the repair of a quorum that is lost meanwhile
+        is_away
+            && run.past_return.as_ref().is_some_and(|passed| passed != step)
+            && !self.is_in_the_way(run)
+            && self.now.since(since) < AWAY_MAX
+            && self.out_of_time(run).is_none()
+    }
+
+    /// When a failed step is tried again: what only waits for its host is in no hurry.
+    pub(super) fn tries_again(run: &Run, at: &At<'_>, not_before: Time) -> Time {
+        let row = run.steps.get(&at.path);
+        let waits = row.filter(|row| row.away.is_some() && row.next_try() > at.step.retry.attempts);
+        waits.map_or(not_before, |row| not_before.max(row.at.after(AGAIN)))
+    }
+
+    /// Whether what came of a call is asked once its host is back. Nobody has to look for that: the host itself
+    /// keeps the next call from meeting what may be left of this one.
+    pub(super) fn is_told_later(&self, run: RunId, place: &Place, failure: &Failure) -> bool {
+        let Some(found) = self.cell.state.runs.get(&run) else { return false };
+        let Some((traits, call)) = self.stored_call(run, place) else { return false };
+        let member = call.text("member").and_then(|name| self.cell.inventory().member(name));
+        // a host that answers and hangs is another matter, whoever else is away
+        let is_silent = || {
+            let host = self.cell.look()?.evidence.hosts.get(&member?.host)?;
+            Some(!host.reachable)
+        };
+        let is_away = failure.kind == ErrorKind::Unavailable || is_silent() == Some(true);
+        found.past_return.is_some() && is_away && traits.on_resume != OnResume::Park
+    }
+
+    /// Whether the cluster has lost its quorum, which this run does not bring back. A rebuild does, unless people have
+    /// given up a voter of what it built.
+    fn is_in_the_way(&self, run: &Run) -> bool {
+        let Some(judgement) = self.cell.look().map(|look| &look.judgement) else { return false };
+        if run.plan.destroys != Destroys::Data {
+            return judgement.lacks_quorum();
+        }
+        let passed = run.past_return.as_ref().and_then(|step| run.steps.get(step));
+        let is_given_up = |voter| {
+            let word = self.cell.state.attested.get(voter).filter(|word| word.is_given(self.now));
+            word.zip(passed).is_some_and(|(word, passed)| word.at > passed.at)
+        };
+        !judgement.voters_current && judgement.voters.iter().any(is_given_up)
+    }
+
+    /// Has the time of what waits stand still while a host is away.
+    pub(super) fn stand_still(&self, run: &Run, waiting: &mut Waiting) {
+        if self.now.since(waiting.since) < AWAY_MAX
+            && !self.is_in_the_way(run)
+            && self.cell.away(run).is_some()
+        {
+            waiting.began = self.now;
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Evaluates a run's expressions against fresh probe results.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use super::{AGE_MAX, RunObservation, step::args_of};
+use crate::{
+    base::time::Time,
+    cell::{
+        Draft, NodesObservation,
+        effect::{Effect, Pace},
+        input::RunLooked,
+        variables::{add_look, add_nodes, missing},
+    },
+    etcd::probe::observation::Observation,
+    rules::{
+        action::{Changes, ErrorKind, Failure},
+        bindings::{self, Bindings},
+        expr::{EvalError, Expr, Template, Value},
+        playbook::{
+            arguments,
+            model::{ActionCall, Arg},
+        },
+    },
+    run::{path::Path, state::Run, todo::At, values},
+};
+
+/// Time enough for a few records to be written.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+/// A look, or that it brought nothing.
+pub(super) type MaybeLook = Option<Arc<Observation>>;
+
+impl Draft {
+    /// A look for the run that began no earlier than this; `None`: it was asked for, come again.
+    pub(super) fn look_since(&mut self, run: &Run, not_before: Time) -> Option<MaybeLook> {
+        let pace = if run.past_return.is_some() {
+            // it waits for members it started itself
+            Pace::FailFast
+        } else {
+            Pace::Full
+        };
+        self.look_at_pace(not_before, pace)
+    }
+
+    /// A look for the point of no return, over by the time its readings are too old: who does not
+    /// answer at once is silent. The looks before it waited for longer.
+    pub(super) fn last_look(&mut self, not_before: Time) -> Option<MaybeLook> {
+        let not_before = not_before.max(self.now.before(AGE_MAX)).max(self.cell.driving.floor);
+        self.look_at_pace(not_before, Pace::Brief)
+    }
+
+    fn look_at_pace(&mut self, not_before: Time, pace: Pace) -> Option<MaybeLook> {
+        if let Some(seen) = self.cell.driving.look.as_ref().filter(|seen| seen.began >= not_before)
+        {
+            return Some(seen.look.clone());
+        }
+        if self.cell.driving.looking.is_none() {
+            self.cell.driving.looking = Some(self.now);
+            self.effects.push(Effect::RunLook(pace));
+        }
+        None
+    }
+
+    pub(in crate::cell) fn take_run_look(&mut self, looked: &RunLooked) {
+        self.cell.driving.looking = None;
+        let Some(run) = self.cell.state.open_run().filter(|run| run.is_active()).cloned() else {
+            return;
+        };
+        let look = looked.evidence.clone().map(|evidence| {
+            let mut look = self.judge(evidence);
+            let has_changed_members = run.has_changed(|changes| changes == Changes::Membership);
+            if has_changed_members {
+                self.keep_new_voters(&look);
+            }
+            // one that is later than its limit has lain somewhere
+            let limit = looked.began.after(self.cell.inventory().probe_timeout);
+            self.cell.driving.seen_until = self.now.min(limit);
+            // who was added or promoted since the last list that we know would be taken for a stranger
+            if run.past_return.is_some() || has_changed_members {
+                let members = &look.judgement.members;
+                let votes = |id| members.values().any(|one| one.voter && one.id == Some(id));
+                let promoted = run.promoted_or(votes);
+                look.judgement.trust_only_a_current_list(&promoted);
+            }
+            Arc::new(look)
+        });
+        self.cell.driving.look = Some(RunObservation { began: looked.began, at: self.now, look });
+    }
+
+    /// The oldest look that an expression outside of a `wait` may see. A look takes as long as its
+    /// most silent vantage: one that only just came in is as fresh as looks get, however long ago it
+    /// began.
+    pub(super) fn fresh(&self) -> Time {
+        let just_in = self.cell.driving.look.as_ref().filter(|seen| seen.at == self.now);
+        let oldest = self.now.before(AGE_MAX);
+        let oldest = just_in.map_or(oldest, |seen| seen.began.min(oldest));
+        self.cell.driving.floor.max(oldest)
+    }
+
+    /// When the look began that has only just come in. Conditions that follow each other with nothing between are judged
+    /// on it as one: beside a silent member each look of their own would take a second.
+    pub(super) fn just_looked(&self) -> Option<Time> {
+        let seen = self.cell.driving.look.as_ref().filter(|seen| seen.look.is_some())?;
+        (self.now.since(seen.at) <= AT_ONCE).then_some(seen.began)
+    }
+
+    /// The variables at a place. The cluster is read only where the text names it; `None`: come
+    /// again.
+    pub(super) fn bindings(
+        &mut self,
+        run: &Run,
+        at: Option<&At<'_>>,
+        source: &str,
+        not_before: Time,
+    ) -> Option<Bindings> {
+        let mut values = values::names_for(run, &at.map_or_else(Path::root, At::scope), source);
+        values.insert("cluster".into(), bindings::cluster_value(self.cell.inventory()));
+        if reads_the_cluster(source)
+            && let Some(look) = self.look_since(run, not_before)?
+        {
+            add_look(&mut values, &look);
+        }
+        if reads_nodes(source) {
+            self.nodes_since(not_before)?;
+            add_nodes(&mut values, &self.cell);
+        }
+        Some(Bindings { values, cluster: self.cell.inventory().clone(), now: self.now })
+    }
+
+    /// Whether nodes and API servers were looked at since; `None`: that was asked for, come again.
+    fn nodes_since(&mut self, not_before: Time) -> Option<()> {
+        let (now, floor) = (self.now, self.cell.driving.floor);
+        // one that only just came in is as fresh as looks get
+        let is_fresh = |seen: &NodesObservation| {
+            seen.began >= not_before || (seen.at == now && seen.began >= floor)
+        };
+        if self.cell.inventory().kubernetes.is_none()
+            || self.cell.nodes_seen().is_some_and(is_fresh)
+        {
+            return Some(());
+        }
+        self.cell.sight.nodes.due = now;
+        None
+    }
+
+    /// Whether a condition holds; `None`: come again.
+    pub(super) fn truth(
+        &mut self,
+        run: &Run,
+        at: Option<&At<'_>>,
+        condition: &Expr,
+        not_before: Time,
+        extra: &[(&str, Value)],
+    ) -> Option<Result<bool, EvalError>> {
+        let mut bindings = self.bindings(run, at, condition.source(), not_before)?;
+        add(&mut bindings, extra);
+        Some(condition.truth(&bindings))
+    }
+
+    /// Fills arguments in; `extra` are further names (`self`). `None`: come again.
+    pub(super) fn fill(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        args: &BTreeMap<String, Arg>,
+        extra: &[(&str, Value)],
+    ) -> Option<Result<BTreeMap<String, Value>, EvalError>> {
+        let source: String = args.values().map(sources).collect();
+        let fresh = self.fresh();
+        let mut bindings = self.bindings(run, Some(at), &source, fresh)?;
+        add(&mut bindings, extra);
+        let filled = args.iter().map(|(name, arg)| Ok((name.clone(), arg.fill(&bindings)?)));
+        Some(filled.collect())
+    }
+
+    /// The arguments of a step; `None`: come again. What cannot be taken back is tried again on what it was
+    /// begun on: a member that was removed has no id any more, or another one.
+    pub(super) fn arguments(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        action: &ActionCall,
+    ) -> Option<Result<BTreeMap<String, Value>, Failure>> {
+        let is_final = at.step.irreversible || action.traits.is_final;
+        let row = run.steps.get(&at.path).filter(|row| row.started && is_final);
+        if let Some(row) = row {
+            return Some(Ok(args_of(&row.args)));
+        }
+        let filled = self.fill(run, at, &action.args, &[])?;
+        let filled = filled.map_err(|error| format!("{} is not known", missing(&error)));
+        let checked = filled.and_then(|args| {
+            arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)
+        });
+        Some(checked.map_err(|wrong| Failure::new(ErrorKind::Invalid, wrong)))
+    }
+
+    /// Fills one template in; `None`: come again.
+    pub(super) fn text(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        template: &Template,
+    ) -> Option<Result<Value, EvalError>> {
+        let fresh = self.fresh();
+        let bindings = self.bindings(run, Some(at), template.source(), fresh)?;
+        Some(template.fill(&bindings))
+    }
+}
+
+pub(super) fn reads_the_cluster(source: &str) -> bool {
+    source.contains("etcd.") || source.contains("hosts[")
+}
+
+pub(super) fn reads_nodes(source: &str) -> bool {
+    ["nodes", "api.", "hosts.of_node(", ".service["].iter().any(|name| source.contains(name))
+}
+
+fn add(bindings: &mut Bindings, extra: &[(&str, Value)]) {
+    let extra = extra.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+    bindings.values.extend(extra);
+}
+
+fn sources(arg: &Arg) -> String {
+    match arg {
+        Arg::Template(template) => format!("{} ", template.source()),
+        Arg::Literal(_) => String::new(),
+        Arg::List(items) => items.iter().map(sources).collect(),
+        Arg::Map(fields) => fields.values().map(sources).collect(),
+    }
+}

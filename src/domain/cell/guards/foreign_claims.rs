@@ -1,0 +1,77 @@
+//! Detects other quorate servers by their claims, and operators by their changes.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    base::id::RunId,
+    cell::{Cell, Draft, effect::Effect},
+    etcd::{
+        probe::{evidence::ListedMember, observation::Observation},
+        recovery::claim::Claim,
+    },
+    run::state::Run,
+};
+
+/// A claim counts for an hour, by the clock of its host: a machine that is back may be behind by hours.
+const LATELY: Duration = Duration::from_hours(24);
+
+impl Cell {
+    /// The claim of a run that is not ours, in a look at the cluster.
+    pub fn claimed_by_another<'l>(&self, look: &'l Observation) -> Option<&'l Claim> {
+        let is_another =
+            |claim: &&Claim| !self.state.runs.contains_key(&claim.run) && claim.is_in_force();
+        look.evidence.claims.iter().find(is_another)
+    }
+
+    /// The claims that runs of ours have left behind: their hosts were silent when they ended. Another
+    /// quorate cannot tell that they bind nobody.
+    fn left_claims<'l>(&'l self, look: &'l Observation) -> impl Iterator<Item = &'l Claim> {
+        look.evidence.claims.iter().filter(|claim| {
+            let finished = self.state.runs.get(&claim.run).and_then(|run| run.finished.as_ref());
+            claim.is_in_force() && finished.is_some_and(|(.., at)| *at < look.evidence.at)
+        })
+    }
+
+    /// Runs of ours whose claims may show while this one is at work.
+    pub(in crate::cell) fn finished_lately(&self, run: &Run) -> Vec<RunId> {
+        let is_late = |other: &&Run| {
+            other.finished.as_ref().is_some_and(|(.., at)| run.started_at.since(*at) < LATELY)
+        };
+        self.state.runs.values().filter(is_late).map(|other| other.id).collect()
+    }
+
+    /// The voters that were added and never started, and what to do about them. No run adds a voter: it
+    /// adds learners. The members' own lists name them where there is no quorum any more.
+    pub(in crate::cell) fn idle_voters(&self) -> Option<String> {
+        let evidence = &self.look()?.evidence;
+        let read = evidence.voters.iter().flat_map(|set| set.members.values());
+        let views = evidence.members.values().filter_map(|member| member.peer.value());
+        let listed = read.chain(views.flat_map(|view| &view.members));
+        let idle = listed.filter(|listed| listed.never_started() && !listed.learner);
+        let idle: BTreeMap<_, &ListedMember> = idle.map(|listed| (listed.id, listed)).collect();
+        let told = idle.into_iter().map(|(id, listed)| {
+            format!(
+                "Somebody else added {} ({id}) as a voter, and it has never started: it counts against the \
+                 quorum, and no other member can join beside it. Start it with \
+                 --initial-cluster-state=existing, or, while there is a quorum, take it out: \
+                 `etcdctl member remove {id}`",
+                listed.peer_urls.join(",")
+            )
+        });
+        let told: Vec<String> = told.collect();
+        (!told.is_empty()).then(|| told.join(". "))
+    }
+}
+
+impl Draft {
+    /// Takes back what finished runs of ours have left, and has the open one give a sign of life where one is
+    /// due: it may wait for a person for days.
+    pub(in crate::cell) fn tend_claims(&mut self, look: &Observation) {
+        self.effects.extend(self.cell.left_claims(look).map(|claim| Effect::Unclaim(claim.run)));
+        let Some(run) = self.cell.state.open_run().map(|run| run.id) else { return };
+        let is_due = |claim: &Claim| claim.run == run && claim.is_due();
+        if look.evidence.claims.iter().any(is_due) {
+            self.effects.push(Effect::Renew(run));
+        }
+    }
+}

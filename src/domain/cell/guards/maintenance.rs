@@ -1,0 +1,55 @@
+//! Applies maintenance windows to decisions and runs.
+//!
+//! No repair begins, and one that is before its point of no return makes way, whoever said yes. A question is taken
+//! back, too: what it shows is from before people began their work, and it comes again afterwards. Only a run on etcd
+//! that destroys nothing and has changed something goes on: its end is the shortest way back. What is scheduled
+//! changes nothing of the cluster, and goes on as ever.
+
+use crate::{
+    base::time::Time,
+    cell::Cell,
+    maintenance,
+    rules::{action::Changes, playbook::model::Destroys},
+    run::{plan::Plan, state::Run},
+};
+
+impl Plan {
+    /// The end of the window that a person passed over.
+    pub(in crate::cell) fn despite_maintenance(&self) -> Option<Time> {
+        self.ordered.as_ref()?.maintenance
+    }
+}
+
+impl Cell {
+    /// When the maintenance ends that is under way, unless that is passed over until a later time than now.
+    pub fn maintenance(&self, despite: Option<Time>, now: Time) -> Option<Time> {
+        // people go by the calendar, and either clock may be the wrong one
+        let by = |skew: i64| {
+            let end = maintenance::until(
+                &self.inventory().maintenance,
+                Time(now.0.saturating_add(skew)),
+            )?;
+            Some(Time(end.0.saturating_sub(skew)).min(Time::MAX))
+        };
+        let until = by(0).max(by(self.skew));
+        until.filter(|_| despite.is_none_or(|despite| despite <= now))
+    }
+
+    /// Whether people may be at work on the cluster: it is paused, or in a window.
+    pub(in crate::cell) fn is_left_to_people(&self, now: Time) -> bool {
+        self.state.pause(now).is_some() || self.maintenance(None, now).is_some()
+    }
+
+    /// Why a run makes way for a window.
+    pub(in crate::cell) fn makes_way(&self, run: &Run, now: Time) -> Option<String> {
+        let until = self.maintenance(run.plan.despite_maintenance(), now)?;
+        let may_turn = run.past_return.is_none() && run.unwind.is_none() && !run.plan.is_routine();
+        let goes_on = if self.aim_of(run).about.is_of_kubernetes() {
+            self.has_called_hook(run) // as in a pause
+        } else {
+            run.plan.destroys == Destroys::Nothing && run.has_changed(Changes::is_of_cluster)
+        };
+        (may_turn && (run.is_asking() || !goes_on))
+            .then(|| format!("a maintenance window has begun, and lasts until {until}"))
+    }
+}

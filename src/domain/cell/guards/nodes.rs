@@ -1,0 +1,189 @@
+//! Guards for node repairs: other controllers at work, and limits on unavailable nodes.
+//!
+//! What is not known holds it back as well. How much may be away is a person's to weigh: whoever runs a
+//! playbook by hand is asked, and shown what is said here.
+
+use crate::{
+    api_server::verdict::Judgement as Servers,
+    base::id::{HostName, MemberName},
+    cell::{Cell, NodesObservation},
+    incident::guard::Guard,
+    node::verdict::{Judgement, NodeState, Verdict},
+    rules::response::{MaxUnhealthy, Most},
+};
+
+/// The guards of one node, as it was last seen; `by_person`: without those that a person weighs.
+pub(in crate::cell) fn guards(
+    cell: &Cell,
+    name: &str,
+    most: MaxUnhealthy,
+    by_person: bool,
+) -> Vec<Guard> {
+    let node = cell.node(name);
+    let mut guards = vec![etcd(cell), Guard::LeftAlone(node.map_or(Ok(()), left_alone))];
+    if !by_person {
+        let seen = cell.nodes_seen();
+        guards.push(Guard::Unhealthy(unhealthy(seen, node, most)));
+        let (servers, going) = (seen.map(|seen| &seen.servers).zip(node), going(seen, node));
+        let alone = servers.map_or(Ok(()), |(all, node)| alone(all, node, &going));
+        guards.push(Guard::ControlPlane(alone));
+        guards.push(Guard::Voter(node.map_or(Ok(()), |node| voters(cell, node, &going))));
+    }
+    guards
+}
+
+/// All that Kubernetes knows stands in etcd: while its quorum is in question that goes first, also where no alert
+/// says so yet.
+pub(in crate::cell) fn etcd(cell: &Cell) -> Guard {
+    let look = cell.look().filter(|look| look.judgement.is_in_question());
+    Guard::Etcd(look.map_or(cell.refuses_writes().map_or(Ok(()), Err), |look| {
+        let judgement = &look.judgement;
+        Err(format!("its etcd goes first: {}: {}", judgement.quorum, judgement.reason))
+    }))
+}
+
+fn left_alone(node: &NodeState) -> Result<(), String> {
+    match node.verdict {
+        Verdict::Excluded => Err(format!("it is left alone: {}", node.why)),
+        Verdict::Ready | Verdict::NotReady | Verdict::Unreachable | Verdict::Unknown => Ok(()),
+    }
+}
+
+/// Whether single faults explain how many are unhealthy; who cannot be told about is.
+fn unhealthy(
+    seen: Option<&NodesObservation>,
+    node: Option<&NodeState>,
+    most: MaxUnhealthy,
+) -> Result<(), String> {
+    let Some(seen) = seen else { return Err("nobody has looked at the nodes yet".into()) };
+    if !seen.servers.is_answering() {
+        return Err(format!(
+            "no node is repaired while the API server is away, for nobody could say what became of it: {}",
+            seen.servers.reason
+        ));
+    }
+    let Some(nodes) = &seen.nodes else { return Err("the nodes were not read yet".into()) };
+    within(nodes, "the cluster", most.cluster, |_| true)?;
+    match node.and_then(|node| node.node.zone.as_ref()) {
+        Some(zone) => within(nodes, &format!("zone {zone}"), most.zone, |other| {
+            other.node.zone.as_ref() == Some(zone)
+        }),
+        None => Ok(()),
+    }
+}
+
+fn within(
+    nodes: &Judgement,
+    place: &str,
+    most: Option<Most>,
+    is_there: impl Fn(&NodeState) -> bool,
+) -> Result<(), String> {
+    let Some(most) = most else { return Ok(()) };
+    let there = nodes.nodes.values().filter(|node| is_there(node));
+    let counted: Vec<_> = there.filter(|node| node.verdict != Verdict::Excluded).collect();
+    let ill = counted.iter().filter(|node| node.verdict != Verdict::Ready).count();
+    let (all, most) = (counted.len(), most.of(counted.len()));
+    if ill <= most {
+        return Ok(());
+    }
+    let together = nodes.together.as_ref().map_or(String::new(), |why| format!(" {why}."));
+    Err(format!(
+        "{ill} of {all} nodes in {place} are not well, more than the {most} of `max_unhealthy_nodes`: look for what \
+         they share (network plugin, balancer, a roll-out) before any of them.{together} `quorate run` asks for one"
+    ))
+}
+
+/// Hosts whose nodes are in somebody's hands, well or not. What still runs there is not counted on: the machine may
+/// have been ordered replaced a moment ago, also by quorate. Its node may go before it does: so where control planes
+/// are nodes, as this one shows, one without a node is among them.
+fn going<'s>(seen: Option<&'s NodesObservation>, own: Option<&NodeState>) -> Vec<&'s HostName> {
+    let Some(seen) = seen else { return Vec::new() };
+    let nodes = seen.nodes.iter().flat_map(|all| all.nodes.values());
+    let taken =
+        nodes.clone().filter(|node| node.is_kept_away()).filter_map(|node| node.host.as_ref());
+    let are_nodes = own.is_some_and(|own| has_server(&seen.servers, own));
+    let has_node = |host: &HostName| nodes.clone().any(|node| node.host.as_ref() == Some(host));
+    let planes = seen.servers.servers.iter().filter_map(|server| server.host.as_ref());
+    taken.chain(planes.filter(|host| are_nodes && !has_node(host))).collect()
+}
+
+/// Whether the inventory has an API server on a node's host: a label is only what some installers add.
+fn has_server(servers: &Servers, node: &NodeState) -> bool {
+    node.host.is_some() && servers.servers.iter().any(|server| server.host == node.host)
+}
+
+/// Whether an API server goes on without this node's.
+fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(), String> {
+    if !node.node.control_plane && !has_server(servers, node) {
+        return Ok(());
+    }
+    let is_own = |host: &HostName| node.host.as_ref() == Some(host);
+    let known =
+        || servers.servers.iter().filter_map(|server| Some((server.host.as_ref()?, server)));
+    let others = known().filter(|(host, _)| !is_own(host));
+    let mut staying = others.clone().filter(|(host, _)| !going.contains(host));
+    if staying.any(|(_, server)| server.standing.is_ready() == Some(true)) {
+        return Ok(());
+    }
+    let why = |host| {
+        if going.contains(&host) {
+            ", and its node is being worked on, gone, or not known as that host's"
+        } else {
+            ""
+        }
+    };
+    let others: Vec<String> =
+        others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
+    Err(if others.is_empty() {
+        "it is of the control plane, and no other one is known that would go on: name those hosts in the \
+         inventory with `control_plane: true`. If it is the only one, order the repair by `quorate run`"
+            .into()
+    } else {
+        format!(
+            "it is of the control plane, and no other API server is ready ({}): one at a time, and the others first",
+            others.join("; ")
+        )
+    })
+}
+
+/// Whether etcd has a quorum without the voters on the node's host.
+fn voters(cell: &Cell, node: &NodeState, going: &[&HostName]) -> Result<(), String> {
+    let members = &cell.inventory().etcd.members;
+    let Some(host) = &node.host else {
+        if !node.node.control_plane || members.is_empty() {
+            return Ok(());
+        }
+        return Err("it is of the control plane and may hold a voter of etcd, and which host it runs on is not \
+                    known: give that host its `address` in the inventory"
+            .into());
+    };
+    let is_here = |name: &MemberName| {
+        members.iter().any(|member| member.host == *host && member.name == *name)
+    };
+    let Some(look) = cell.look() else { return Err("nobody has looked at its etcd yet".into()) };
+    let judgement = &look.judgement;
+    let lives = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
+    let (here, others): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(|name| is_here(name));
+    let needed: Vec<&str> = here
+        .into_iter()
+        .filter(|name| lives(name) != Some(false))
+        .map(MemberName::as_str)
+        .collect();
+    let stays = |name: &MemberName| {
+        !members.iter().any(|one| one.name == *name && going.contains(&&one.host))
+    };
+    let live = others.iter().filter(|name| lives(name) == Some(true) && stays(name)).count();
+    let all = judgement.voters.len();
+    if needed.is_empty() || live > all / 2 {
+        return Ok(());
+    }
+    Err(format!(
+        "its host {host} holds {}, and etcd has no quorum without: {live} of its {all} voters live elsewhere, on \
+         hosts that nobody is taking away (whose nodes are neither cordoned, nor being worked on, nor gone). Bring \
+         another one back first",
+        needed.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,267 @@
+//! Each guard by what a cluster looks like: its etcd and API servers stand on the hosts of `n1` to `n3`, and each
+//! zone has two workers beside them, `w1` and `w2` the first one.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::*;
+use crate::{
+    api_server::evidence::{Evidence as Servers, Readiness, Server},
+    cell::{
+        input::{Input, NodesLooked},
+        tests,
+    },
+    etcd::{
+        probe::{evidence::DataState, reading::Reading},
+        verdict::fixtures::{NOW, evidence, gone, observed, up, voters},
+    },
+    inventory::Kubernetes,
+    node::{
+        evidence::{Evidence, Node},
+        verdict::fixtures::{condition, ready},
+    },
+};
+
+const ALL: [&str; 3] = ["m1", "m2", "m3"];
+
+struct Ward {
+    nodes: BTreeMap<&'static str, Node>,
+    /// Hosts whose API server is not ready.
+    api_down: Vec<&'static str>,
+    /// Members that are gone.
+    gone: Vec<&'static str>,
+    most: MaxUnhealthy,
+}
+
+impl Ward {
+    fn new() -> Self {
+        let node = |host: &str, zone: &str, control_plane| Node {
+            addresses: vec![host.into()],
+            zone: Some(zone.into()),
+            control_plane,
+            ..ready()
+        };
+        let nodes = [
+            ("n1", node("h-m1", "a", true)),
+            ("n2", node("h-m2", "b", true)),
+            ("n3", node("h-m3", "c", true)),
+            ("w1", node("h-w1", "a", false)),
+            ("w2", node("h-w2", "a", false)),
+            ("w3", node("h-w3", "b", false)),
+            ("w4", node("h-w4", "b", false)),
+            ("w5", node("h-w5", "c", false)),
+            ("w6", node("h-w6", "c", false)),
+        ];
+        let most = Some(Most::Percent(40));
+        let most = MaxUnhealthy { cluster: most, zone: most };
+        Self { nodes: nodes.into(), api_down: Vec::new(), gone: Vec::new(), most }
+    }
+
+    fn ill(&mut self, names: &[&'static str]) {
+        for name in names {
+            self.nodes.get_mut(name).unwrap().ready = condition(Some(false));
+        }
+    }
+
+    /// A cell that has seen all this.
+    fn seen(&self) -> Cell {
+        let mut cell = tests::cell(|cluster| {
+            cluster.kubernetes = Some(Kubernetes::InCluster);
+            for (name, host) in &mut cluster.hosts {
+                host.address = Some(name.to_string());
+            }
+        });
+        cell.sight.observed = Some(Arc::new(observed(&ALL, 100)));
+        let alive = if self.gone.len() < 2 { up(100).leader("m1") } else { up(100) };
+        let case = evidence().members(&ALL, &alive);
+        let case =
+            self.gone.iter().fold(case, |case, name| case.member(name, gone(DataState::Missing)));
+        let case = if self.gone.len() < 2 { case.reads(voters(&ALL, 100)) } else { case };
+        self.seen_by(&tests::look(&cell, &case, NOW).0)
+    }
+
+    /// The cell after one more look at the nodes.
+    fn seen_by(&self, cell: &Cell) -> Cell {
+        let server = |member: &str| {
+            let host = format!("h-{member}");
+            let failing = self.api_down.contains(&member).then(|| "informer-sync".to_owned());
+            let ready =
+                Reading::known(Readiness { failing: failing.into_iter().collect() }, NOW, 1);
+            Server { url: host.clone(), host: Some(host.into()), ready, without_etcd: None }
+        };
+        let nodes = self.nodes.iter().map(|(name, node)| ((*name).into(), Arc::new(node.clone())));
+        let looked = NodesLooked {
+            began: NOW,
+            servers: Servers { servers: ALL.map(server).into(), unasked: None },
+            nodes: Evidence { nodes: Reading::known(nodes.collect(), NOW, 1), leases: None },
+            hosts: [].into(),
+        };
+        cell.step(&[Input::NodesLooked(Some(Box::new(looked)))], NOW).next
+    }
+
+    /// Which guards hold a repair of this node back, and what they say.
+    #[track_caller]
+    fn check(&self, node: &str, expected: &[(&str, &str)]) {
+        let guards = guards(&self.seen(), node, self.most, false);
+        let held = guards.iter().filter_map(|guard| {
+            let said = guard.decision(NOW)?.text;
+            Some((format!("{guard:?}").split('(').next().unwrap_or_default().to_owned(), said))
+        });
+        let held: Vec<_> = held.collect();
+        let is_so = |((name, said), (wanted, told)): (&(String, String), &(&str, &str))| {
+            name == wanted && said.contains(told)
+        };
+        assert!(
+            held.len() == expected.len() && held.iter().zip(expected).all(is_so),
+            "{node}: {held:#?}"
+        );
+    }
+}
+
+/// Rows: C14.
+#[test]
+fn one_node_that_is_not_ready_is_repaired() {
+    for node in ["n1", "w1"] {
+        let mut ward = Ward::new();
+        ward.ill(&[node]);
+        ward.check(node, &[]);
+    }
+}
+
+/// Rows: C(g), E24, E26.
+#[test]
+fn a_node_that_somebody_keeps_away_is_left_alone() {
+    type Kept = (fn(&mut Node), &'static str);
+    let change: [Kept; 4] = [
+        (|node| node.cordoned = true, "it is cordoned"),
+        (|node| node.deleting = true, "it is being deleted"),
+        (|node| node.created = NOW, "it is new"),
+        (
+            |node| node.marks = vec![("weave.works/kured-reboot-in-progress".into(), "x".into())],
+            "kured",
+        ),
+    ];
+    for (change, told) in change {
+        let mut ward = Ward::new();
+        ward.ill(&["w1"]);
+        change(ward.nodes.get_mut("w1").unwrap());
+        ward.check("w1", &[("LeftAlone", told)]);
+    }
+}
+
+/// Rows: C20.
+#[test]
+fn a_new_node_that_was_ready_once_is_not_taken_for_one_that_starts_after_a_restart_of_ours() {
+    let mut ward = Ward::new();
+    ward.nodes.get_mut("w1").unwrap().created = NOW;
+    let cell = ward.seen();
+    ward.ill(&["w1"]);
+    let mut cell = ward.seen_by(&cell);
+    cell.sight.nodes.see_anew();
+    let cell = ward.seen_by(&ward.seen_by(&cell));
+    assert_eq!(cell.node("w1").unwrap().verdict, Verdict::NotReady);
+}
+
+/// Rows: E24.
+#[test]
+fn more_nodes_than_single_faults_explain_are_no_matter_of_one() {
+    let mut ward = Ward::new();
+    ward.ill(&["w1", "w3", "w5"]);
+    ward.check("w1", &[]);
+    ward.ill(&["n1"]);
+    ward.check("w1", &[("Unhealthy", "4 of 9 nodes in the cluster are not well, more than the 3")]);
+    ward.most.cluster = Some(Most::Nodes(4));
+    ward.check("w1", &[("Unhealthy", "2 of 3 nodes in zone a are not well, more than the 1")]);
+    ward.check("w3", &[]);
+    ward.most.zone = None;
+    ward.check("w1", &[]);
+    ward.most.cluster = Some(Most::Nodes(3));
+    ward.check("w1", &[("Unhealthy", "more than the 3")]);
+    ward.nodes.get_mut("w5").unwrap().cordoned = true;
+    ward.check("w1", &[]);
+}
+
+/// Rows: C9, E9.
+#[test]
+fn no_node_is_repaired_while_the_api_servers_are_away() {
+    let mut ward = Ward::new();
+    ward.ill(&["w1"]);
+    ward.api_down = ALL.into();
+    ward.check("w1", &[("Unhealthy", "while the API server is away")]);
+    ward.most = MaxUnhealthy::default();
+    ward.check("w1", &[("Unhealthy", "while the API server is away")]);
+}
+
+/// Rows: C13, C(i).
+#[test]
+fn control_planes_are_repaired_one_at_a_time() {
+    let mut ward = Ward::new();
+    ward.ill(&["n1"]);
+    ward.api_down = vec!["m2"];
+    ward.check("n1", &[]);
+    ward.api_down = vec!["m2", "m3"];
+    ward.check("n1", &[("ControlPlane", "no other API server is ready")]);
+    ward.check("w1", &[]);
+}
+
+/// Rows: E24.
+#[test]
+fn no_node_is_touched_whose_host_holds_a_voter_that_etcd_needs() {
+    let mut ward = Ward::new();
+    ward.gone = vec!["m2"];
+    ward.ill(&["n1"]);
+    ward.check("n1", &[("Voter", "its host h-m1 holds m1")]);
+    ward.check("n2", &[]);
+    ward.check("w1", &[]);
+    ward.nodes.get_mut("n1").unwrap().addresses.clear();
+    ward.check("n1", &[("Voter", "give that host its `address`")]);
+}
+
+/// Their members and API servers still run: a machine that was ordered replaced takes its time to go.
+/// Rows: E24.
+#[test]
+fn nothing_is_counted_on_that_stands_on_a_node_which_is_being_taken_away() {
+    let mut ward = Ward::new();
+    ward.ill(&["n1", "n2"]);
+    ward.check("n2", &[]);
+    ward.nodes.get_mut("n1").unwrap().cordoned = true;
+    ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+    ward.api_down = vec!["m3"];
+    ward.check("n2", &[("ControlPlane", "its node is being worked on"), ("Voter", "holds m2")]);
+}
+
+/// Its kubelet may come back once more before the machine goes, and its node may go first.
+/// Rows: E24.
+#[test]
+fn nor_is_it_where_that_node_is_ready_or_gone() {
+    let changes: [fn(&mut Ward); 3] = [
+        |ward| ward.nodes.get_mut("n1").unwrap().cordoned = true,
+        |ward| ward.nodes.get_mut("n1").unwrap().deleting = true,
+        |ward| drop(ward.nodes.remove("n1")),
+    ];
+    for change in changes {
+        let mut ward = Ward::new();
+        ward.ill(&["n2"]);
+        change(&mut ward);
+        ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+    }
+}
+
+/// Rows: C13, E24.
+#[test]
+fn the_host_of_the_last_api_server_is_of_the_control_plane_without_any_label() {
+    let mut ward = Ward::new();
+    ward.ill(&["n1"]);
+    ward.nodes.get_mut("n1").unwrap().control_plane = false;
+    ward.api_down = vec!["m2", "m3"];
+    ward.check("n1", &[("ControlPlane", "no other API server is ready")]);
+}
+
+/// Also where no alert says so yet.
+/// Rows: C9, E9.
+#[test]
+fn etcd_goes_first_while_its_quorum_is_in_question() {
+    let mut ward = Ward::new();
+    ward.ill(&["w1"]);
+    ward.gone = vec!["m2", "m3"];
+    ward.check("w1", &[("Etcd", "its etcd goes first")]);
+}

@@ -1,0 +1,169 @@
+//! Tracks members that were attested as lost but never fenced, and so may still be running.
+//!
+//! A member that is merely cut off from quorate serves others. What is rebuilt here is then a second
+//! cluster that takes writes, and only whoever can go and look at the machine knows better. Nor does a rebuild read
+//! the data that an earlier run has moved aside and not put back: the empty directory passes for a loss.
+
+use std::{collections::BTreeSet, fmt};
+
+use crate::{
+    base::id::{MemberName, RunId},
+    cell::Cell,
+    etcd::{
+        health::warnings::Concern,
+        probe::{
+            evidence::{DataState, Permanence},
+            observation::Observation,
+            reading::{Answer, Cause},
+        },
+    },
+    rules::{action::Changes, playbook::model::StepKind},
+    run::{event::List, parking},
+};
+
+/// What comes before data is put back, where the run that moved it is not in the journal.
+const UNKNOWN: &str = "Find that run, which may be another quorate's: if it is still open, or has started a rebuilt member, \
+                       move nothing, or there may be two clusters. Else";
+/// The same where it has passed its point of no return.
+const BUILT: &str = "That run has started a rebuilt member, which may hold writes that are nowhere else: start that one, and \
+                     move nothing. Only if its data is lost";
+
+/// A member's data that a run has moved to one of its places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cell) struct Left<'a> {
+    pub member: &'a str,
+    run: RunId,
+    place: &'a str,
+}
+
+impl fmt::Display for Left<'_> {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { member, run, place } = self;
+        write!(
+            to,
+            "the data of {member} may not be lost: a run has moved it to .quorate/{run}/{place} in its data directory, and has not put it back"
+        )
+    }
+}
+
+impl Cell {
+    /// Who leads whom, where the last full look saw two clusters with a leader each.
+    pub fn split(&self) -> Option<&str> {
+        let found = self.sight.warnings.iter().find(|warning| warning.about == Concern::Split);
+        found.map(|warning| warning.text.as_str())
+    }
+
+    /// Whether a member may run where nobody looks: no host shows or denies its process, so no fence can
+    /// be proven, and only a person can know that it is off.
+    pub(in crate::cell) fn may_serve(
+        &self,
+        look: Option<&Observation>,
+        member: &MemberName,
+    ) -> bool {
+        let row = self.sight.observed.as_deref();
+        let listed = row.and_then(|row| row.voters.members.get(member));
+        let readings = look.and_then(|look| look.evidence.members.get(member));
+        let is_seen = readings.is_some_and(|one| {
+            // without data it begins an empty cluster, unless it is held down: by its host, or as a pod by its set
+            let host = look.and_then(|look| look.evidence.hosts.get(&one.host));
+            let is_held = host.is_none_or(|host| host.reachable)
+                || self.state.open_run().is_some_and(|run| run.keeps_down(member));
+            let gone = one.data.value().filter(|data| data.state != DataState::Present);
+            one.process.value().is_some() || gone.is_some_and(|data| is_held || data.unopened)
+        });
+        !is_seen && listed.is_some_and(|listed| !listed.never_started())
+    }
+
+    /// What a rebuild would not see, and a person has to; `None` where there is nothing of the kind.
+    pub(in crate::cell) fn unseen(&self, look: Option<&Observation>) -> Option<String> {
+        let aside = look.into_iter().flat_map(|look| self.not_put_back(look));
+        let aside = aside.map(|left| self.how_to_put_back(left));
+        aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all}; {one}"))
+    }
+
+    /// Voters whose hosts answer, and whose data a run has left aside.
+    pub(in crate::cell) fn not_put_back<'a>(&'a self, look: &'a Observation) -> BTreeSet<Left<'a>> {
+        let state = |left: &Left<'_>| look.judgement.members.get(left.member);
+        // people may have moved it back, and no journal tells that
+        let by_journal = self
+            .left_by_journal()
+            .filter(|left| state(left).is_some_and(|one| one.data != Some(DataState::Present)));
+        let open = self.state.open_run().map(|run| run.id);
+        let by_hosts = look.aside.iter().filter(|(_, run)| Some(*run) != open);
+        let by_hosts =
+            by_hosts.map(|(name, run)| Left { member: name.as_str(), run: *run, place: "old" });
+        let is_there = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+        let counts =
+            |left: &Left<'_>| state(left).is_some_and(|one| one.voter && is_there(&one.host));
+        by_journal.chain(by_hosts).filter(counts).collect()
+    }
+
+    fn how_to_put_back(&self, left: Left<'_>) -> String {
+        let then = match self.state.runs.get(&left.run) {
+            None => UNKNOWN,
+            Some(run) if run.past_return.is_some() => BUILT,
+            Some(_) => "Then",
+        };
+        format!(
+            "{left}; a log of a `wal_dir` lies under the same path beside that directory. It may be the best there is, and \
+             this run does not read it. Say no, unless a true copy of it stands there. {then}: stop {0}; move aside any \
+             etcd data that stands in its places, deleting nothing, and move that data back; take that run's block away \
+             (`quorate doctor` has the command); and start {0}. The next attempt reads it",
+            left.member
+        )
+    }
+
+    /// What runs have moved since the cluster last had a quorum, and were to move back. It is all that is known of a pod's
+    /// volume, into which no look sees.
+    fn left_by_journal(&self) -> impl Iterator<Item = Left<'_>> {
+        let read = self.sight.observed.as_deref().map(|row| row.at);
+        let runs = self.state.runs.values();
+        let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > read);
+        let left =
+            runs.flat_map(|run| parking::left(run).into_iter().map(move |(key, _)| (run, key)));
+        left.filter(|(_, key)| key.list == List::Undo).filter_map(|(run, key)| {
+            let StepKind::Action(call) = &run.plan.step(&key.step)?.kind else { return None };
+            (call.traits.fences && call.traits.changes == Changes::Data).then_some(())?;
+            let args = &run.steps.get(&key.step)?.args;
+            let (member, place) = (call.traits.member(args)?, args.get("to")?.as_str()?);
+            Some(Left { member, run: run.id, place })
+        })
+    }
+
+    /// What is at stake where a rebuild rests on the word alone that voters are off.
+    fn only_said_off(&self, look: Option<&Observation>) -> Option<String> {
+        let members = look.into_iter().flat_map(|look| &look.judgement.members);
+        let given_up = members.filter(|(name, state)| {
+            let is_word = state.permanence == Some(Permanence::Attested);
+            state.voter && is_word && self.may_serve(look, name)
+        });
+        let told: Vec<String> = given_up.map(|(name, _)| last_seen(look, name)).collect();
+        let row = self.sight.observed.as_deref()?;
+        (!told.is_empty()).then(|| {
+            format!(
+                "nobody sees whether these are off, and a person's word is all that says so: {}. They were \
+                 voters when the cluster was last read, at {}, revision {}. If they are alive there will be \
+                 two clusters that take writes, and what one of them acknowledges is lost: see that they \
+                 are powered off before you approve. A machine that refuses a connection is on, and members \
+                 without data begin an empty cluster",
+                told.join("; "),
+                row.at,
+                row.voters.revision
+            )
+        })
+    }
+}
+
+/// What the last look had of a member that nobody sees.
+fn last_seen(look: Option<&Observation>, name: &MemberName) -> String {
+    let Some(readings) = look.and_then(|look| look.evidence.members.get(name)) else {
+        return format!("{name} (in no inventory, so nobody asks it)");
+    };
+    let port = readings.client.cause().map_or("answers", Cause::label);
+    let process = match &readings.process.answer {
+        Answer::Unknown { detail, .. } if !detail.is_empty() => detail,
+        Answer::Unknown { cause, .. } => cause.label(),
+        Answer::Known(_) => "seen",
+    };
+    format!("{name} (client port: {port}; process on {}: {process})", readings.host)
+}

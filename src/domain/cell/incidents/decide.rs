@@ -1,0 +1,359 @@
+//! Decides what to do about an incident, records a changed decision and dispatches the run.
+
+use std::sync::Arc;
+
+use super::{
+    precedence::{Precedence, goes_first},
+    preemption,
+};
+use crate::{
+    base::{
+        id::{IncidentId, RunId},
+        time::Time,
+    },
+    cell::{
+        Draft,
+        effect::Note,
+        guards,
+        variables::{response_bindings, signals},
+    },
+    incident::{
+        Incident, IncidentEvent, Standing, Streaks,
+        backoff::{Attempt, Subject},
+        basis::Basis,
+        decision::{Action, Decision, Reason},
+    },
+    inventory::Mode,
+    journal::record::{AttemptRecord, Record},
+    rules::{
+        action::{Changes, ErrorKind},
+        playbook::model::Destroys,
+        response::{About, Response, Rung},
+    },
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        plan::Plan,
+        state::{Run, Unwind},
+    },
+};
+
+impl Draft {
+    /// Decides about every open incident.
+    pub(in crate::cell) fn decide_all(&mut self) {
+        for id in self.open_ids() {
+            self.decide(id, None);
+        }
+    }
+
+    /// Decides about the incidents whose wait is over. Where no look was taken since they opened,
+    /// the one under way decides.
+    pub(in crate::cell) fn decide_due(&mut self) {
+        let is_due = |incident: &&Incident| {
+            let until = incident.standing.as_ref().and_then(|standing| standing.until);
+            let is_seen = self.cell.streaks_of(incident.id).first_sample.is_some();
+            until.is_some_and(|until| until <= self.now)
+                && (is_seen || self.cell.sight.failed.is_some())
+        };
+        let due = self.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
+        for id in due.collect::<Vec<_>>() {
+            self.decide(id, None);
+        }
+    }
+
+    /// Decides about one incident. `arrived`: when the alert came that asks for it.
+    pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
+        let Some(incident) = self.incident(id) else { return };
+        if incident.closed.is_some() || incident.is_repairing() {
+            return;
+        }
+        let response = incident.subject.response.clone();
+        let Some(response) = self.cell.response(response.as_str()).cloned() else { return };
+        let (mut rung, mut decision) = self.decision_for(id, &response);
+        let is_over = decision.reason == Some(Reason::NoPlaybook)
+            || self.applies_again(id, &response, &decision);
+        if is_over && self.end_attempt(id) {
+            // no further rung can run: the attempt is over, the next one begins at the first
+            (rung, decision) = self.decision_for(id, &response);
+        }
+        if let Some((_, rung)) = rung.as_ref().filter(|_| decision.action == Action::Run)
+            && let Some(text) =
+                goes_first(&self.cell, Precedence::of_rung(&self.cell, &response, rung), self.now)
+        {
+            decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
+        }
+        if decision.action == Action::Run
+            && !self.cell.repairs_quorum(&response)
+            && let Some(repair) = self.cell.ready_quorum_repair(self.now)
+        {
+            let text = preemption::goes_first(repair);
+            decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
+        }
+        let chosen = rung.filter(|_| decision.action == Action::Run);
+        let planned = chosen.map(|(index, rung)| (index, self.plan(id, &response, &rung), rung));
+        if let Some((_, Err(wrong), rung)) = &planned {
+            decision = no_plan(rung, wrong);
+        }
+        if let Action::Wait(until) = decision.action {
+            self.wake_at(until);
+        }
+        self.append_decision(id, &decision, arrived);
+        if let Some((index, Ok(plan), rung)) = planned {
+            self.dispatch(id, &response, (index, &rung), plan);
+        }
+    }
+
+    /// The decision for an incident, with the rung it is about.
+    pub(in crate::cell) fn decision_for(
+        &self,
+        id: IncidentId,
+        response: &Response,
+    ) -> (Option<(usize, Rung)>, Decision) {
+        let decided = guards::decision_for(&self.cell, id, response, self.now);
+        if decided.1.reason == Some(Reason::Conflict)
+            && self.cell.repairs_quorum(response)
+            && self.cell.state.open_run().is_some_and(|run| {
+                run.incident.is_some() && self.cell.is_lesser(run) && !preemption::touches_etcd(run)
+            })
+        {
+            // A lesser run must not hide that the quorum repair needs an operator.
+            let alone = guards::decision_beside(None, &self.cell, id, response, self.now);
+            if matches!(alone.1.action, Action::Ask | Action::Escalate) {
+                return alone;
+            }
+        }
+        decided
+    }
+
+    /// Whether an earlier rung did not apply for a time and does again, while the next one is held back by
+    /// what its playbook declares. One attempt is left to the rungs that follow.
+    fn applies_again(&self, id: IncidentId, response: &Response, decision: &Decision) -> bool {
+        let Some(incident) = self.incident(id) else { return false };
+        let limit = &response.guards.attempts;
+        let tried = self.cell.state.ledgers.get(&incident.subject);
+        let tried = tried.map_or(0, |ledger| ledger.within(limit.per, self.now));
+        decision.reason.is_some_and(Reason::is_of_playbook)
+            && !self.cell.streaks_of(id).is_tried
+            && tried + 1 < limit.max as usize
+            && self.earlier_applies(incident, response)
+    }
+
+    /// Whether a rung before the next one applies.
+    pub(super) fn earlier_applies(&self, incident: &Incident, response: &Response) -> bool {
+        let signals = signals(&self.cell, &incident.subject, response, self.now);
+        let bindings = response_bindings(&self.cell, &incident.subject, &signals, self.now);
+        response.rung_for(0..incident.rung, &bindings).is_some()
+    }
+
+    /// Writes a decision down where it changed.
+    pub(super) fn append_decision(
+        &mut self,
+        id: IncidentId,
+        decision: &Decision,
+        arrived: Option<Time>,
+    ) {
+        let Some(incident) = self.incident(id) else { return };
+        let reason = decision.reason.map(|reason| reason.label().to_owned());
+        let same = incident.standing.as_ref().filter(|standing| {
+            standing.action == decision.action.label() && standing.reason == reason
+        });
+        if same.is_some_and(|standing| !is_news(decision, standing, self.now)) {
+            return;
+        }
+        if same.is_none() {
+            let response = incident.subject.response.clone();
+            let latency = latency(incident.standing.as_ref(), arrived, self.now);
+            self.notes.extend(latency.map(Note::DecisionLatency));
+            let skipped = decision.reason.map(|reason| Note::Skipped { response, reason });
+            self.notes.extend(skipped);
+        }
+        let event = IncidentEvent::Decided {
+            action: decision.action.label().into(),
+            reason,
+            text: decision.text.clone(),
+            until: match decision.action {
+                Action::Wait(until) => Some(until),
+                Action::Run | Action::Skip | Action::Ask | Action::Escalate => None,
+            },
+            basis: Basis::is_kept_for(decision.reason).then(|| self.basis(id)).flatten(),
+        };
+        self.write_incident(id, event);
+    }
+
+    /// What a decision about an incident rests on now.
+    fn basis(&self, id: IncidentId) -> Option<Box<Basis>> {
+        let incident = self.incident(id)?;
+        let subject = &incident.subject;
+        let response = self.cell.response(subject.response.as_str())?;
+        let signals = signals(&self.cell, subject, response, self.now);
+        let values = response_bindings(&self.cell, subject, &signals, self.now).values;
+        let ledger = self.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
+        let held = self.cell.streaks_of(id).confirming.progress();
+        Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.now)))
+    }
+
+    /// The plan that a rung comes to; `Err` says why there is none.
+    fn plan(&self, id: IncidentId, response: &Response, rung: &Rung) -> Result<Plan, String> {
+        let incident = self.incident(id).ok_or("its incident is gone")?;
+        let rules = &self.cell.setup.rules;
+        let playbook = rules.playbooks.get(&rung.playbook).ok_or("it is not loaded")?;
+        let subject = &incident.subject;
+        let signals = signals(&self.cell, subject, response, self.now);
+        let bindings = response_bindings(&self.cell, subject, &signals, self.now);
+        let given = guards::params(rung, &bindings)?;
+        self.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))
+    }
+
+    /// Writes the plan down; the run begins in the same step.
+    fn dispatch(
+        &mut self,
+        id: IncidentId,
+        response: &Response,
+        (index, rung): (usize, &Rung),
+        plan: Plan,
+    ) {
+        let run = RunId(self.cell.ids.make(self.now));
+        let playbook = rung.playbook.clone();
+        self.write_incident(id, IncidentEvent::Dispatched { run, playbook, rung: index });
+        let mode = rung.mode.unwrap_or(self.cell.inventory().mode);
+        let mode = if self.cell.must_be_shown(&plan) { Mode::Propose } else { mode };
+        let event = RunEvent::RunStarted {
+            incident: Some(id),
+            plan: Arc::new(plan),
+            mode: mode.into(),
+            by: format!("response {}", response.name),
+        };
+        self.write(Record::Run(RunRecord { run, event }));
+    }
+
+    /// Ends an attempt whose next rung will not come: none applies, or the incident ends. `true`:
+    /// there was one.
+    pub(super) fn end_attempt(&mut self, id: IncidentId) -> bool {
+        let incident = self.incident(id).filter(|incident| incident.rung > 0);
+        let Some(incident) = incident else { return false };
+        let Some((run, _, Some(outcome))) = incident.runs.last().cloned() else { return false };
+        let Some(attempt) = self.attempt(&incident.subject, run, outcome) else { return false };
+        self.write_incident(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
+        self.write(attempt);
+        true
+    }
+
+    /// What else is written down when a run ends.
+    pub(in crate::cell) fn run_ended(&mut self, run: RunId, outcome: Outcome) {
+        let Some(ended) = self.cell.state.runs.get(&run) else { return };
+        if ended.plan.is_routine() {
+            return;
+        }
+        if ended.incident.is_none() {
+            // by hand it is an attempt of whoever would have done the same: the next one keeps its distance
+            // one that did not fit, and said so before any change, was none
+            if outcome == Outcome::Undone && !ended.has_changed(Changes::is_of_cluster) {
+                return;
+            }
+            let subject = self.cell.aim_of(ended).subject;
+            if let Some(attempt) = self.attempt(&subject, run, outcome) {
+                self.write(attempt);
+            }
+            return;
+        }
+        let Some(incident) = ended.incident.and_then(|id| self.incident(id)) else { return };
+        let response = self.cell.response(incident.subject.response.as_str());
+        let has_next = response.is_some_and(|response| incident.rung < response.ladder.len());
+        // what a person gave up does not go on by itself, nor what destroyed something
+        let is_over =
+            ended.unwind.as_ref().is_some_and(Unwind::is_given_up) || is_destructive(ended);
+        // a node that somebody else was at work on has not had this rung yet, and needs no harsher one
+        let was_busy = response.is_some_and(|response| response.about == About::Node)
+            && ended
+                .unwind
+                .as_ref()
+                .is_some_and(|unwind| unwind.failure.kind == ErrorKind::Conflict);
+        let is_last = is_over
+            || was_busy
+            || !has_next
+            || !matches!(outcome, Outcome::Failed | Outcome::Undone);
+        let (id, subject) = (incident.id, incident.subject.clone());
+        let attempt = if is_last { self.attempt(&subject, run, outcome) } else { None };
+        if !is_last {
+            let streaks = Streaks { is_tried: true, ..self.cell.streaks_of(id) };
+            self.cell.streaks.insert_mut(id, streaks);
+        }
+        self.write_incident(id, IncidentEvent::RungEnded { run, outcome, is_last });
+        if let Some(attempt) = attempt {
+            self.write(attempt);
+        }
+    }
+
+    /// When a question that gets a no now comes again at the earliest.
+    pub(in crate::cell) fn asks_again(&self, run: RunId) -> Option<Time> {
+        let asked = self.cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
+        let (response, subject) = self.cell.answered(asked)?;
+        let mut ledger = self.cell.state.ledgers.get(&subject).cloned().unwrap_or_default();
+        ledger.ended(Attempt { denied: true, ..self.ended(run, Outcome::Cancelled)? });
+        ledger.asks_again(&response.guards.backoff).map(|(_, at)| at)
+    }
+
+    /// One attempt of a subject, by its last run.
+    fn attempt(&self, subject: &Subject, run: RunId, outcome: Outcome) -> Option<Record> {
+        let attempt = self.ended(run, outcome)?;
+        Some(Record::AttemptEnded(AttemptRecord { subject: subject.clone(), attempt }))
+    }
+
+    fn ended(&self, run: RunId, outcome: Outcome) -> Option<Attempt> {
+        let run = self.cell.state.runs.get(&run)?;
+        Some(Attempt {
+            run: run.id,
+            playbook: run.plan.playbook.clone(),
+            outcome,
+            at: self.now,
+            approved: run.consent().is_some(),
+            destructive: is_destructive(run),
+            denied: run.refusal().is_some(),
+        })
+    }
+}
+
+/// Whether a run destroyed data, or may have.
+pub(in crate::cell) fn is_destructive(run: &Run) -> bool {
+    run.plan.destroys == Destroys::Data && run.past_return.is_some()
+}
+
+/// From the alert's arrival, or from the end of the wait that stood.
+fn latency(
+    before: Option<&Standing>,
+    arrived: Option<Time>,
+    now: Time,
+) -> Option<std::time::Duration> {
+    let since = arrived.or_else(|| before.and_then(|standing| standing.until));
+    since.map(|since| now.since(since))
+}
+
+/// A playbook that cannot be fixed to this cluster is as good as none: it is counted, and told.
+fn no_plan(rung: &Rung, wrong: &str) -> Decision {
+    let text = format!(
+        "playbook {} cannot be planned for this incident: {wrong}; correct the playbook, or `with` of the ladder",
+        rung.playbook
+    );
+    Decision { action: Action::Escalate, reason: Some(Reason::NoPlaybook), text }
+}
+
+/// Whether a decision that stands for the same reason rests on another verdict, or waits for another
+/// time than one that is over: what people read must not name the old one.
+fn is_news(decision: &Decision, before: &Standing, now: Time) -> bool {
+    let verdict = |text: &str| text.split([':', ';']).next().map(str::to_owned);
+    let is_over = before.until.is_some_and(|until| until <= now);
+    match decision.action {
+        // a reload may move the end of a window
+        Action::Wait(until) if decision.reason == Some(Reason::Maintenance) => {
+            before.until != Some(until)
+        }
+        Action::Wait(until) => is_over && until > now,
+        Action::Run | Action::Skip | Action::Ask | Action::Escalate => {
+            // what is only observed names the playbook that would be run
+            let is_observed = decision.reason == Some(Reason::Observe);
+            let is_verdict =
+                matches!(decision.reason, Some(Reason::NotConfirmed | Reason::Unknown));
+            (is_observed && decision.text != before.text)
+                || (is_verdict && verdict(&decision.text) != verdict(&before.text))
+        }
+    }
+}

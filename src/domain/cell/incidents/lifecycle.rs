@@ -1,0 +1,147 @@
+//! Confirms, closes and reopens incidents from probe results.
+
+use crate::{
+    base::{
+        id::{IncidentId, MemberName},
+        time::Time,
+    },
+    cell::{
+        Draft,
+        fault::domain_of,
+        variables::{missing, response_bindings, signals},
+    },
+    incident::{Closed, IncidentEvent, IncidentRecord, backoff::Subject, decision::Reason},
+    journal::record::Record,
+    rules::response::Response,
+};
+
+impl Draft {
+    /// Takes the last look as one sample of each open incident, then decides. The look was asked for
+    /// at `began`.
+    pub(in crate::cell) fn sample(&mut self, began: Time) {
+        self.cancel_if_back();
+        self.end_if_blocking();
+        self.open_due();
+        self.sample_those(false);
+        self.look_again_for_incidents(began);
+    }
+
+    /// The same for incidents about nodes and API servers, or for the others.
+    pub(in crate::cell) fn sample_those(&mut self, of_nodes: bool) {
+        for id in self.open_ids() {
+            let Some(subject) = self.incident(id).map(|incident| incident.subject.clone()) else {
+                continue;
+            };
+            let Some(response) = self.cell.response(subject.response.as_str()).cloned() else {
+                continue;
+            };
+            if self.is_of_nodes(response.about) != of_nodes {
+                continue;
+            }
+            let (confirms, healthy) = self.sample_of(&subject, &response);
+            let mut streaks = self.cell.streaks_of(id);
+            streaks.sample(confirms.ok(), healthy, self.now, &response.grace);
+            streaks.is_tried &=
+                self.incident(id).is_some_and(|incident| self.earlier_applies(incident, &response));
+            // only a sample ends a grace, and the next one in turn may be many seconds later
+            let ends = streaks.confirming.due(&response.grace);
+            if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.now) {
+                self.cell.sight.nodes.due = self.cell.sight.nodes.due.min(ends);
+            }
+            self.cell.streaks.insert_mut(id, streaks);
+            self.settle(id, &response);
+        }
+    }
+
+    /// The ids of the open incidents.
+    pub(in crate::cell) fn open_ids(&self) -> Vec<IncidentId> {
+        self.cell.state.open_incidents().map(|incident| incident.id).collect()
+    }
+
+    /// What the last look says about one subject: whether `confirm` holds (or what was missing),
+    /// and whether the subject is well.
+    fn sample_of(
+        &self,
+        subject: &Subject,
+        response: &Response,
+    ) -> (Result<bool, String>, Option<bool>) {
+        let signals = signals(&self.cell, subject, response, self.now);
+        let bindings = response_bindings(&self.cell, subject, &signals, self.now);
+        let confirms = response.confirm.truth(&bindings).map_err(|error| missing(&error));
+        (confirms, self.cell.is_well(response, subject, self.now))
+    }
+
+    /// Confirms, contradicts, decides or closes after a sample.
+    fn settle(&mut self, id: IncidentId, response: &Response) {
+        let Some(incident) = self.incident(id) else { return };
+        let complete = self.cell.streaks_of(id).confirming.is_complete(self.now, &response.grace);
+        let (verdict, text) = domain_of(response.about).verdict(&self.cell, &incident.subject);
+        if complete && incident.confirmed_at.is_none() {
+            let event = IncidentEvent::IncidentConfirmed { verdict, text };
+            self.write_incident(id, event);
+        } else if !complete && incident.confirmed_at.is_some() && !incident.is_repairing() {
+            self.write_incident(id, IncidentEvent::IncidentContradicted { verdict });
+        }
+        let is_blocked = self.is_in_quarantine(id, response);
+        if is_blocked || !self.close_if_over(id, response) {
+            self.decide(id, None);
+        }
+    }
+
+    fn close_if_over(&mut self, id: IncidentId, response: &Response) -> bool {
+        let Some(incident) = self.incident(id) else { return true };
+        if incident.is_repairing() {
+            return false;
+        }
+        let is_well = self.cell.streaks_of(id).healthy.is_complete(self.now, &response.grace);
+        let has_no_signals = self.has_no_signals(&incident.subject, response);
+        if !is_well && !has_no_signals {
+            return false;
+        }
+        let outcome = if is_well { incident.outcome() } else { Closed::NotConfirmed };
+        if !incident.was_confirmed {
+            // The end of the grace is the end of the incident: why nothing was done is told before.
+            let (_, decision) = self.decision_for(id, response);
+            if decision.reason == Some(Reason::NotConfirmed) {
+                self.append_decision(id, &decision, None);
+            }
+        }
+        let why = self.what_is_missing().filter(|_| is_well);
+        self.close(id, outcome, why);
+        true
+    }
+
+    /// Who of the inventory does not vote although all is well: nobody brings them back by itself.
+    fn what_is_missing(&self) -> Option<String> {
+        let missing: Vec<&str> =
+            self.cell.not_voting().into_iter().map(MemberName::as_str).collect();
+        (!missing.is_empty()).then(|| {
+            format!(
+                "{} of the inventory do not vote: move the old data of each aside (keep it: it may hold what \
+                 the others lack), add it as a learner with initial-cluster-state=existing, then promote it; \
+                 until then fewer members may fail",
+                missing.join(", ")
+            )
+        })
+    }
+
+    /// Closes an incident; an attempt that waited for a further rung is over with it.
+    pub(in crate::cell) fn close(&mut self, id: IncidentId, outcome: Closed, why: Option<String>) {
+        self.end_attempt(id);
+        self.write_incident(id, IncidentEvent::IncidentClosed { outcome, why });
+        self.cell.streaks.remove_mut(&id);
+    }
+
+    /// Whether nothing speaks any more: no alert fires or is remembered, and nothing could ever say
+    /// that the subject is well.
+    fn has_no_signals(&self, subject: &Subject, response: &Response) -> bool {
+        let signals = signals(&self.cell, subject, response, self.now);
+        let silent = signals.iter().all(|s| s.firing + s.silenced + s.resolved == 0);
+        silent && !domain_of(response.about).has_readings(&self.cell, subject)
+    }
+
+    /// Adds a record about an incident.
+    pub(super) fn write_incident(&mut self, incident: IncidentId, event: IncidentEvent) {
+        self.write(Record::Incident(IncidentRecord { incident, event }));
+    }
+}

@@ -1,0 +1,11 @@
+//! Opens incidents from alerts, decides what to do about them and dispatches runs.
+
+mod alerts;
+pub(super) mod decide;
+mod lifecycle;
+mod parked_runs;
+pub(super) mod precedence;
+pub(super) mod preemption;
+pub(super) mod quarantine;
+mod schedule;
+pub(super) mod subject;

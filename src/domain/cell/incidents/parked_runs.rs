@@ -1,0 +1,199 @@
+//! Handles a parked run that blocks the repair of a lost quorum.
+//!
+//! One run works on a cluster at a time, and one that is parked waits for a person. That may take a night, and
+//! the repair of one member must not keep a whole cluster down for as long. So it is taken back; past its point of
+//! no return its finalizers clean up. That is tried once. Where it parks again somebody has to look, and what a
+//! person began, or what may have destroyed data, is never ended unasked: then it is told who is in the way, and
+//! what ends that.
+//!
+//! A join can neither go on nor be cleaned up without a quorum. It is given up as it stands, parked or not: its member
+//! is masked or told to join, and votes on nothing.
+
+use std::time::Duration;
+
+use super::{preemption::touches_etcd, quarantine::inhibited};
+use crate::{
+    base::id::EtcdId,
+    cell::{Cell, Draft},
+    etcd::probe::observation::Observation,
+    journal::record::Record,
+    rules::{
+        action::{ErrorKind, Failure},
+        playbook::{
+            model::{Destroys, StepKind},
+            traits::ActionTraits,
+        },
+    },
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        parking,
+        path::Path,
+        state::{Run, Stage, StepRun, Unwind},
+    },
+};
+
+/// For how long the quorum must be gone: as long as it has to be before anything is rebuilt.
+const GONE_FOR: Duration = Duration::from_mins(1);
+
+impl Cell {
+    /// Which parked run keeps a cluster without a quorum from being repaired, and what a person does about it.
+    pub(in crate::cell) fn blocked_by(&self, look: &Observation) -> Option<String> {
+        let run = self
+            .state
+            .open_run()
+            .filter(|run| run.parked.is_some() && look.judgement.lacks_quorum())?;
+        if self.may_end_unasked(run, look) && (may_turn_back(run) || self.only_joins(run, look)) {
+            return None;
+        }
+        if run.incident.is_some() && self.is_lesser(run) && !touches_etcd(run) {
+            return None;
+        }
+        let (id, cluster) = (run.id, self.name());
+        let given_up = if run.past_return.is_none() {
+            "has what it did taken back"
+        } else {
+            "has its finalizers clean up"
+        };
+        Some(format!(
+            "{id} is parked, and {cluster} has no quorum: nothing repairs that until you end the run. \
+             `quorate abandon {id} --reason …` {given_up}; `quorate resume {id} --reason …` lets it go on"
+        ))
+    }
+
+    /// Whether a run is ours to end, and of less weight than the repair of a quorum.
+    fn may_end_unasked(&self, run: &Run, look: &Observation) -> bool {
+        run.incident.is_some()
+            && self.is_lesser(run)
+            && !self.setup.is_retired
+            && self.claimed_by_another(look).is_none()
+    }
+
+    /// Whether a run is at work on members that have no vote, and leaves nothing open of any other.
+    pub(in crate::cell) fn only_joins(&self, run: &Run, look: &Observation) -> bool {
+        if self.aim_of(run).about.is_of_kubernetes()
+            || run.unwind.as_ref().is_some_and(Unwind::is_given_up)
+        {
+            return false;
+        }
+        let left = parking::left(run);
+        let mut joins = false;
+        for (path, row, traits) in changes(run) {
+            let is_open =
+                !matches!(row.stage, Stage::Done { .. } | Stage::Disproved | Stage::Skipped)
+                    || left.iter().any(|(key, _)| key.step == *path);
+            let is_listed = self.sight.observed.as_deref().is_some_and(|list| list.at >= row.at);
+            match traits.member(&row.args) {
+                Some(member) if !votes(run, look, member) => {
+                    joins |= is_open || run.unwind.is_none();
+                }
+                // after a promotion that no list has shown, nobody knows who votes
+                None if !traits.is_final && !is_listed => return false,
+                Some(_) | None if is_open => return false,
+                Some(_) | None => {}
+            }
+        }
+        joins
+    }
+}
+
+/// The steps that were begun and change the cluster.
+fn changes(run: &Run) -> impl Iterator<Item = (&Path, &StepRun, &ActionTraits)> {
+    run.steps.iter().filter_map(|(path, row)| {
+        let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+        (row.started && call.traits.changes.is_of_cluster()).then_some((path, row, &call.traits))
+    })
+}
+
+/// Whether the last list has this voter, and the run has not taken it out since.
+fn votes(run: &Run, look: &Observation, member: &str) -> bool {
+    let Some(state) = look.judgement.members.get(member) else { return true };
+    let is_removed = state.id.is_some_and(|id| {
+        changes(run).any(|(_, row, traits)| {
+            traits.is_final
+                && row.output().is_some()
+                && row.args["id"].as_str().and_then(EtcdId::parse) == Some(id)
+        })
+    });
+    state.voter && !is_removed
+}
+
+/// Whether a run is parked, and nobody has to look before it goes back.
+fn may_turn_back(run: &Run) -> bool {
+    // only who has looked can say what became of a step in doubt
+    let mut stages = run.steps.values().chain(run.entries.values()).map(|row| &row.stage);
+    run.parked.is_some()
+        && !stages.any(|stage| matches!(stage, Stage::Doubted { .. }))
+        && (run.unwind.is_none() || only_fails_to_start(run))
+}
+
+/// Whether all that keeps a run from being taken back is a member that does not start: given up, it leaves one
+/// that is down on its own data, as any crash does.
+fn only_fails_to_start(run: &Run) -> bool {
+    let left = parking::left(run);
+    run.plan.destroys == Destroys::Nothing
+        && run.unwind.as_ref().is_some_and(|unwind| !unwind.is_given_up())
+        && !left.is_empty()
+        && left.iter().all(|(_, entry)| entry.call.traits.releases)
+}
+
+impl Draft {
+    /// Gives up a run that waits for an API server or a dead host, which may in turn wait for the next run.
+    fn end_if_nobody_is_needed(&mut self) {
+        let run = self.cell.state.open_run();
+        let Some(run) = run.filter(|run| self.cell.is_parked_needlessly(run, self.now)) else {
+            return;
+        };
+        let why = "it was parked, nothing of it needs a person, and other repairs must not wait";
+        let cause = run.parked.as_ref().map_or("", parking::cause);
+        let is_done = parking::is_at_its_end(run);
+        let done = if is_done { "all its steps are done, and that stays; " } else { "" };
+        let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
+        let undo = run.past_return.is_none() && !is_done;
+        let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
+        self.write(Record::Run(RunRecord { run: run.id, event }));
+    }
+
+    /// Ends a run of less weight once the quorum has been gone for long enough; not while somebody has
+    /// paused the cluster, who may be at work on it.
+    pub(super) fn end_if_blocking(&mut self) {
+        self.end_if_nobody_is_needed();
+        self.abandon_preempted_run();
+        let Some(look) = self.cell.sight.look.clone() else { return };
+        if !look.judgement.lacks_quorum() {
+            self.cell.sight.without_quorum = None;
+            return;
+        }
+        let since = *self.cell.sight.without_quorum.get_or_insert(self.now);
+        let run = self.cell.state.open_run().filter(|run| self.cell.may_end_unasked(run, &look));
+        let Some(run) = run.filter(|run| may_turn_back(run) || self.cell.only_joins(run, &look))
+        else {
+            return;
+        };
+        let answers = run.incident.and_then(|id| Some(&self.incident(id)?.subject.response));
+        if answers.is_none_or(|response| inhibited(&self.cell, response, self.now).is_none())
+            && self.cell.preempts(run, self.now).is_none()
+        {
+            return; // nobody wants to repair it yet
+        }
+        if self.now.since(since) < GONE_FOR || self.cell.is_left_to_people(self.now) {
+            return;
+        }
+        let (id, undo) = (run.id, run.past_return.is_none());
+        let outcome = match (run.unwind.is_none() && may_turn_back(run), undo) {
+            (false, _) => Outcome::Parked, // given up
+            (true, true) => Outcome::Cancelled,
+            (true, false) => Outcome::Failed,
+        };
+        if run.parked.is_none() {
+            let (why, armed) = ("no member can join without a quorum".into(), parking::armed(run));
+            self.write(Record::Run(RunRecord {
+                run: id,
+                event: RunEvent::RunParked { why, armed },
+            }));
+        }
+        let why = "it was parked while the cluster lost its quorum: a more urgent repair needs the cluster";
+        let failure = Failure::new(ErrorKind::RefusedByGuard, why);
+        let event = RunEvent::UnwindStarted { outcome, failure, undo };
+        self.write(Record::Run(RunRecord { run: id, event }));
+    }
+}

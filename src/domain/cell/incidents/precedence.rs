@@ -1,0 +1,62 @@
+//! Ranks the incidents that compete for the cluster's single run.
+//!
+//! A question about a node may stand for long, and comes again. It must not keep waiting what is graver, nor what
+//! needs no answer.
+
+use crate::{
+    api_server::verdict::Verdict,
+    base::time::Time,
+    cell::{Cell, guards},
+    incident::{
+        Incident,
+        decision::{Action, Reason},
+    },
+    inventory::Mode,
+    rules::response::{About, Response, Rung},
+};
+
+/// The first goes first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::cell) enum Precedence {
+    /// The API servers while none answers. A lost quorum holds them back by `inhibits`.
+    Outage,
+    /// etcd and the API servers.
+    ControlPlane,
+    /// Nodes, as the cluster's mode allows.
+    Nodes,
+    /// Nodes, by a rung that always asks.
+    Question,
+}
+
+impl Precedence {
+    pub(in crate::cell) fn of(cell: &Cell, about: About, always_asks: bool) -> Self {
+        let is_down =
+            || cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
+        match about {
+            About::Api if is_down() => Self::Outage,
+            About::Etcd | About::Api => Self::ControlPlane,
+            About::Node | About::Network if always_asks => Self::Question,
+            About::Node | About::Network => Self::Nodes,
+        }
+    }
+
+    pub(super) fn of_rung(cell: &Cell, response: &Response, rung: &Rung) -> Self {
+        Self::of(cell, response.about, rung.mode == Some(Mode::Propose))
+    }
+}
+
+/// In words, an incident that comes before this precedence and waits for nothing but its turn.
+pub(in crate::cell) fn goes_first(cell: &Cell, than: Precedence, now: Time) -> Option<String> {
+    let waits = |incident: &&Incident| {
+        let reason = incident.standing.as_ref().and_then(|standing| standing.reason.as_deref());
+        reason == Some(Reason::Conflict.label())
+    };
+    cell.state.open_incidents().filter(waits).find_map(|incident| {
+        let response = cell.response(incident.subject.response.as_str());
+        let response = response.filter(|one| Precedence::of(cell, one.about, false) < than)?;
+        let (rung, decision) = guards::decision_beside(None, cell, incident.id, response, now);
+        let is_first =
+            decision.action == Action::Run && Precedence::of_rung(cell, response, &rung?.1) < than;
+        is_first.then(|| format!("{} of this cluster goes first ({})", response.name, incident.id))
+    })
+}

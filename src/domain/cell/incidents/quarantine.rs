@@ -1,0 +1,113 @@
+//! Inhibition between responses, and the quarantine that extends it after a recovery.
+//!
+//! When etcd or the API servers are back, all that they have of the nodes is from before. Whoever believes it then
+//! takes healthy nodes for dead ones: so nodes are left alone until each was heard again, or is known to be
+//! silent.
+
+use crate::{
+    base::{
+        id::{IncidentId, ResponseName},
+        time::{Time, format_duration},
+    },
+    cell::{
+        Cell, Draft,
+        fault::domain_of,
+        variables::{response_bindings, signals},
+    },
+    incident::{Incident, IncidentEvent, Quarantined},
+    rules::response::{About, Quarantine, Response},
+};
+
+/// Why a response is held back by another one, if it is.
+pub(in crate::cell) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) -> Option<String> {
+    let response = cell.response(name.as_str());
+    cell.state.open_incidents().find_map(|incident| {
+        let other = cell.response(incident.subject.response.as_str())?;
+        if !other.inhibits.contains(name) {
+            return None;
+        }
+        let domain = domain_of(other.about);
+        if domain.is_in_question(cell) {
+            let (verdict, _) = domain.verdict(cell, &incident.subject);
+            return Some(format!("{} of this cluster goes first while its verdict is {verdict}", other.name));
+        }
+        let is_blocked = response.is_some_and(|own| is_blocked(cell, incident, (other, own), now));
+        is_blocked.then(|| {
+            format!(
+                "{} of this cluster was confirmed, and what is known of the nodes may be from before: each has to be \
+                 heard again first (`quarantine`)",
+                other.name
+            )
+        })
+    })
+}
+
+/// Whether the quarantine after an incident holds a response back.
+fn is_blocked(
+    cell: &Cell,
+    incident: &Incident,
+    (other, held): (&Response, &Response),
+    now: Time,
+) -> bool {
+    let Some(rule) = rule_of(cell, other) else { return false };
+    match (incident.quarantine, held.about) {
+        (Quarantined::No, _) | (_, About::Etcd) => false,
+        // no node is heard as long as they are away
+        (Quarantined::Since(since), About::Api) => now.since(since) < rule.at_least,
+        (Quarantined::Due | Quarantined::Since(_), About::Api | About::Node | About::Network) => {
+            true
+        }
+    }
+}
+
+/// Where there are no nodes to be heard there is none.
+fn rule_of<'r>(cell: &Cell, response: &'r Response) -> Option<&'r Quarantine> {
+    response.quarantine.as_ref().filter(|_| cell.inventory().kubernetes.is_some())
+}
+
+impl Draft {
+    /// Begins the quarantine once what was confirmed is not in question any more, and ends it. `true`: it goes on.
+    /// The incident may stay confirmed beyond it: one API server of several may be down for days.
+    pub(super) fn is_in_quarantine(&mut self, id: IncidentId, response: &Response) -> bool {
+        let Some(rule) = rule_of(&self.cell, response) else { return false };
+        let Some(incident) = self.incident(id) else { return false };
+        let is_in_question = domain_of(response.about).is_in_question(&self.cell);
+        let is_over = !is_in_question && !incident.is_repairing();
+        match incident.quarantine {
+            Quarantined::No | Quarantined::Since(_)
+                if is_in_question && incident.confirmed_at.is_some() =>
+            {
+                self.write_incident(id, IncidentEvent::QuarantineDue);
+            }
+            Quarantined::No => return false,
+            Quarantined::Due if is_over => self.write_incident(id, IncidentEvent::QuarantineBegan),
+            Quarantined::Due => {}
+            Quarantined::Since(since) => {
+                if let Some(why) = self.ends(incident, response, (rule, since)) {
+                    self.write_incident(id, IncidentEvent::QuarantineEnded { why });
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    fn ends(
+        &self,
+        incident: &Incident,
+        response: &Response,
+        (rule, since): (&Quarantine, Time),
+    ) -> Option<String> {
+        let lasted = self.now.since(since);
+        if lasted < rule.at_least {
+            return None;
+        }
+        if lasted >= rule.at_most {
+            return Some(format!("it lasted for {}", format_duration(rule.at_most)));
+        }
+        let signals = signals(&self.cell, &incident.subject, response, self.now);
+        let bindings = response_bindings(&self.cell, &incident.subject, &signals, self.now);
+        let is_over = rule.until.truth(&bindings) == Ok(true);
+        is_over.then(|| format!("{} holds", rule.until.source()))
+    }
+}

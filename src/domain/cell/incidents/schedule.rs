@@ -1,0 +1,78 @@
+//! Starts scheduled playbooks, such as backups and drills.
+//!
+//! Such a run changes nothing of the cluster, so no guard of a repair is asked. It has the cluster's one place for a
+//! run all the same, and gives that up for whatever repair wants it.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::{
+    base::{
+        id::RunId,
+        time::{Time, format_duration},
+    },
+    cell::{
+        Cell, Draft,
+        guards::{decision_beside, pause_text},
+    },
+    incident::{
+        Incident,
+        decision::{Action, Reason},
+    },
+    inventory::Mode,
+    journal::record::Record,
+    run::{
+        event::{RunEvent, RunRecord},
+        plan::Ordered,
+    },
+};
+
+impl Cell {
+    /// Whether a repair waits for the place of a run, or soon will. Not one that would not run in a free place either.
+    pub(in crate::cell) fn is_needed_for_repairs(&self, now: Time) -> bool {
+        let would_run = |incident: &Incident| {
+            let reason = incident.standing.as_ref().and_then(|it| it.reason.as_deref());
+            let response = self.setup.rules.responses.get(&incident.subject.response);
+            response.filter(|_| reason == Some(Reason::Conflict.label())).is_some_and(|response| {
+                let (_, decision) = decision_beside(None, self, incident.id, response, now);
+                matches!(decision.action, Action::Run | Action::Ask)
+            })
+        };
+        self.state.open_incidents().any(would_run)
+            || self.look().is_none_or(|look| look.judgement.lacks_quorum())
+    }
+}
+
+impl Draft {
+    /// Begins the first one that is due; after a look, and after the decisions that this led to.
+    pub(in crate::cell) fn start_scheduled(&mut self) {
+        let cell = &self.cell;
+        let Some(look) = cell.look().filter(|look| look.judgement.has_quorum()) else { return };
+        if cell.is_stopping
+            || cell.state.open_run().is_some()
+            || cell.is_needed_for_repairs(self.now)
+            || cell.claimed_by_another(look).is_some()
+            || pause_text(cell, self.now).is_some()
+        {
+            return;
+        }
+        let rebuilt = cell.state.losses.values().map(|loss| loss.at).max();
+        let due = cell.inventory().schedule.iter().find_map(|(name, every)| {
+            let last = cell.state.routines.get(name);
+            let playbook = cell.setup.rules.playbooks.get(name).filter(|playbook| {
+                last.is_none_or(|last| last.due(*every, rebuilt) <= self.now)
+                    && playbook.may_be_scheduled()
+            })?;
+            Some((cell.plan(playbook, BTreeMap::new()).ok()?, *every))
+        });
+        let Some((mut plan, every)) = due else { return };
+        plan.ordered = Some(Ordered { is_routine: true, ..Ordered::default() });
+        let event = RunEvent::RunStarted {
+            incident: None,
+            plan: Arc::new(plan),
+            mode: Mode::Auto.into(),
+            by: format!("the schedule, every {}", format_duration(every)),
+        };
+        let run = RunId(self.cell.ids.make(self.now));
+        self.write(Record::Run(RunRecord { run, event }));
+    }
+}

@@ -1,0 +1,51 @@
+//! Selects the hosts whose services are probed: only those that an incident or a run concerns.
+
+use std::collections::BTreeSet;
+
+use crate::{base::id::HostName, cell::Cell, incident::backoff::Subject, rules::response::About};
+
+/// Hosts that are asked in one look: where a whole zone is away, some of them say why.
+const HOSTS_MAX: usize = 16;
+
+impl Cell {
+    /// The hosts of nodes that an incident or the open run is about, and the control planes where the API is. No crowd
+    /// of nodes takes the place of those on which a repair depends.
+    pub(super) fn hosts_in_question(&self) -> Vec<HostName> {
+        let run = self.state.open_run();
+        let given = run.into_iter().flat_map(|run| run.plan.params.values());
+        let named = given.filter_map(|value| self.host_named(value.as_str()?));
+        let answered = run.and_then(|run| self.answered(run)).map(|(_, subject)| subject);
+        let open = self.state.open_incidents().map(|incident| &incident.subject);
+        let (of_nodes, others): (Vec<_>, Vec<_>) = open.partition(|one| one.node().is_some());
+        let subjects = answered.iter().chain(others).chain(of_nodes);
+        let mut hosts = BTreeSet::new();
+        for host in named.chain(subjects.flat_map(|subject| self.hosts_of(subject))) {
+            hosts.insert(host);
+            if hosts.len() == HOSTS_MAX {
+                break;
+            }
+        }
+        hosts.into_iter().collect()
+    }
+
+    fn hosts_of(&self, subject: &Subject) -> Vec<HostName> {
+        let about = self.response(subject.response.as_str()).map(|response| response.about);
+        match about {
+            Some(About::Node) => {
+                let labels = subject.labels.iter();
+                labels.filter_map(|(_, value)| self.node(value)?.host.clone()).collect()
+            }
+            Some(About::Api) => {
+                let planes = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
+                planes.map(|(name, _)| name.clone()).collect()
+            }
+            Some(About::Etcd | About::Network) | None => Vec::new(),
+        }
+    }
+
+    /// The host of this name, or that of a node of this name.
+    fn host_named(&self, name: &str) -> Option<HostName> {
+        let own = self.inventory().hosts.keys().find(|host| host.as_str() == name).cloned();
+        own.or_else(|| self.node(name)?.host.clone())
+    }
+}

@@ -1,0 +1,167 @@
+//! Schedules preflight checks: at startup, hourly and on request. During an incident they run only on request.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    base::{id::MemberName, time::Time},
+    cell::{
+        Cell, Draft, Examination,
+        commands::types::{OrderError, Reply, Ticket},
+        effect::Effect,
+    },
+    etcd::{
+        health::{
+            preflight::{Capability, Finding},
+            warnings::Concern,
+        },
+        probe::observation::Observation,
+    },
+    inventory::Mode,
+};
+
+/// Between two examinations.
+const EVERY: Duration = Duration::from_hours(1);
+
+/// The wait after a failed check, doubled each time up to [`EVERY`], so that its notification resolves soon after a fix.
+const RECHECK: Duration = Duration::from_secs(30);
+
+impl Examination {
+    /// When the next one is due.
+    fn due(&self) -> Time {
+        let wait = match self.failures {
+            0 => EVERY,
+            failures => (RECHECK * (1 << (failures - 1).min(7))).min(EVERY),
+        };
+        let last = self.last.as_ref().filter(|_| !self.is_of_outage);
+        last.map_or(Time::default(), |(at, _)| at.after(wait))
+    }
+
+    /// Forgets what was found by another entry of the inventory.
+    pub(in crate::cell) fn see_anew(&mut self) {
+        self.last = None;
+    }
+
+    /// Everybody who waits, once.
+    pub(in crate::cell) fn waiting(&mut self) -> Vec<(Ticket, Time)> {
+        std::mem::take(&mut self.waiting)
+    }
+}
+
+impl Cell {
+    /// When it was last examined and what was found, with what looks and reloads have shown to be in a repair's way.
+    pub fn findings(&self) -> Option<(Time, Vec<Finding>)> {
+        let (at, found) = self.sight.examination.last.as_ref()?;
+        Some((*at, found.iter().chain(self.in_the_way()).collect()))
+    }
+
+    /// The same without the words.
+    pub fn outcomes(&self) -> Option<Vec<(Capability, bool)>> {
+        let (_, found) = self.sight.examination.last.as_ref()?;
+        Some(found.outcomes().chain(self.in_the_way().map(|one| (one.what, one.ok))).collect())
+    }
+
+    /// Those of them that are not good, about such things. Cheap where there are none.
+    pub fn lacking(&self, such: impl Fn(Capability) -> bool) -> Vec<Finding> {
+        let Some((_, found)) = &self.sight.examination.last else { return Vec::new() };
+        let found = found.lacks(&such).then(|| found.iter()).into_iter().flatten();
+        found.chain(self.in_the_way()).filter(|one| !one.ok && such(one.what)).collect()
+    }
+
+    fn in_the_way(&self) -> impl Iterator<Item = Finding> {
+        let bad = |what, text: &str| Finding::new(what, self.name(), Err(text.to_owned()));
+        let warnings = self.sight.warnings.iter();
+        let unfit = warnings.filter(|one| matches!(one.about, Concern::Members | Concern::Vantage));
+        let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
+        let deaf = "no response is loaded, so no alert leads to anything: see `rules` in the configuration";
+        let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
+        unfit.chain(deaf)
+    }
+
+    /// The members that take part in the cluster while no run is at work on it: whatever a run left there is left
+    /// for good, and nobody is started by taking it away.
+    fn at_rest(&self, now: Time) -> Vec<MemberName> {
+        let is_at_rest = |look: &&Observation| {
+            self.inventory().mode != Mode::Observe
+                && !self.is_left_to_people(now)
+                && self.state.open_run().is_none()
+                && self.claimed_by_another(look).is_none()
+                && look.judgement.voters_current
+                && look.judgement.has_quorum()
+        };
+        let members = self.look().filter(is_at_rest).map(|look| &look.judgement.members);
+        let members = members.into_iter().flatten();
+        let part = members.filter(|(_, member)| member.voter && member.follows == Some(true));
+        part.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+impl Draft {
+    /// Starts the examination that is due.
+    pub(super) fn start_examination(&mut self) {
+        let is_calm =
+            self.cell.sight.look.is_some() && self.cell.state.open_incidents().next().is_none();
+        let (now, at_rest) = (self.now, self.cell.at_rest(self.now));
+        let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let following = members.filter(|(_, member)| member.follows == Some(true)).count();
+        // An incident can stay open long after recovery. Checks that failed during the outage need not wait for it.
+        let has_recovered = self.cell.state.open_run().is_none()
+            && following >= self.cell.inventory().etcd.members.len();
+        let examination = &mut self.cell.sight.examination;
+        let is_calm = is_calm || (has_recovered && examination.failures > 0);
+        // an outage of which no alert has come opens no incident
+        let is_due = examination.due() <= now || following > examination.following;
+        let is_wanted = !examination.waiting.is_empty() || (is_calm && is_due);
+        if is_wanted && examination.under_way.is_none() {
+            examination.under_way = Some(now);
+            (examination.is_of_outage, examination.following) = (!is_calm, following);
+            self.effects.push(Effect::Examine(at_rest));
+        }
+    }
+
+    /// When to be stepped again for one.
+    pub(super) fn wake_for_examination(&mut self) {
+        let examination = &self.cell.sight.examination;
+        if examination.under_way.is_none() && examination.last.is_some() {
+            let due = examination.due();
+            if due > self.now {
+                self.wake_at(due);
+            }
+        }
+    }
+
+    /// Has one made now; who asked is answered when it is done.
+    pub(in crate::cell) fn examine_for(&mut self, ticket: Ticket) {
+        self.cell.sight.examination.waiting.push((ticket, self.now));
+        self.refuse_if_retired();
+    }
+
+    /// Takes one in.
+    pub(in crate::cell) fn examined(&mut self, found: &[Finding]) {
+        let now = self.now;
+        let examination = &mut self.cell.sight.examination;
+        let began = examination.under_way.take().unwrap_or(now);
+        let seen_from = self.cell.sight.seen_from;
+        let examination = &mut self.cell.sight.examination;
+        if began < seen_from {
+            return; // it was that of another entry: the next one is due already
+        }
+        examination.last = Some((now, Arc::new(found.into())));
+        // A cluster that has never alerted fails the `alerts` check, and that is no reason to repeat all others.
+        let has_failed = found.iter().any(|one| !one.ok && one.what != Capability::Alerts);
+        examination.failures = if has_failed { examination.failures.saturating_add(1) } else { 0 };
+        // what somebody mended meanwhile is for the next one to see
+        let (waiting, later): (Vec<_>, Vec<_>) =
+            examination.waiting().into_iter().partition(|(_, since)| *since <= began);
+        examination.waiting = later;
+        let name = self.cell.name();
+        for (ticket, _) in waiting {
+            let answer = if found.is_empty() {
+                let message = format!("{name} could not be examined: it took too long");
+                Err(OrderError::Conflict { message, run: None })
+            } else {
+                Ok(Reply { text: format!("{name} was examined") })
+            };
+            self.effects.push(Effect::Answer(ticket, answer));
+        }
+    }
+}

@@ -1,0 +1,387 @@
+//! Explains why running members have no leader, from their hosts' reports.
+//!
+//! Words for people and nothing else: no decision rests on them. The one thing to know: a leader needs one
+//! member that hears a majority, and for two members one open direction is enough, since each dials the
+//! other and both talk on either connection. What leaves such a member is told, and is not called the cause.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use self::{
+    pairs::{Group, Pair, grouped},
+    words::list,
+};
+use crate::{
+    base::{id::MemberName, time::Time},
+    etcd::probe::host_report::{Closed, Doubt, Surroundings, Way},
+    inventory::Cluster,
+};
+
+mod pairs;
+#[cfg(test)]
+mod tests;
+mod words;
+
+/// Half of the second after which etcd gives a leader up, where nobody set another time: a member that is
+/// kept for so long once is kept for longer another time.
+const SLOW_MS: u64 = 500;
+/// What keeps a member for longer than a leader is waited for.
+const HALTS_MS: u64 = 1_000;
+/// How far a clock may be off without a word: logs are still read side by side.
+const SKEW_MS: u64 = 2_000;
+
+/// What was heard from the host of a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Heard {
+    /// How far its clock is ahead of ours; below zero it is behind.
+    pub ahead_ms: i64,
+    /// What it told.
+    pub seen: Surroundings,
+}
+
+/// What it comes to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// What is wrong and what to do about it, the likeliest cause first.
+    pub causes: Vec<String>,
+    /// The whole answer, a line for each thing; the first says the most.
+    pub page: String,
+}
+
+/// Something wrong, by how many connections it takes away.
+struct Cause(usize, String);
+
+/// Finds out. A host that could not be asked says why.
+pub fn diagnose(
+    cluster: &Cluster,
+    heard: &BTreeMap<MemberName, Result<Heard, String>>,
+    now: Time,
+) -> Diagnosis {
+    let known = heard.iter().filter_map(|(name, heard)| Some((name, heard.as_ref().ok()?)));
+    let known: BTreeMap<&MemberName, &Heard> = known.collect();
+    let mut cluster = cluster.clone();
+    for (name, url) in known.values().flat_map(|heard| &heard.seen.peers) {
+        let named = cluster.etcd.members.iter_mut().filter(|member| member.name == *name);
+        named.for_each(|member| member.peer.clone_from(url));
+    }
+    let ours_ahead = -most_agree(known.values().map(|heard| heard.ahead_ms).collect());
+    let now = Time(now.0 - ours_ahead);
+    let view = View { cluster: &cluster, heard: known, now, ours_ahead };
+    let (certificates, off) = view.certificates();
+    let all = [view.members(), view.disks(), certificates, view.closed(), view.slow()];
+    let mut all: Vec<Cause> = all.into_iter().flatten().collect();
+    all.sort_by_key(|cause| Reverse(cause.0));
+    let causes: Vec<String> = all.into_iter().map(|cause| cause.1).collect();
+
+    let can_elect = view.can_elect();
+    let mut lines = match causes.split_first() {
+        Some((first, rest)) => {
+            let first = if can_elect {
+                format!(
+                    "enough members hear each other for a leader; still, this is wrong: {first}"
+                )
+            } else {
+                format!("no leader can be elected: {first}")
+            };
+            let rest = rest.iter().map(|cause| format!("also: {cause}"));
+            std::iter::once(first).chain(rest).collect()
+        }
+        None => vec![format!("no cause was found; {}", view.fine())],
+    };
+    if can_elect {
+        lines.push(words::NEXT.into());
+    }
+    let silent = heard.iter().filter_map(|(name, heard)| Some((name, heard.as_ref().err()?)));
+    lines.extend(silent.map(|(name, why)| format!("not known: how {name} sees the others: {why}")));
+    lines.extend(view.untold());
+    lines.extend(view.clocks(&off));
+    Diagnosis { causes, page: lines.join("\n") }
+}
+
+/// By how much most clocks are ahead of ours: where three or more were heard, ours is one like any other.
+fn most_agree(mut ahead_ms: Vec<i64>) -> i64 {
+    ahead_ms.sort_unstable();
+    let middle = ahead_ms.get(ahead_ms.len() / 2).filter(|_| ahead_ms.len() > 2);
+    middle.copied().unwrap_or_default()
+}
+
+struct View<'a> {
+    cluster: &'a Cluster,
+    heard: BTreeMap<&'a MemberName, &'a Heard>,
+    /// By the clock that most have.
+    now: Time,
+    /// How far our own is ahead of that.
+    ours_ahead: i64,
+}
+
+impl<'a> View<'a> {
+    fn names(&self) -> impl Iterator<Item = &'a MemberName> {
+        self.cluster.etcd.members.iter().map(|member| &member.name)
+    }
+
+    fn seen(&self) -> impl Iterator<Item = (&'a MemberName, &'a Surroundings)> {
+        self.heard.iter().map(|(name, heard)| (*name, &heard.seen))
+    }
+
+    fn ways(&self) -> impl Iterator<Item = (Pair, &'a Way)> {
+        self.seen().flat_map(|(from, seen)| {
+            seen.ways.iter().map(|(to, way)| ((from.clone(), to.clone()), way))
+        })
+    }
+
+    fn host(&self, name: &MemberName) -> &'a str {
+        self.cluster.member(name.as_str()).map_or("its host", |member| member.host.as_str())
+    }
+
+    /// All connections that a member can have.
+    fn of_one(&self) -> usize {
+        2 * self.cluster.etcd.members.len().saturating_sub(1)
+    }
+
+    /// Whether it is not the member itself that keeps others from hearing it.
+    fn is_at_work(&self, name: &MemberName) -> bool {
+        self.heard.get(name).is_none_or(|Heard { seen, .. }| {
+            let halts = seen.write_ms.is_some_and(|ms| ms >= HALTS_MS);
+            seen.runs != Some(false) && seen.hangs.is_none() && !halts
+        })
+    }
+
+    fn members(&self) -> Vec<Cause> {
+        let wrong = self.seen().filter_map(|(name, seen)| {
+            let host = self.host(name);
+            if let Some(why) = &seen.hangs {
+                let text = format!("{name} hangs: {why}. Look at its process and the kernel's log on {host}");
+                return Some(Cause(self.of_one(), text));
+            }
+            if seen.is_blank && seen.runs == Some(false) {
+                let text = format!(
+                    "{name} does not run and has no data. Do not start it without its data: mount its volume on {host}, or \
+                     have it replaced once the others have a leader"
+                );
+                return Some(Cause(0, text)); // whatever else is wrong is mended sooner
+            }
+            let text = || {
+                format!(
+                    "{name} does not run. Start it: `quorate run etcd-start-members --cluster {} --reason …`",
+                    self.cluster.name
+                )
+            };
+            (seen.runs == Some(false)).then(|| Cause(self.of_one(), text()))
+        });
+        wrong.collect()
+    }
+
+    fn disks(&self) -> Vec<Cause> {
+        let slow = self.seen().filter_map(|(name, seen)| {
+            let ms = seen.write_ms.filter(|ms| *ms >= SLOW_MS)?;
+            Some(format!(
+                "the disk of {name} takes {ms} ms for a small write, and a member that waits for its disk hears \
+                 nobody; a leader is given up after 1 s. See who else writes there: `iostat -x 1` on {}",
+                self.host(name)
+            ))
+        });
+        slow.map(|text| Cause(self.of_one(), text)).collect()
+    }
+
+    /// Who does not take whose certificate, and why.
+    fn doubts(&self) -> BTreeMap<Pair, Doubt> {
+        let mut all = BTreeMap::new();
+        for ((from, to), way) in self.ways() {
+            match way {
+                // who doubts knows best why
+                Way::Distrusts(doubt) => drop(all.insert((from, to), doubt.clone())),
+                Way::Refused(doubt) => {
+                    let doubt = self.dated(&from, doubt);
+                    all.entry((to, from)).or_insert(doubt);
+                }
+                Way::Open { .. } | Way::Closed(_) | Way::Untold(_) => {}
+            }
+        }
+        all
+    }
+
+    /// What the other side said of a member's certificate, with what that certificate says itself.
+    fn dated(&self, whose: &MemberName, doubt: &Doubt) -> Doubt {
+        let own = self.heard.get(whose).and_then(|heard| heard.seen.certificate.as_ref());
+        let Some(own) = own else { return doubt.clone() };
+        match doubt {
+            Doubt::Expired(None) | Doubt::Unsaid if self.now < own.from => {
+                Doubt::NotYet(Some(own.from))
+            }
+            Doubt::Unsaid if own.until <= self.now => Doubt::Expired(Some(own.until)),
+            Doubt::Expired(None) => Doubt::Expired(Some(own.until)),
+            Doubt::Expired(_)
+            | Doubt::NotYet(_)
+            | Doubt::Issuer
+            | Doubt::Address
+            | Doubt::Unsaid => doubt.clone(),
+        }
+    }
+
+    /// What is wrong with certificates, and whose clock is what is wrong with them.
+    fn certificates(&self) -> (Vec<Cause>, BTreeSet<MemberName>) {
+        let mut dated = BTreeMap::<String, BTreeSet<MemberName>>::new();
+        let mut off = BTreeMap::<MemberName, BTreeSet<MemberName>>::new();
+        let (mut issuers, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+        let mut unsaid = BTreeSet::new();
+        for ((who, whose), doubt) in self.doubts() {
+            match doubt {
+                Doubt::Expired(Some(until)) if until > self.now => {
+                    off.entry(who).or_default().insert(whose);
+                }
+                Doubt::NotYet(Some(from)) if from <= self.now => {
+                    off.entry(who).or_default().insert(whose);
+                }
+                Doubt::Expired(until) => {
+                    dated.entry(words::dated("expired", until)).or_default().insert(whose);
+                }
+                Doubt::NotYet(from) => {
+                    dated
+                        .entry(words::dated("is not valid before", from))
+                        .or_default()
+                        .insert(whose);
+                }
+                Doubt::Issuer => drop(issuers.insert((who, whose))),
+                Doubt::Address => drop(addresses.insert((who, whose))),
+                Doubt::Unsaid => drop(unsaid.insert((who, whose))),
+            }
+        }
+        let dated = dated
+            .into_iter()
+            .map(|(what, whose)| Cause(self.of_one() * whose.len(), self.renew(&whose, &what)));
+        let mut causes: Vec<Cause> = dated.collect();
+        causes.extend(off.iter().map(|(who, whose)| {
+            let (host, ahead) = (self.host(who), self.ahead(who));
+            Cause(2 * whose.len(), words::clock(host, ahead, &list(whose)))
+        }));
+        causes.extend(self.authorities());
+        causes.extend(self.told(&issuers, words::distrusted));
+        causes.extend(self.told(&addresses, |group| words::misnamed(self.cluster, group)));
+        causes.extend(self.told(&unsaid, words::refused));
+        (causes, off.into_keys().collect())
+    }
+
+    /// Authorities that are over: nobody takes what they signed.
+    fn authorities(&self) -> Vec<Cause> {
+        let mut over = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
+        for (name, seen) in self.seen() {
+            if let Some(one) = seen.authority.as_ref().filter(|one| one.until <= self.now) {
+                over.entry((one.until, &one.whose)).or_default().insert(self.host(name));
+            }
+        }
+        let told = over.into_iter().map(|((until, file), hosts)| {
+            Cause(hosts.len() * self.of_one(), words::authority(until, file, &list(hosts)))
+        });
+        told.collect()
+    }
+
+    fn renew(&self, whose: &BTreeSet<MemberName>, what: &str) -> String {
+        let file = |name: &MemberName| {
+            let own = self.heard.get(name)?.seen.certificate.as_ref()?;
+            Some(format!("{} on {}", own.whose, self.host(name)))
+        };
+        let files: Vec<String> = whose.iter().filter_map(file).collect();
+        words::renew(&list(whose), what, &files)
+    }
+
+    fn told(&self, pairs: &BTreeSet<Pair>, words: impl Fn(&Group) -> String) -> Vec<Cause> {
+        let size = |group: &Group| match group {
+            Group::All => self.of_one() * self.cluster.etcd.members.len(),
+            Group::Between(_, others) => 2 * others.len(),
+            Group::Towards(from, to) => from.len() * to.len(),
+        };
+        let groups = grouped(pairs, self.cluster.etcd.members.len());
+        groups.iter().map(|group| Cause(size(group), words(group))).collect()
+    }
+
+    /// Ways on which nobody answers although the member is there.
+    fn closed(&self) -> Vec<Cause> {
+        let mut all = BTreeMap::<Closed, BTreeSet<Pair>>::new();
+        for (pair, way) in self.ways() {
+            if let Way::Closed(how) = way
+                && self.is_at_work(&pair.1)
+            {
+                all.entry(*how).or_default().insert(pair);
+            }
+        }
+        let told = |(how, pairs): (Closed, BTreeSet<Pair>)| {
+            self.told(&pairs, |group| {
+                words::closed(self.cluster, how, group, self.is_open_back(group))
+            })
+        };
+        all.into_iter().flat_map(told).collect()
+    }
+
+    /// Whether all that does not get through one way does the other way.
+    fn is_open_back(&self, group: &Group) -> bool {
+        let Group::Towards(from, to) = group else { return false };
+        let mut back = to.iter().flat_map(|to| from.iter().map(move |from| (to, from)));
+        back.all(|(to, from)| self.is_open(to, from) == Some(true))
+    }
+
+    fn slow(&self) -> Vec<Cause> {
+        let is_slow = |way: &Way| matches!(way, Way::Open { ms } if *ms >= SLOW_MS);
+        let slow = self.ways().filter(|(_, way)| is_slow(way)).map(|(pair, _)| pair);
+        self.told(&slow.collect(), words::slow)
+    }
+
+    /// Whether one gets through to the other.
+    fn is_open(&self, from: &MemberName, to: &MemberName) -> Option<bool> {
+        let way = self.heard.get(from)?.seen.ways.get(to)?;
+        let authorities = [from, to].map(|name| self.heard.get(name)?.seen.authority.as_ref());
+        let is_over = authorities.into_iter().flatten().any(|one| one.until <= self.now);
+        Some(matches!(way, Way::Open { .. } | Way::Untold(_)) && !is_over)
+    }
+
+    /// Whether a member is left that hears a majority, as far as anybody knows.
+    fn can_elect(&self) -> bool {
+        let hears = |one: &MemberName, other: &MemberName| {
+            let ways = [self.is_open(one, other), self.is_open(other, one)];
+            one == other || ways.contains(&Some(true)) || !ways.contains(&Some(false))
+        };
+        let all: Vec<&MemberName> = self.names().filter(|name| self.is_at_work(name)).collect();
+        let reach = |one: &&MemberName| all.iter().filter(|other| hears(one, other)).count();
+        all.iter().any(|one| reach(one) > self.cluster.etcd.members.len() / 2)
+    }
+
+    /// What was looked at where nothing is wrong.
+    fn fine(&self) -> String {
+        let write = self.seen().filter_map(|(_, seen)| seen.write_ms).max();
+        let write =
+            write.map_or(String::new(), |ms| format!(", disks (a write takes {ms} ms at most)"));
+        let asked: BTreeSet<MemberName> = self.heard.keys().map(|name| (*name).clone()).collect();
+        if asked.is_empty() {
+            return "no host could be asked".into();
+        }
+        format!(
+            "fine, as {} see it: processes, names, the ways to the peer ports and the certificates there{write}",
+            list(&asked)
+        )
+    }
+
+    fn untold(&self) -> BTreeSet<String> {
+        let untold = self.ways().filter_map(|((from, to), way)| match way {
+            Way::Untold(why) => Some(format!(
+                "not known: whether {from} and {to} take each other's certificate: {why}"
+            )),
+            Way::Open { .. } | Way::Closed(_) | Way::Distrusts(_) | Way::Refused(_) => None,
+        });
+        untold.collect()
+    }
+
+    /// How far the clock of a member's host is ahead of most.
+    fn ahead(&self, name: &MemberName) -> i64 {
+        self.heard.get(name).map_or(0, |heard| heard.ahead_ms + self.ours_ahead)
+    }
+
+    /// Clocks that are off and explain nothing.
+    fn clocks(&self, told: &BTreeSet<MemberName>) -> BTreeSet<String> {
+        let theirs = self.heard.keys().filter(|name| !told.contains(**name));
+        let theirs = theirs.map(|name| (self.host(name), self.ahead(name)));
+        let all = theirs.chain([("quorate's own machine", self.ours_ahead)]);
+        let off = all.filter(|(_, ahead)| ahead.unsigned_abs() > SKEW_MS);
+        off.map(|(whose, ahead)| words::idle_clock(whose, ahead)).collect()
+    }
+}

@@ -1,0 +1,182 @@
+//! What people read of each cause, and what counts as one.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::{etcd::health::certificate::Certificate, inventory::sample};
+
+const DAY: i64 = 86_400_000;
+const NOW: Time = Time(20_000 * DAY);
+
+fn at(days: i64) -> Time {
+    Time(NOW.0 + days * DAY)
+}
+
+/// What the hosts of three members tell while all is well.
+struct Told(BTreeMap<MemberName, Result<Heard, String>>);
+
+fn well() -> Told {
+    let names = ["m1", "m2", "m3"];
+    let of = |name: &str| {
+        let others = names.into_iter().filter(|other| *other != name);
+        let certificate =
+            |whose: &str| Certificate { whose: whose.into(), from: at(-9), until: at(9) };
+        let seen = Surroundings {
+            runs: Some(true),
+            is_blank: false,
+            hangs: None,
+            write_ms: Some(3),
+            certificate: Some(certificate("/tls/peer.crt")),
+            authority: Some(certificate("/tls/ca.crt")),
+            peers: BTreeMap::new(),
+            ways: others.map(|other| (other.into(), Way::Open { ms: 1 })).collect(),
+        };
+        (MemberName::from(name), Ok(Heard { ahead_ms: 0, seen }))
+    };
+    Told(names.map(of).into())
+}
+
+impl Told {
+    fn heard(mut self, name: &str, change: impl FnOnce(&mut Heard)) -> Self {
+        change(self.0.get_mut(name).unwrap().as_mut().unwrap());
+        self
+    }
+
+    /// `m1>m2`: this is what comes of it.
+    fn way(self, pairs: &[&str], way: &Way) -> Self {
+        pairs.iter().fold(self, |told, pair| {
+            let (from, to) = pair.split_once('>').unwrap();
+            told.heard(from, |heard| drop(heard.seen.ways.insert(to.into(), way.clone())))
+        })
+    }
+
+    fn page(&self) -> String {
+        diagnose(&sample::cluster(["m1", "m2", "m3"]), &self.0, NOW).page
+    }
+
+    /// The first line says this, and whether it is why there is no leader.
+    #[track_caller]
+    fn check(&self, is_why: bool, words: &[&str]) {
+        let page = self.page();
+        let first = page.lines().next().unwrap();
+        assert_eq!(first.starts_with("no leader can be elected: "), is_why, "{page}");
+        for word in words {
+            assert!(first.contains(word), "no {word:?} in: {page}");
+        }
+    }
+}
+
+const ALL: [&str; 6] = ["m1>m2", "m2>m1", "m1>m3", "m3>m1", "m2>m3", "m3>m2"];
+
+/// Rows: E10.
+#[test]
+fn where_nothing_is_wrong_it_says_what_was_looked_at_and_where_to_look_next() {
+    let page = well().page();
+    assert!(page.starts_with("no cause was found; fine, as m1, m2 and m3 see it: "), "{page}");
+    assert!(page.contains("a write takes 3 ms at most") && page.contains("look next at"), "{page}");
+    let nobody = Told(well().0.into_keys().map(|name| (name, Err("no route".into()))).collect());
+    let page = nobody.page();
+    assert!(page.starts_with("no cause was found; no host could be asked"), "{page}");
+    assert!(page.contains("not known: how m2 sees the others: no route"), "{page}");
+}
+
+/// Rows: E10.
+#[test]
+fn ways_are_named_with_their_direction_and_their_kind() {
+    let closed = |how| Way::Closed(how);
+    well().way(&ALL, &closed(Closed::Dropped)).check(true, &["no member gets", "timed out"]);
+    let alone = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
+    let one = well().way(&alone, &closed(Closed::Refused));
+    one.check(false, &["between the peer ports of m3 (", ") and m1 (", "is refused"]);
+    // m1 is off, and of the others only one gets through
+    let half = well()
+        .heard("m1", |heard| heard.seen.runs = Some(false))
+        .way(&["m2>m3"], &closed(Closed::Dropped));
+    half.check(false, &["m1 does not run", "etcd-start-members"]);
+    let line = "also: m2 does not get through to the peer port of m3 (";
+    let page = half.page();
+    assert!(page.contains(line) && page.contains("the other way is open"), "{page}");
+    let names = well().way(&["m1>m2", "m3>m2"], &closed(Closed::Unresolved));
+    names.check(false, &["peer URL of m2 (", "does not resolve on h-m1 and h-m3"]);
+}
+
+/// Rows: E10, E16.
+#[test]
+fn certificates_are_named_once_whoever_complains() {
+    let expired = |name: &str, told: Told| {
+        told.heard(name, |heard| heard.seen.certificate.as_mut().unwrap().until = at(-1))
+    };
+    let told = expired("m2", expired("m3", well()))
+        .way(&["m1>m2", "m1>m3", "m2>m3", "m3>m2"], &Way::Distrusts(Doubt::Expired(Some(at(-1)))))
+        // the other side refuses ours, and may not say why
+        .way(&["m2>m1"], &Way::Refused(Doubt::Expired(None)))
+        .way(&["m3>m1"], &Way::Refused(Doubt::Unsaid));
+    let when = at(-1).to_string();
+    told.check(true, &["of m2 and m3 expired", &when, "/tls/peer.crt on h-m2"]);
+    assert!(!told.page().contains("also"), "{}", told.page());
+
+    let strangers = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
+    let told = well().way(&strangers, &Way::Distrusts(Doubt::Issuer));
+    told.check(false, &["m3 and m1 and m2 do not take each other's", "--peer-trusted-ca-file"]);
+    let told = well().way(&["m1>m2", "m3>m2"], &Way::Distrusts(Doubt::Address));
+    told.check(false, &["peer certificate of m2 (", "does not name that address"]);
+    let told = well().way(&["m1>m2"], &Way::Refused(Doubt::Unsaid));
+    told.check(false, &["m2 ends the connection of m1", "rejected connection"]);
+
+    // Go judges authorities by their time, too
+    let over = |heard: &mut Heard| heard.seen.authority.as_mut().unwrap().until = at(-2);
+    let told = well().heard("m1", over).heard("m2", over).heard("m3", over);
+    told.check(true, &["the authority of the peer certificates expired", "/tls/ca.crt on h-m1"]);
+}
+
+/// Rows: E10.
+#[test]
+fn a_clock_matters_only_where_a_certificate_is_judged_by_it() {
+    let ahead = |told: Told| told.heard("m3", |heard| heard.ahead_ms = 10 * DAY);
+    let page = ahead(well()).page();
+    assert!(page.starts_with("no cause was found"), "{page}");
+    assert!(page.contains("the clock of h-m3 is 10d ahead: no cause"), "{page}");
+    let told = ahead(well())
+        .way(&["m3>m1", "m3>m2"], &Way::Distrusts(Doubt::Expired(Some(at(9)))))
+        .way(&["m1>m3", "m2>m3"], &Way::Refused(Doubt::Expired(None)));
+    told.check(false, &["the clock of h-m3 is 10d ahead: by it", "of m1 and m2 is not valid now"]);
+    assert!(!told.page().contains("no cause"), "{}", told.page());
+    // where all others agree, it is ours that is off, and a certificate is over that by ours is not
+    let behind = |told: Told, name| {
+        told.heard(name, |heard| (heard.ahead_ms, heard.seen.authority) = (10 * DAY, None))
+    };
+    let told = behind(behind(behind(well(), "m1"), "m2"), "m3");
+    let told = told.way(&["m1>m3", "m2>m3"], &Way::Distrusts(Doubt::Expired(Some(at(9)))));
+    told.check(false, &["the peer certificate of m3 expired"]);
+    let page = told.page();
+    assert!(page.contains("the clock of quorate's own machine is 10d behind: no cause"), "{page}");
+}
+
+/// Rows: E10.
+#[test]
+fn members_that_hang_or_wait_for_their_disk_are_heard_by_nobody() {
+    let stopped = |heard: &mut Heard| heard.seen.hangs = Some("it is stopped".into());
+    let slow = |heard: &mut Heard| heard.seen.write_ms = Some(1900);
+    let silent = Way::Closed(Closed::Silent);
+    let told = well().heard("m1", stopped).heard("m2", slow).way(&["m2>m1", "m3>m1"], &silent);
+    told.check(true, &["m1 hangs: it is stopped"]);
+    let page = told.page();
+    assert!(page.contains("also: the disk of m2 takes 1900 ms"), "{page}");
+    assert!(!page.contains("gets through"), "that m1 is silent is explained: {page}");
+    let once = |heard: &mut Heard| heard.seen.write_ms = Some(600);
+    well().heard("m1", once).heard("m2", once).check(false, &["the disk of m1 takes 600 ms"]);
+    well().way(&["m1>m2"], &Way::Open { ms: 1010 }).check(false, &["connections from m1 to m2"]);
+}
+
+#[test]
+fn nobody_is_told_to_start_a_member_without_data() {
+    let told = well()
+        .heard("m1", |heard| (heard.seen.runs, heard.seen.is_blank) = (Some(false), true))
+        .heard("m2", |heard| heard.seen.hangs = Some("it is stopped".into()));
+    let page = told.page();
+    assert!(page.starts_with("no leader can be elected: m2 hangs"), "{page}");
+    assert!(
+        page.contains("m1 does not run and has no data") && !page.contains("Start it"),
+        "{page}"
+    );
+}

@@ -1,0 +1,358 @@
+//! Checks that the data and the tools belong to the same minor version of etcd.
+//!
+//! A start of another minor changes a data directory for good, so no copy of it is started and
+//! nothing is restored before this is known. A member that says nothing counts with the version it
+//! was last seen with, as long as its data is there: it is that data a copy would be made of.
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::id::MemberName,
+    etcd::probe::{
+        evidence::{DataState, MemberEvidence, Observed, Quiesced},
+        observation::Observation,
+    },
+};
+
+/// The tools on each member's host, where that has told them.
+pub type Toolsets = BTreeMap<MemberName, Toolset>;
+
+/// The tools that a repair starts on the members' data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Toolset {
+    /// `etcd`, for scratch copies.
+    pub etcd: Tool,
+    /// `etcdutl`, for restores.
+    pub etcdutl: Tool,
+}
+
+impl Toolset {
+    /// The same for each of these members.
+    pub fn of<'m>(&self, members: impl IntoIterator<Item = &'m MemberName>) -> Toolsets {
+        members.into_iter().map(|name| (name.clone(), self.clone())).collect()
+    }
+
+    /// Whether they may be started on the data of `whose`, which this version wrote.
+    pub fn fits(&self, wrote: &str, whose: &str) -> Result<(), String> {
+        let Some((major, minor)) = minor_of(wrote) else { return Ok(()) };
+        check_rebuildable((major, minor))?;
+        for (key, Tool { path, version }) in [("etcd", &self.etcd), ("etcdutl", &self.etcdutl)] {
+            if version != OF_MEMBERS && minor_of(version) != Some((major, minor)) {
+                return Err(format!(
+                    "etcd.tools.{key} ({}) is {version}, and {major}.{minor} wrote the data of {whose}; another minor changes it for good: install {key} {major}.{minor} there and name it in etcd.tools.{key}",
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One tool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tool {
+    /// Where it is.
+    pub path: PathBuf,
+    /// Its version by its own word, as `3.5.16`.
+    pub version: String,
+}
+
+/// The first minor that this repair is made for.
+const FIRST: (u32, u32) = (3, 5);
+
+/// Fails for a version of etcd that has no `etcdutl`.
+#[doc(hidden)]
+pub fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
+    if (major, minor) >= FIRST {
+        return Ok(());
+    }
+    Err(format!("rebuilds need etcd 3.5 or later, and this is etcd {major}.{minor}. Upgrade etcd"))
+}
+
+/// The version of tools that are taken from the members' own image.
+pub const OF_MEMBERS: &str = "that of the members";
+
+/// Versions must be known, of one minor, new enough for restore mode, and that of the tools on the same host.
+pub fn version_gate(
+    look: &Observation,
+    quiesced: &Quiesced,
+    observed: Option<&Observed>,
+    tools: Option<&Toolsets>,
+) -> Result<(), String> {
+    let mut minors: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
+    let (mut untold, mut with_data) = (Vec::new(), Vec::new());
+    for (name, readings) in &look.evidence.members {
+        let told = own_word(quiesced.get(name).unwrap_or(readings));
+        let may_be_read =
+            look.judgement.members.get(name).is_some_and(|m| m.data == Some(DataState::Present));
+        let seen = observed.and_then(|row| row.versions.get(name)).filter(|_| may_be_read);
+        let version = told.map(|version| (version, ""));
+        match version.or(seen.map(|version| (version.as_str(), ", as last seen"))) {
+            Some((version, how)) => {
+                let minor = minor_of(version)
+                    .ok_or_else(|| format!("{name} names its version as {version:?}"))?;
+                let whose = format!("{name} ({version}{how})");
+                with_data.push((name, &readings.host, whose.clone()));
+                minors.entry(minor).or_default().push(whose);
+            }
+            None if may_be_read => {
+                untold.push(name);
+                with_data.push((
+                    name,
+                    &readings.host,
+                    format!(
+                        "{name} (its version is not known, and taken to be that of the others)"
+                    ),
+                ));
+            }
+            None => {}
+        }
+    }
+    one_minor(&minors, &untold)?;
+    let Some(((major, minor), tools)) = minors.keys().next().zip(tools) else { return Ok(()) };
+    with_data.into_iter().try_for_each(|(name, host, whose)| {
+        let Some(tools) = tools.get(name) else { return Ok(()) };
+        tools.fits(&format!("{major}.{minor}"), &whose).map_err(|why| format!("{host}: {why}"))
+    })
+}
+
+/// Who of the `joiners` stands on a host whose etcd is of an older minor than the `survivor`'s: a cluster lets none
+/// of those in.
+pub fn older_joiners<'m>(
+    tools: &Toolsets,
+    survivor: &MemberName,
+    joiners: impl Iterator<Item = &'m MemberName>,
+) -> Option<String> {
+    let own = minor_of(&tools.get(survivor)?.etcd.version)?;
+    let older = joiners.filter_map(|name| {
+        let version = &tools.get(name)?.etcd.version;
+        (minor_of(version)? < own).then(|| format!("{name} ({version})"))
+    });
+    let (older, (major, minor)) = (older.collect::<Vec<_>>().join(", "), own);
+    (!older.is_empty()).then(|| {
+        format!(
+            "the cluster will be one of etcd {major}.{minor}, which lets no older one join, and etcd.tools.etcd is older \
+             on the host of {older}. If its service runs that one, install {major}.{minor} there first, or the run parks without it"
+        )
+    })
+}
+
+/// What a member says by itself: on its client port, else on its peer port.
+fn own_word(readings: &MemberEvidence) -> Option<&str> {
+    let version = readings.client.value().map(|status| &status.version);
+    version.or_else(|| readings.peer.value().map(|peer| &peer.version)).map(String::as_str)
+}
+
+fn one_minor(
+    minors: &BTreeMap<(u32, u32), Vec<String>>,
+    untold: &[&MemberName],
+) -> Result<(), String> {
+    if minors.is_empty() && !untold.is_empty() {
+        let names: Vec<&str> = untold.iter().map(|name| name.as_str()).collect();
+        return Err(format!(
+            "it is not known which etcd wrote the data of {}: start one of them once, its peer port says it",
+            names.join(", ")
+        ));
+    }
+    if let Some(((major, minor), members)) = minors.iter().find(|(minor, _)| **minor < FIRST) {
+        return Err(format!(
+            "etcd {major}.{minor} is what {} runs; this repair needs 3.5 or newer",
+            members.join(", ")
+        ));
+    }
+    if minors.len() > 1 {
+        let found = minors
+            .iter()
+            .map(|((major, minor), names)| format!("{major}.{minor} on {}", names.join(", ")));
+        return Err(format!(
+            "members of different minors: {}; finish the upgrade by hand",
+            found.collect::<Vec<_>>().join(" and ")
+        ));
+    }
+    Ok(())
+}
+
+/// A fault of etcd that harms a cluster which is made of one member's data by `--force-new-cluster`.
+#[derive(Debug)]
+struct Fault {
+    /// The first patch of each minor that is free of it; minors that are not named are.
+    fixed: &'static [((u32, u32), u32)],
+    /// What can happen.
+    harm: &'static str,
+    /// Who says so.
+    source: &'static str,
+}
+
+/// Minors below [`FIRST`] never got the fixes.
+const FORCE_FAULTS: &[Fault] = &[Fault {
+    fixed: &[((3, 5), 22), ((3, 6), 1)],
+    harm: "may drop entries that the member had applied and use their numbers again, so that it differs later from the members that join it, and nothing tells",
+    source: "https://github.com/etcd-io/etcd/issues/20055",
+}];
+
+/// Whether an etcd of this version may make a cluster of one member's data.
+pub fn force_gate((major, minor, patch): (u32, u32, u32)) -> Result<(), String> {
+    if (major, minor) < FIRST {
+        return Err(format!(
+            "etcd {major}.{minor} is never told so by this repair; it needs 3.5 or newer"
+        ));
+    }
+    let has = |fault: &&Fault| {
+        fault.fixed.iter().any(|(of, fixed)| *of == (major, minor) && patch < *fixed)
+    };
+    FORCE_FAULTS.iter().find(has).map_or(Ok(()), |Fault { fixed, harm, source }| {
+        let fixed = fixed.iter().map(|((major, minor), patch)| format!("{major}.{minor}.{patch}"));
+        let fixed = fixed.collect::<Vec<_>>().join(" and ");
+        Err(format!("with --force-new-cluster etcd {major}.{minor}.{patch} {harm} ({source}; fixed in {fixed})"))
+    })
+}
+
+/// `3.5` of `3.5.16`.
+fn minor_of(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.trim_start_matches('v').split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::verdict::fixtures::{Case, Readings, evidence, gone, stopped, up};
+
+    fn tools(etcd: &str, etcdutl: &str) -> Toolsets {
+        let tool = |path: &str, version: &str| Tool { path: path.into(), version: version.into() };
+        Toolset { etcd: tool("/opt/etcd", etcd), etcdutl: tool("/opt/etcdutl", etcdutl) }.of(&[
+            "m1".into(),
+            "m2".into(),
+            "m3".into(),
+        ])
+    }
+
+    /// The case with what its members ran while they were last seen healthy.
+    fn last_seen(mut case: Case, versions: &[(&str, &str)]) -> Case {
+        let row = case.observed.as_mut().unwrap();
+        row.versions =
+            versions.iter().map(|(name, version)| ((*name).into(), (*version).into())).collect();
+        case
+    }
+
+    fn gate(case: &Case, tools: Option<&Toolsets>) -> Result<(), String> {
+        let (evidence, judgement) = (case.evidence.clone(), case.judge());
+        let remembered = judgement.remembered(&evidence, &case.quiesced);
+        let look = Observation {
+            evidence,
+            remembered,
+            judgement,
+            survivor: None,
+            loss: None,
+            aside: Vec::new(),
+        };
+        version_gate(&look, &case.quiesced, case.observed.as_ref(), tools)
+    }
+
+    #[track_caller]
+    fn refused(case: &Case, tools: Option<&Toolsets>, told: &[&str]) {
+        let why = gate(case, tools).expect_err("it is refused");
+        for told in told {
+            assert!(why.contains(told), "{told}: {why}");
+        }
+    }
+
+    fn serving(version: &str) -> Case {
+        let lost = gone(DataState::Missing);
+        evidence().member("m1", up(100).version(version)).members(&["m2", "m3"], &lost)
+    }
+
+    fn all(readings: &Readings) -> Case {
+        evidence().members(&["m1", "m2", "m3"], readings)
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn tools_of_another_minor_than_what_serves_are_refused_by_name() {
+        let case = serving("3.5.16");
+        assert_eq!(gate(&case, Some(&tools("3.5.30", "3.5.10"))), Ok(()));
+        assert_eq!(gate(&case, None), Ok(()), "not asked yet: another guard says so");
+        let told =
+            ["etcd.tools.etcd ", "/opt/etcd)", "3.6.1", "3.5 wrote", "m1 (3.5.16)", "install"];
+        refused(&case, Some(&tools("3.6.1", "3.5.16")), &told);
+        let told =
+            ["etcd.tools.etcdutl", "/opt/etcdutl", "3.4.27", "m1 (3.5.16)", "install etcdutl 3.5"];
+        refused(&case, Some(&tools("3.5.16", "3.4.27")), &told);
+        refused(&serving("3.10.0"), Some(&tools("3.1.0", "3.1.0")), &["3.10 wrote"]);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn only_the_tools_beside_the_data_count() {
+        let (mut all, mut other) = (tools("3.5.16", "3.5.16"), tools("3.6.1", "3.6.1"));
+        let own = MemberName::from("m1");
+        std::mem::swap(all.get_mut(&own).unwrap(), other.get_mut(&own).unwrap());
+        assert_eq!(gate(&serving("3.6.1"), Some(&all)), Ok(()));
+        refused(&serving("3.6.1"), Some(&other), &[": etcd.tools.etcd ", "is 3.5.16", "of m1"]);
+        let untold = last_seen(serving("3.6.1").member("m2", stopped()), &[]);
+        refused(&untold, Some(&all), &["is 3.5.16", "of m2"]);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn only_joiners_of_an_older_minor_are_warned_of() {
+        let mut all = tools("3.5.16", "3.5.16");
+        all.get_mut("m1").unwrap().etcd.version = "3.6.1".into();
+        all.get_mut("m2").unwrap().etcd.version = "3.6.0".into();
+        let told = older_joiners(&all, &"m1".into(), all.keys()).unwrap();
+        assert!(told.contains("host of m3 (3.5.16). If") && told.contains("install 3.6"), "{told}");
+        assert_eq!(older_joiners(&all, &"m3".into(), all.keys()), None);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn where_nobody_serves_the_versions_last_seen_count() {
+        let seen = [("m1", "3.6.16"), ("m2", "3.6.16"), ("m3", "3.6.16")];
+        let case = last_seen(all(&stopped()), &seen);
+        assert_eq!(gate(&case, Some(&tools("3.6.1", "3.6.1"))), Ok(()));
+        let told = ["/opt/etcd", "3.5.16", "m1 (3.6.16, as last seen)"];
+        refused(&case, Some(&tools("3.5.16", "3.6.1")), &told);
+        refused(
+            &all(&stopped()),
+            None,
+            &["is not known which etcd", "m1, m2, m3", "start one of them"],
+        );
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn a_stopped_member_counts_by_its_data_and_a_lost_one_does_not() {
+        let seen = [("m1", "3.5.16"), ("m2", "3.6.1"), ("m3", "3.6.1")];
+        let fits = tools("3.5.16", "3.5.16");
+        assert_eq!(gate(&last_seen(serving("3.5.16"), &seen), Some(&fits)), Ok(()));
+        let case = last_seen(serving("3.5.16").member("m2", stopped()), &seen);
+        refused(&case, Some(&fits), &["different minors", "m2 (3.6.1, as last seen)"]);
+        refused(&serving("3.4.23"), Some(&fits), &["3.4", "needs 3.5"]);
+    }
+
+    /// Rows: E14.
+    #[test]
+    fn an_etcd_that_harms_what_it_makes_of_one_member_is_refused_with_the_source() {
+        for good in [(3, 5, 22), (3, 5, 30), (3, 6, 1), (3, 7, 0)] {
+            assert_eq!(force_gate(good), Ok(()), "{good:?}");
+        }
+        for (bad, told) in [
+            ((3, 5, 21), "fixed in 3.5.22 and 3.6.1"),
+            ((3, 6, 0), "etcd-io/etcd/issues/20055"),
+            ((3, 4, 40), "needs 3.5"),
+        ] {
+            let why = force_gate(bad).unwrap_err();
+            assert!(why.contains(told), "{bad:?}: {why}");
+        }
+    }
+
+    /// Rows: E14, E25.
+    #[test]
+    fn what_a_run_stopped_keeps_the_version_it_told_before() {
+        let case = all(&stopped()).quiesced("m1", up(100).version("3.6.1"));
+        refused(&case, Some(&tools("3.5.16", "3.5.16")), &["m1 (3.6.1)"]);
+        assert_eq!(gate(&case, Some(&tools("3.6.2", "3.6.2"))), Ok(()));
+    }
+}

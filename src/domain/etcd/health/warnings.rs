@@ -1,0 +1,300 @@
+//! Warns of problems in a cluster or its configuration that do not change the verdict.
+//!
+//! A warning says what to do, and never leads to an action of quorate's. It is told once when a full look
+//! finds it, is shown for as long as it lasts, and ends by itself, once a look finds it mended.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    base::{id::MemberName, time::Time},
+    etcd::{
+        probe::{
+            evidence::{DataState, Evidence, ListedMember, MemberEvidence, Observed},
+            observation::Observation,
+        },
+        verdict::{Quorum, never_started},
+    },
+    inventory::{Etcd, Member, Service},
+};
+
+/// What a warning is about: a closed list, the label of `quorate_cluster_warnings`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Concern {
+    /// Members of two clusters have a leader each.
+    Split,
+    /// A voter follows the others, and has other data than they.
+    Diverged,
+    /// The cluster cannot be read, so nothing is ever done to it.
+    Unread,
+    /// A member answers, and does not let us ask.
+    Refused,
+    /// The inventory and the member list do not fit, or a voter never started.
+    Members,
+    /// A vantage denies a member that serves.
+    Vantage,
+    /// A member would start as a cluster of its own.
+    ForceNewCluster,
+    /// A certificate expires soon, or has.
+    Certificate,
+    /// Another quorate repairs the cluster.
+    Claimed,
+    /// A parked run keeps a cluster without a quorum from being repaired.
+    Blocked,
+}
+
+impl Concern {
+    /// Every concern, in the order of the list.
+    pub const ALL: [Self; 10] = [
+        Self::Split,
+        Self::Diverged,
+        Self::Unread,
+        Self::Refused,
+        Self::Members,
+        Self::Vantage,
+        Self::ForceNewCluster,
+        Self::Certificate,
+        Self::Claimed,
+        Self::Blocked,
+    ];
+
+    /// The word in labels and JSON.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Split => "split",
+            Self::Diverged => "diverged",
+            Self::Unread => "unread",
+            Self::Refused => "refused",
+            Self::Members => "members",
+            Self::Vantage => "vantage",
+            Self::ForceNewCluster => "force_new_cluster",
+            Self::Certificate => "certificate",
+            Self::Claimed => "claimed",
+            Self::Blocked => "held",
+        }
+    }
+}
+
+/// Something that is wrong and harms nobody yet.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Warning {
+    /// What it is about.
+    pub about: Concern,
+    /// What is wrong, and what to do.
+    pub text: String,
+}
+
+/// All that is wrong by a full look and by what is remembered.
+pub fn warnings(
+    inventory: &Etcd,
+    look: &Observation,
+    row: Option<&Observed>,
+    now: Time,
+) -> BTreeSet<Warning> {
+    let evidence = &look.evidence;
+    let all = unread(look).chain(refusals(look)).chain(members(inventory, look));
+    let all = all.chain(moved(inventory, look, row));
+    all.chain(vantages(row)).chain(flags(evidence)).chain(certificates(evidence, now)).collect()
+}
+
+/// Why no voter set can be read, where that lasts until somebody mends it.
+fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
+    let is_forming = look.judgement.quorum == Quorum::Forming;
+    let never = is_forming.then(|| look.judgement.reason.clone());
+    let is_split = !look.evidence.rivals.is_empty();
+    let lasts = is_split || (look.evidence.refused && !is_forming);
+    let why = look.evidence.unread.clone().filter(|_| lasts);
+    let about = if is_split { Concern::Split } else { Concern::Unread };
+    let never = never.map(|text| Warning { about: Concern::Unread, text });
+    never.into_iter().chain(why.map(|text| Warning { about, text }))
+}
+
+const BEYOND: &str = "a voter told a revision that a later linearizable read did not find: the voters' data differ. Was one \
+    started without its data? `etcdctl endpoint status` shows which. Save a snapshot of each (etcdctl snapshot save), then \
+    replace the member whose data you give up";
+
+/// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
+/// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
+/// `told` stands until all voters are seen alike, or that member is replaced.
+pub fn diverged(look: &Observation, read: Option<i64>, told: &[Warning]) -> Vec<Warning> {
+    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+    let Some((set, read)) = set.zip(read) else {
+        return told.iter().filter(|one| one.about == Concern::Diverged).cloned().collect();
+    };
+    let stands = |name, id| {
+        let status = look.evidence.members.get(name)?.client.value()?;
+        let is_it = status.member_id == id && status.cluster_id == set.cluster_id;
+        is_it.then_some((status.applied_index, status.revision))
+    };
+    let all: Vec<_> = set.voters().map(|(name, listed)| stands(name, listed.id)).collect();
+    if all.iter().all(|one| one.is_some() && *one == all[0]) {
+        return Vec::new();
+    }
+    let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
+    let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
+        let text = format!(
+            "{name} has applied the same log as the other voters and lacks their revision (member {}): their data differ, \
+             and each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
+             of each (etcdctl snapshot save), then replace the member whose data you give up",
+            listed.id
+        );
+        let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
+            applied >= *enough && revision < read
+        });
+        Some(Warning { about: Concern::Diverged, text }).filter(|it| lacks || told.contains(it))
+    });
+    let mut found: Vec<Warning> = warn.collect();
+    // A status comes before the read. Which of the two is wrong, nothing tells.
+    let is_beyond = all.iter().flatten().any(|(_, revision)| *revision > set.revision);
+    let beyond = Warning { about: Concern::Diverged, text: BEYOND.into() };
+    if found.is_empty() && (is_beyond || told.contains(&beyond)) {
+        found.push(beyond);
+    }
+    found
+}
+
+/// Members that let nobody of us ask, those with the same words together. Where the cluster was never
+/// read they are why.
+fn refusals(look: &Observation) -> impl Iterator<Item = Warning> {
+    let mut said: Vec<(&str, Vec<String>)> = Vec::new();
+    let is_forming = look.judgement.quorum == Quorum::Forming;
+    for (name, member) in look.evidence.members.iter().filter(|_| !is_forming) {
+        for (port, detail) in refused_by(member) {
+            let who = format!("{name} ({port})");
+            match said.iter_mut().find(|(known, _)| *known == detail) {
+                Some((_, sharing)) => sharing.push(who),
+                None => said.push((detail, vec![who])),
+            }
+        }
+    }
+    said.into_iter().map(|(detail, who)| {
+        let text = format!("{} cannot be asked: {detail}", who.join(", "));
+        Warning { about: Concern::Refused, text }
+    })
+}
+
+/// The ports that refuse us, but for the peer port: it is for peers.
+fn refused_by(member: &MemberEvidence) -> impl Iterator<Item = (&'static str, &str)> {
+    let client = member.client.refusal().map(|detail| ("client port", detail));
+    let metrics = member.metrics.refusal().map(|detail| ("metrics", detail));
+    client.into_iter().chain(metrics)
+}
+
+/// What the member list shows beside the inventory.
+fn members(inventory: &Etcd, look: &Observation) -> impl Iterator<Item = Warning> {
+    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+    let all = set.into_iter().flat_map(|set| set.members.iter()).flat_map(|(name, listed)| {
+        let member = inventory.members.iter().find(|member| member.name == *name);
+        let spelling = member.and_then(|member| spelling(name, &member.peer, listed));
+        let is_unknown = member.is_none() && !listed.learner;
+        let unknown = is_unknown.then(|| unknown(name, listed, look));
+        let unstarted = listed.never_started() && !listed.learner;
+        let unstarted = unstarted.then(|| format!("{name}: {}", never_started(listed)));
+        [spelling, member.and_then(|member| misnamed(member, listed)), unknown, unstarted]
+    });
+    all.flatten().map(|text| Warning { about: Concern::Members, text })
+}
+
+/// Entries that name another machine by now, while no list can be read that would call the old one by its URL.
+fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Warning> {
+    let Some(row) = row.filter(|_| !look.judgement.voters_current) else { return Vec::new() };
+    let warn = |entry: &Member| {
+        let (name, cluster) = (&entry.name, &look.evidence.cluster);
+        let state = look.judgement.members.get(name).filter(|one| one.alive.is_none())?;
+        let data = if state.data == Some(DataState::Present) {
+            " Its data is on the new machine. If that can take over the old address, do so and start the member; else a rebuild reads it there."
+        } else {
+            ""
+        };
+        let text = format!(
+            "{name} served at {}, and its entry names {} now: nobody is asked about the old machine.{data} If the old one is off \
+             for good: quorate attest {cluster} {name} --gone --despite-data --reason …",
+            row.voters.members.get(name)?.peer_urls.join(", "),
+            entry.peer
+        );
+        Some(Warning { about: Concern::Members, text })
+    };
+    inventory.members.iter().filter(|entry| row.has_moved(entry)).filter_map(warn).collect()
+}
+
+fn unknown(name: &MemberName, listed: &ListedMember, look: &Observation) -> String {
+    let called: &str = if listed.name.is_empty() { "without a name yet" } else { &listed.name };
+    let ListedMember { id, .. } = listed;
+    let is_gone = look.judgement.members.get(name).is_some_and(|one| one.permanence.is_some());
+    let advice = if is_gone {
+        format!(
+            "it is gone for good by a person's word, and replaced once `etcd.members` names a member on another \
+             host; to have none in its place: etcdctl member remove {id}"
+        )
+    } else if look.judgement.leader.as_ref() == Some(name) {
+        format!(
+            "it runs, and leads: add it to `etcd.members`; or take it out: etcdctl member remove {id}"
+        )
+    } else {
+        format!(
+            "nobody can be asked about it: add it to `etcd.members`; or, if its machine is off for good: quorate \
+             attest {} {name} --gone --despite-data --reason …",
+            look.evidence.cluster
+        )
+    };
+    format!(
+        "etcd lists a voter that the inventory does not name: {called} ({id}), peer URL {name}; {advice}"
+    )
+}
+
+/// A peer URL that is written otherwise than etcd has it. It is the same member all the same.
+fn spelling(name: &MemberName, peer: &str, listed: &ListedMember) -> Option<String> {
+    let plain = |url: &str| url.trim_end_matches('/').to_owned();
+    let urls: Vec<String> = listed.peer_urls.iter().map(|url| plain(url)).collect();
+    let first = urls.first()?;
+    (!urls.contains(&plain(peer))).then(|| {
+        format!(
+            "{name} answers as {}, which etcd lists with the peer URL {first}, and the inventory says \
+             {peer}: write `peer: {first}`",
+            listed.id
+        )
+    })
+}
+
+/// A join names the member as the inventory does. Commands may give it that name, as those for k3s do.
+fn misnamed(member: &Member, listed: &ListedMember) -> Option<String> {
+    let (name, own) = (&member.name, &listed.name);
+    let keeps_its_own = matches!(member.service, Service::Systemd(_) | Service::StaticPod(_));
+    (keeps_its_own && !own.is_empty() && own != name.as_str()).then(|| {
+        format!("{name} runs with --name={own}, and could not join again under another: write `name: {own}` in `etcd.members`")
+    })
+}
+
+fn vantages(row: Option<&Observed>) -> impl Iterator<Item = Warning> {
+    let all = row.into_iter().flat_map(Observed::contradictions);
+    all.map(|one| {
+        let (said, member) = (&one.said, &one.member);
+        let text = format!(
+            "{said}, although {member} serves: what is said from there counts for nothing until that is \
+             mended; see `host`, `service`, `data_dir` and `metrics` of {member} in the inventory"
+        );
+        Warning { about: Concern::Vantage, text }
+    })
+}
+
+fn flags(evidence: &Evidence) -> impl Iterator<Item = Warning> {
+    evidence.members.iter().filter_map(|(name, readings)| {
+        let place = readings.process.value()?.as_ref()?.forces.as_ref()?;
+        let text = format!(
+            "{name} runs with --force-new-cluster ({place}): its next start throws every other member \
+             out and goes on alone; take the flag out of there before {name} is started again"
+        );
+        Some(Warning { about: Concern::ForceNewCluster, text })
+    })
+}
+
+fn certificates(evidence: &Evidence, now: Time) -> impl Iterator<Item = Warning> {
+    evidence.certificates.iter().filter(move |one| one.is_due(now)).map(move |one| {
+        let (whose, until) = (&one.whose, one.until);
+        let ends = if until <= now { "has expired" } else { "expires" };
+        let text = format!("the certificate of {whose} {ends} ({until}): renew it");
+        Warning { about: Concern::Certificate, text }
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,58 @@
+//! Detects a cluster that answers at the known addresses but has a different history.
+//!
+//! It shows itself by a revision that went back. That passes: its clients write on. So it is remembered by its
+//! members, since a member that starts alone on an empty directory may even have the old cluster's id.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::id::EtcdId;
+
+/// Who a cluster is, whatever its revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct History {
+    /// Its cluster id.
+    pub cluster_id: EtcdId,
+    /// Its voters.
+    pub voters: BTreeSet<EtcdId>,
+}
+
+impl History {
+    /// Whether `now` continues this one, and not `ours`. Where it had all of our ids nothing tells the two apart: its
+    /// members and ours are one raft group then, in which one history overwrites the other.
+    pub fn goes_on_in(&self, now: &Self, ours: &Self) -> bool {
+        if now.cluster_id != self.cluster_id {
+            return false;
+        }
+        let mut only_ours = ours.voters.difference(&self.voters).peekable();
+        self.cluster_id != ours.cluster_id
+            || (only_ours.peek().is_some() && !only_ours.any(|id| now.voters.contains(id)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of<const N: usize>(cluster: u64, voters: [u64; N]) -> History {
+        History { cluster_id: EtcdId(cluster), voters: voters.map(EtcdId).into() }
+    }
+
+    /// Rows: E4, E7.
+    #[test]
+    fn it_is_known_again_by_its_members_also_under_our_cluster_id() {
+        let ours = of(1, [1, 2, 3]);
+        for (other, now, expected) in [
+            (of(1, [1]), of(1, [1]), true),
+            (of(1, [9]), of(1, [9, 8]), true),
+            (of(2, [1, 2, 3]), of(2, [1, 2, 3]), true),
+            (of(1, [1]), of(1, [1, 2, 3]), false),
+            (of(1, [1]), of(1, [7, 3]), false),
+            (of(2, [9]), of(1, [1, 2, 3]), false),
+            (of(1, [1, 2, 3]), of(1, [1, 2, 3]), false),
+        ] {
+            assert_eq!(other.goes_on_in(&now, &ours), expected, "{other:?}, {now:?}");
+        }
+    }
+}

@@ -1,0 +1,26 @@
+//! The ways in which a member can be permanently lost.
+
+use serde::{Deserialize, Serialize};
+
+/// Why a dead member will not come back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permanence {
+    /// Its disk (the whole data directory) is gone.
+    DiskGone,
+    /// Its data was removed from the directory.
+    DataGone,
+    /// A person said so.
+    Attested,
+}
+
+impl Permanence {
+    /// The word in expressions and JSON.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::DiskGone => "disk_gone",
+            Self::DataGone => "data_gone",
+            Self::Attested => "attested",
+        }
+    }
+}

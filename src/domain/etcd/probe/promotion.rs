@@ -1,0 +1,37 @@
+//! Detects learners that became voters since the last member list.
+//!
+//! One that ends right then may take the quorum with it, so that no list is read any more. But an id never becomes a
+//! learner again.
+
+use std::sync::Arc;
+
+use super::evidence::{Evidence, Observed};
+use crate::base::id::EtcdId;
+
+impl Observed {
+    /// Counts as voters the learners that etcd has `promoted` for a run, and those that a serving voter lists so: it
+    /// lists only what is committed. One that joins does not: until it has the log it takes itself for a voter.
+    #[must_use]
+    pub fn with_promoted(mut self, evidence: &Evidence, promoted: &[EtcdId]) -> Self {
+        let views = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = evidence.members.get(name)?;
+            readings.client.value().filter(|status| status.member_id == listed.id)?;
+            readings.peer.value()
+        });
+        let voters = views.flat_map(|view| &view.members).filter(|listed| !listed.learner);
+        let voters: Vec<_> = voters.map(|one| one.id).chain(promoted.iter().copied()).collect();
+        let learners = self.voters.members.iter().filter(|(_, one)| one.learner);
+        let new =
+            learners.filter(|(_, one)| voters.contains(&one.id)).map(|(name, _)| name.clone());
+        for name in new.collect::<Vec<_>>() {
+            if let Some(listed) = Arc::make_mut(&mut self.voters.members).get_mut(&name) {
+                listed.learner = false;
+                // etcd promotes only who has started, and without a name it would pass for one that never has
+                if listed.never_started() {
+                    listed.name = name.to_string();
+                }
+            }
+        }
+        self
+    }
+}

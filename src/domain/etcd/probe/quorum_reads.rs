@@ -1,0 +1,367 @@
+//! Remembers the voters and revisions from linearizable reads.
+//!
+//! A read that began at `t` and found revision `r` says that all that was acknowledged before `t` is
+//! in `r`. So whoever holds `r` lacks nothing from before `t`: that is what the window of a loss
+//! rests on. Says nothing of a loss itself (`loss`), nor of the end of the writes (`ended`).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use super::{
+    evidence::{Busiest, Epoch, ListedMember, Observed, Remembered, VoterSet, Ways},
+    source_history::{Standing, Vantages, Volume},
+};
+use crate::{
+    base::{
+        id::{EtcdId, MemberName},
+        small::SmallMap,
+        time::Time,
+    },
+    etcd::{
+        recovery::write_cutoff::{Ended, Timing},
+        verdict::is_same_history,
+    },
+    inventory::Member,
+};
+
+/// A read may be dropped where its neighbours lie closer together than this part of its age: a window
+/// is then too long by no more than that, and a year of reads is some hundred rows.
+const KEPT_CLOSE: u32 = 8;
+/// Two reads further apart than this tell nothing of how busy the clients were.
+const TELLING: Duration = Duration::from_mins(1);
+/// Members that were given up and are remembered: those of six rebuilds of five.
+const GIVEN_UP_MAX: usize = 32;
+
+impl Observed {
+    /// Folds a linearizable read and its member list into the row.
+    ///
+    /// `known` is about the members that live and serve (`Judgement::remembered`); `recoveries` is
+    /// how often quorate recovered this cluster. Another cluster id or another count begins an
+    /// epoch: nothing seen before is comparable. Without a recovery of ours a set whose revision is
+    /// below the last one is not believed (members that lost their memory answer like that), nor is
+    /// one that is older than the row: the row then stays as it is.
+    #[must_use]
+    pub fn sighted(
+        previous: Option<Self>,
+        voters: VoterSet,
+        known: Remembered,
+        now: Time,
+        recoveries: u32,
+    ) -> Self {
+        let epoch = Epoch { cluster_id: voters.cluster_id, recoveries };
+        let recovered = previous.as_ref().is_some_and(|row| row.epoch.recoveries != recoveries);
+        let busiest = previous.as_ref().map(|row| row.busiest).unwrap_or_default();
+        let former = previous.as_ref().map(|row| row.left_by(&voters)).unwrap_or_default();
+        let replaced = previous.as_ref().and_then(|row| {
+            Some(row.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(row.replaced)
+        });
+        let (revision, began) = (voters.revision, voters.began);
+        let mut row = Self {
+            epoch,
+            voters,
+            at: now,
+            reads: Vec::new(),
+            highest: revision,
+            learners: SmallMap::default(),
+            busiest,
+            ended: None,
+            marks: known.marks,
+            versions: known.versions,
+            vantages: SmallMap::default(),
+            clients: known.clients,
+            forces: known.forces,
+            former,
+            replaced,
+            is_rebuilt: previous
+                .as_ref()
+                .is_some_and(|row| row.is_rebuilt && row.epoch.cluster_id == epoch.cluster_id),
+            given_up: Vec::new(),
+            spelled: Vec::new(),
+            other: None,
+            rolled_back: Vec::new(),
+            absent: known.absent,
+            ways: Arc::default(),
+            timing: Timing::default(),
+        };
+        if let Some(before) = previous.filter(|_| !recovered) {
+            if now < before.at || !is_same_history(&row.voters, Some(&before)) {
+                return before;
+            }
+            if before.epoch == epoch {
+                row.follow(before);
+            }
+        }
+        for (name, said) in known.vantages {
+            row.vantages.get_or_insert_with(name, Vantages::default).fold(said);
+        }
+        row.vantages.retain(|name, _| row.voters.members.contains_key(name));
+        row.marks.retain(|name, _| row.voters.members.contains_key(name));
+        row.versions.retain(|name, _| row.voters.members.contains_key(name));
+        row.clients.retain(|name, _| row.voters.members.contains_key(name));
+        row.forces.retain(|name, _| row.voters.members.contains_key(name));
+        row.former.retain(|name, _| !row.vantages.get(name).is_some_and(Vantages::shows_data));
+        row.read(began, revision);
+        row
+    }
+
+    /// The cluster that a run of ours gave up for this one.
+    pub fn rebuilt_from(&self) -> Option<EtcdId> {
+        self.replaced.filter(|_| self.is_rebuilt)
+    }
+
+    /// Who was given up, with those that a later list names no more: where they are too few to have acknowledged
+    /// anything alone, or that was meant.
+    pub fn given_up_by(
+        &self,
+        later: &VoterSet,
+        is_meant: impl Fn(&MemberName, EtcdId) -> bool,
+    ) -> Vec<(EtcdId, EtcdId)> {
+        let (then, cluster) = (&self.voters, self.voters.cluster_id);
+        let has_left = |one: &ListedMember| {
+            later.cluster_id != cluster || later.members.values().all(|now| now.id != one.id)
+        };
+        let are_few =
+            then.voters().filter(|(_, one)| has_left(one)).count() <= then.voters().count() / 2;
+        let left = then.members.iter().filter(|(_, one)| has_left(one));
+        let left = left.filter(|(name, one)| are_few || is_meant(name, one.id));
+        let mut all = self.given_up.clone();
+        all.extend(left.map(|(_, one)| (cluster, one.id)));
+        all.drain(..all.len().saturating_sub(GIVEN_UP_MAX));
+        all
+    }
+
+    /// Whether it tells something else than an earlier row, beside how far the cluster has come.
+    pub fn is_news(&self, earlier: &Self) -> bool {
+        let Self {
+            epoch,
+            voters,
+            at: _,
+            reads: _,
+            highest: _,
+            learners: _,
+            busiest: _,
+            ended,
+            marks,
+            versions,
+            vantages,
+            clients: _,
+            forces,
+            former: _,
+            replaced: _,
+            is_rebuilt: _,
+            given_up: _,
+            other,
+            rolled_back,
+            absent,
+            spelled,
+            ways: _,
+            timing,
+        } = self;
+        // one that is not final moves on with each look
+        let end = |ended: &Option<Ended>| ended.as_ref().map(|end| end.is_final.then_some(end.at));
+        *epoch != earlier.epoch
+            || *timing != earlier.timing
+            || *absent != earlier.absent
+            || *spelled != earlier.spelled
+            || *rolled_back != earlier.rolled_back
+            || *other != earlier.other
+            || voters.members != earlier.voters.members
+            || end(ended) != end(&earlier.ended)
+            || *marks != earlier.marks
+            || *versions != earlier.versions
+            || *vantages != earlier.vantages
+            || *forces != earlier.forces
+    }
+
+    /// Whether it was seen to lack what it had, although its directory is the same.
+    pub fn was_rolled_back(&self, member: &MemberName) -> bool {
+        self.voters.members.get(member).is_some_and(|one| self.rolled_back.contains(&one.id))
+    }
+
+    /// Whether its id was seen among the voters of another history.
+    pub fn has_strayed(&self, member: &MemberName) -> bool {
+        let both = self.other.as_ref().zip(self.voters.members.get(member));
+        both.is_some_and(|(other, listed)| other.voters.contains(&listed.id))
+    }
+
+    /// Where the data of those lay who are not in this list any more, or are other members there.
+    fn left_by(&self, voters: &VoterSet) -> SmallMap<MemberName, Vec<Volume>> {
+        let id = |set: &VoterSet, name| set.members.get(name).map(|listed| listed.id);
+        let mut places = self.former.clone();
+        for (name, known) in &self.vantages {
+            if let Some(Standing::Earned { saw, .. }) = &known.data
+                && id(&self.voters, name) != id(voters, name)
+            {
+                places.insert(name.clone(), saw.clone());
+            }
+        }
+        places
+    }
+
+    /// The entries of an inventory whose peer URL is none of those that etcd lists for their members.
+    pub fn spelled_otherwise(&self, inventory: &[Member]) -> Vec<(EtcdId, String)> {
+        let other = |entry: &Member| {
+            let listed = self.voters.members.get(&entry.name).filter(|it| !is_at(it, entry))?;
+            Some((listed.id, entry.peer.clone()))
+        };
+        inventory.iter().filter_map(other).collect()
+    }
+
+    /// Whether an entry has been given another host and another peer URL since the list was read. Until the next
+    /// list its name stands for two: the member that served, and the place where one is to run.
+    pub fn has_moved(&self, entry: &Member) -> bool {
+        let is_as_then = |listed: &ListedMember| {
+            is_at(listed, entry)
+                || self.spelled.iter().any(|(id, peer)| *id == listed.id && *peer == entry.peer)
+        };
+        self.vantages.get(&entry.name).is_none()
+            && self.voters.members.get(&entry.name).is_some_and(|listed| !is_as_then(listed))
+    }
+
+    /// Calls its members as an inventory calls who is at their peer URLs. An entry that is added or
+    /// renamed while no list can be read would else be unknown until the cluster has a leader again.
+    /// A name that is asked in the same `ways` as before keeps its member, whatever URL stands beside it:
+    /// it was matched by who answered.
+    pub fn name_by(&mut self, inventory: &[Member], ways: &Ways) {
+        let named = |(old, listed): (&MemberName, &ListedMember)| {
+            let is_kept = ways.get(old).is_some_and(|way| self.ways.get(old) == Some(way));
+            let found = inventory.iter().find(|entry| is_at(listed, entry)).filter(|_| !is_kept);
+            (old.clone(), found.map_or(old, |one| &one.name).clone())
+        };
+        let new: BTreeMap<MemberName, MemberName> = self.voters.members.iter().map(named).collect();
+        let distinct: BTreeSet<&MemberName> = new.values().collect();
+        if distinct.len() < new.len() || new.iter().all(|(old, new)| old == new) {
+            return; // never are two members taken for one
+        }
+        let Self {
+            epoch: _,
+            voters,
+            at: _,
+            reads: _,
+            highest: _,
+            learners,
+            busiest: _,
+            ended,
+            marks,
+            versions,
+            vantages,
+            clients,
+            forces,
+            former,
+            replaced: _,
+            is_rebuilt: _,
+            given_up: _,
+            other: _,
+            rolled_back: _,
+            absent: _,
+            spelled: _,
+            ways,
+            timing: _,
+        } = self;
+        renamed(Arc::make_mut(&mut voters.members), &new);
+        renamed(learners, &new);
+        renamed(marks, &new);
+        renamed(versions, &new);
+        renamed(vantages, &new);
+        renamed(clients, &new);
+        renamed(forces, &new);
+        renamed(former, &new);
+        renamed(Arc::make_mut(ways), &new);
+        let mut others = vec![&mut voters.from];
+        if let Some(Ended { closed, elections, .. }) = ended {
+            renamed(elections, &new);
+            others.extend(closed);
+        }
+        for name in others {
+            if let Some(new) = new.get(name) {
+                name.clone_from(new);
+            }
+        }
+    }
+
+    /// Keeps what an earlier row of the same epoch knows and this read does not tell.
+    fn follow(&mut self, before: Self) {
+        let (then, now) = (&before.voters, &self.voters);
+        let same_id = |name: &MemberName| {
+            let id = |set: &VoterSet| set.members.get(name).map(|listed| listed.id);
+            id(then).is_some() && id(then) == id(now)
+        };
+        // members with our own ids that were seen behind are suspected until most were believed with their data in sight
+        let is_cleared = self.marks.len() > now.voters().count() / 2;
+        let other = before.other.clone().filter(|other| !is_cleared || **other != then.history());
+        fill(&mut self.marks, &before.marks, same_id);
+        fill(&mut self.versions, &before.versions, same_id);
+        fill(&mut self.clients, &before.clients, same_id);
+        fill(&mut self.forces, &before.forces, same_id);
+        let vantages = before.vantages.iter().filter(|(name, _)| same_id(name));
+        self.vantages = vantages.map(|(name, stood)| (name.clone(), stood.clone())).collect();
+        let written = now.revision.saturating_sub(then.revision);
+        // from before the earlier read was answered to after this one was
+        let span = self.at.since(then.began);
+        if span <= TELLING && before.timing.is_measured(then.began) {
+            self.busiest = self.busiest.max(u64::try_from(written).unwrap_or(0), span);
+        }
+        self.highest = self.highest.max(before.highest);
+        (self.reads, self.other, self.timing) = (before.reads, other, before.timing);
+    }
+
+    /// Of reads that found the same revision the latest one says most.
+    fn read(&mut self, began: Time, revision: i64) {
+        self.reads.retain(|(_, found)| *found < revision);
+        self.reads.push((began, revision));
+        let mut index = 1;
+        while index + 1 < self.reads.len() {
+            let gap = self.reads[index + 1].0.since(self.reads[index - 1].0);
+            if gap <= began.since(self.reads[index].0) / KEPT_CLOSE {
+                self.reads.remove(index);
+            } else {
+                index += 1;
+            }
+        }
+    }
+}
+
+/// Adds what is not told anew.
+fn fill<T: Clone>(
+    now: &mut SmallMap<MemberName, T>,
+    before: &SmallMap<MemberName, T>,
+    is_same: impl Fn(&MemberName) -> bool,
+) {
+    for (name, known) in before.iter().filter(|(name, _)| is_same(name)) {
+        now.get_or_insert_with(name.clone(), || known.clone());
+    }
+}
+
+fn is_at(listed: &ListedMember, entry: &Member) -> bool {
+    listed.peer_urls.iter().any(|url| place(url) == place(&entry.peer))
+}
+
+/// Host and port of a URL.
+fn place(url: &str) -> String {
+    let (_, place) = url.split_once("://").unwrap_or(("", url));
+    place.trim_end_matches('/').to_ascii_lowercase()
+}
+
+fn renamed<V>(map: &mut SmallMap<MemberName, V>, new: &BTreeMap<MemberName, MemberName>) {
+    let rows = std::mem::take(map).into_iter();
+    *map = rows.map(|(name, value)| (new.get(&name).cloned().unwrap_or(name), value)).collect();
+}
+
+impl Busiest {
+    /// With so many revisions between two reads.
+    fn max(self, written: u64, span: Duration) -> Self {
+        let evenly = written.div_ceil(seconds_over(span));
+        Self { evenly: self.evenly.max(evenly), at_once: self.at_once.max(written) }
+    }
+}
+
+/// How many whole seconds cover a span with both its ends.
+pub(in crate::etcd) fn seconds_over(span: Duration) -> u64 {
+    span.as_secs().saturating_add(1)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,71 @@
+//! The claim that a run stores beside the members' data while it repairs their cluster.
+//!
+//! It is for quorates that share no store with this one: they find it where they would begin to work,
+//! and leave the cluster to whoever marked it first. A mark without a sign of life for an hour
+//! binds nobody: a quorate that is gone for good must not hold a cluster for ever.
+
+use std::{fmt, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{id::RunId, time::Time};
+
+/// How long a run may give no sign of life and still be respected: time enough to mend a quorate that
+/// went down in the middle of a repair.
+const SILENT_MAX: Duration = Duration::from_hours(1);
+/// How often a run that only waits gives one.
+const RENEWED_EVERY: Duration = Duration::from_mins(5);
+
+/// Which run is at work.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// The run.
+    pub run: RunId,
+    /// Whose it is, for people: `quorate on db1 (process 4242)`.
+    pub by: String,
+    /// Since when.
+    pub since: Time,
+    /// For how long it has given no sign of life, by the clock of the host that it stands on: those of two
+    /// quorates may differ.
+    #[serde(default)]
+    pub silent: Duration,
+}
+
+impl Claim {
+    /// Whether others have to respect it.
+    pub fn is_in_force(&self) -> bool {
+        self.silent < SILENT_MAX
+    }
+
+    /// Whether it is time for a sign of life.
+    pub fn is_due(&self) -> bool {
+        self.silent >= RENEWED_EVERY
+    }
+}
+
+impl fmt::Display for Claim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { run, by, since, .. } = self;
+        write!(
+            f,
+            "{run} of {by} has worked on this cluster since {since}: nothing is done here until it has \
+             ended, or gave no sign of life for an hour"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: E21.
+    #[test]
+    fn a_run_that_gives_no_sign_of_life_holds_nobody_for_ever() {
+        let silent = |minutes| {
+            let (run, silent) = (RunId(uuid::Uuid::nil()), Duration::from_mins(minutes));
+            Claim { run, by: "x".into(), since: Time(0), silent }
+        };
+        assert!(silent(59).is_in_force() && !silent(60).is_in_force());
+        assert!(!silent(4).is_due() && silent(5).is_due());
+    }
+}

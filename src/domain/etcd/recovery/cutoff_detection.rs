@@ -1,0 +1,262 @@
+//! Finds the first reading that shows that no majority could write.
+//!
+//! A voter could not write if it is dead by a positive statement, if a person says that it is gone,
+//! or if it says itself that it has no leader. Silence is none of these: clients may write on where
+//! we cannot look. Nor is a lost memory: members that run on emptied or restored data take writes,
+//! whatever they count for. One voter without a leader only tells that *it* is in no majority, so it counts as
+//! one vote that was not given, and no more.
+//!
+//! Between two looks a majority may come back, write, and be gone again. So an end moves on with each look
+//! until so many voters have lost their data that no majority can come back. Data may only have been away
+//! all the same: a survivor that has seen another leader elected shows that there was a majority since.
+//!
+//! Does not say what may have been written until then (`loss`).
+
+use std::collections::BTreeMap;
+
+use super::write_cutoff::Ended;
+use crate::{
+    base::{
+        id::{EtcdId, MemberName},
+        small::SmallMap,
+        time::Time,
+    },
+    etcd::{
+        probe::{
+            evidence::{
+                Attestation, DataState, Evidence, MemberEvidence, Observed, Permanence, Quiesced,
+                VoterSet,
+            },
+            reading::Reading,
+        },
+        verdict::{Judgement, Lineage, MemberState, is_same_history},
+    },
+};
+
+/// One look without a linearizable read, and what is known beside it.
+#[derive(Clone, Copy, Debug)]
+pub struct Unled<'a> {
+    /// The readings.
+    pub evidence: &'a Evidence,
+    /// What they say.
+    pub judgement: &'a Judgement,
+    /// What a run stopped or moved, as it was before.
+    pub quiesced: &'a Quiesced,
+    /// What people say of members.
+    pub attested: &'a BTreeMap<MemberName, Attestation>,
+}
+
+/// A voter that could not write.
+struct Closed {
+    at: Time,
+    /// Whether it is gone for good, so that it never votes again.
+    is_lost: bool,
+}
+
+impl Observed {
+    /// Folds a look in which no linearizable read succeeded into the row.
+    #[must_use]
+    pub fn unled(mut self, look: Unled<'_>) -> Self {
+        // a read that began before the last one ended may be behind it, and ours all the same
+        let other = look.evidence.voters.as_ref().filter(|set| set.began > self.at);
+        // a host that missed one look condemns nobody
+        let is_open = |set: &VoterSet| {
+            is_same_history(set, Some(&self))
+                && Lineage::of(look.evidence, &self) == Lineage::Unread
+        };
+        if let Some(other) = other.filter(|set| !is_open(set)) {
+            self.other = Some(other.history().into());
+        }
+        if other.is_some_and(|set| set.revision < self.voters.revision) {
+            self.find_rolled_back(look.evidence);
+        }
+        let told = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = look.evidence.members.get(name)?;
+            self.told_revision(listed.id, readings)
+        });
+        self.highest = told.fold(self.highest, i64::max);
+        let learners = self.voters.members.iter().filter(|(_, listed)| listed.learner);
+        let told = learners.filter_map(|(name, listed)| {
+            let readings = look.evidence.members.get(name)?;
+            Some((name.clone(), self.told_revision(listed.id, readings)?))
+        });
+        let told: Vec<_> = told.collect();
+        self.learners.extend(told);
+        let before = self.ended.take();
+        let found = self.end(look).map(|found| match &before {
+            Some(before) => found.after_elections(before, look.evidence.at),
+            None => found,
+        });
+        let lasts = |before: &Ended, found: Option<&Ended>| {
+            let is_final = found.is_some_and(|found| found.is_final);
+            before.is_final && (is_final || !self.may_write(look))
+        };
+        self.ended = match (before, found) {
+            (Some(before), None) => Some(before).filter(|before| lasts(before, None)),
+            (Some(before), Some(found))
+                if lasts(&before, Some(&found)) && self.highest <= before.revision =>
+            {
+                let first = before.at.min(found.at);
+                let at = found.elected.map_or(first, |elected| first.max(elected));
+                Some(Ended { at, is_final: true, revision: before.revision, ..found })
+            }
+            (_, found) => found,
+        };
+        self
+    }
+
+    /// Any majority holds what was read. A snapshot of a disk keeps its marks, and clients soon write past the old revision.
+    fn find_rolled_back(&mut self, evidence: &Evidence) {
+        let behind = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = evidence.members.get(name)?;
+            // a host that has just booted may not answer yet
+            let known = self.marks.get(name)?;
+            let is_same =
+                readings.data.value().is_none_or(|data| data.mark.as_ref() == Some(known));
+            let revision = self.told_revision(listed.id, readings)?;
+            (is_same && revision < self.voters.revision).then_some(listed.id)
+        });
+        let mut behind: Vec<_> = behind.collect();
+        if behind.len() > self.voters.voters().count() / 2 {
+            behind.retain(|id| !self.rolled_back.contains(id));
+            self.rolled_back.extend(behind);
+        }
+    }
+
+    /// The end by this look alone.
+    fn end(&self, look: Unled<'_>) -> Option<Ended> {
+        if look.judgement.blind.is_some() {
+            return None;
+        }
+        let all = self.voters.voters();
+        let mut closed: Vec<(MemberName, Closed)> = all
+            .filter_map(|(name, listed)| Some((name.clone(), self.closed(look, name, listed.id)?)))
+            .collect();
+        let needed = self.enough_to_stop();
+        let lost = closed.iter().filter(|(_, closed)| closed.is_lost).count();
+        // with the last of those that are needed the majority was gone
+        closed.sort_by_key(|(_, closed)| closed.at);
+        let at = closed.get(needed.checked_sub(1)?)?.1.at;
+        // a majority answered later: whoever said since when they were gone was wrong
+        let at = if at < self.voters.began { look.evidence.at } else { at };
+        Some(Ended {
+            at,
+            closed: closed.into_iter().map(|(name, _)| name).collect(),
+            is_final: lost >= needed,
+            revision: self.highest,
+            elections: self.elections(look),
+            elected: None,
+        })
+    }
+
+    /// How many voters must be closed so that the others are no majority.
+    fn enough_to_stop(&self) -> usize {
+        self.voters.voters().count().div_ceil(2)
+    }
+
+    /// Whether a majority lives again, on whatever data, or has what it needs to.
+    fn may_write(&self, look: Unled<'_>) -> bool {
+        let state = |name| look.judgement.members.get(name);
+        let all = self.voters.voters();
+        let runs = |name| look.evidence.members.get(name).is_some_and(runs);
+        let has_data = |member: &MemberState| {
+            member.data == Some(DataState::Present) && member.permanence.is_none()
+        };
+        let alive = all.filter(|(name, _)| {
+            state(*name).is_some_and(|member| member.alive == Some(true) || has_data(member))
+                || runs(*name)
+        });
+        alive.count() > self.voters.voters().count() - self.enough_to_stop()
+    }
+
+    fn closed(&self, look: Unled<'_>, name: &MemberName, id: EtcdId) -> Option<Closed> {
+        let state = look.judgement.members.get(name)?;
+        let now = look.evidence.members.get(name)?;
+        let readings =
+            look.quiesced.get(name).filter(|_| now.client.value().is_none()).unwrap_or(now);
+        let is_attested = state.permanence == Some(Permanence::Attested);
+        let word = look.attested.get(name).filter(|_| is_attested);
+        if (!state.gone && word.is_none()) || runs(now) {
+            let at = self.without_leader(id, readings)?;
+            return Some(Closed { at, is_lost: false });
+        }
+        let said = word.map(|word| word.since.unwrap_or(word.at));
+        // one that ran on until a run stopped it ended then
+        let last = if runs(readings) { now } else { readings };
+        let read = [known_at(&last.process), known_at(&last.data)].into_iter().flatten();
+        let read = read.max().filter(|_| state.gone);
+        let at = read.into_iter().chain(said).min()?;
+        Some(Closed { at, is_lost: state.permanence.is_some() })
+    }
+
+    /// When a voter said itself that it has no leader.
+    fn without_leader(&self, id: EtcdId, readings: &MemberEvidence) -> Option<Time> {
+        let by_status = readings.client.value().map(|status| {
+            let is_it = status.member_id == id && status.cluster_id == self.epoch.cluster_id;
+            is_it && !status.learner && status.leader.is_none()
+        });
+        let by_metrics = readings
+            .metrics
+            .value()
+            .map(|metrics| metrics.member_id == Some(id) && metrics.has_leader == Some(false));
+        match (by_status, by_metrics) {
+            (Some(says), _) => says.then_some(readings.client.at),
+            (None, Some(true)) => Some(readings.metrics.at),
+            (None, Some(false) | None) => None,
+        }
+    }
+
+    /// How often each voter that tells has seen a leader elected.
+    fn elections(&self, look: Unled<'_>) -> SmallMap<MemberName, i64> {
+        let all = self.voters.voters();
+        all.filter_map(|(name, listed)| {
+            let metrics = look.evidence.members.get(name)?.metrics.value()?;
+            let told = metrics.elections.filter(|_| metrics.member_id == Some(listed.id))?;
+            Some((name.clone(), told))
+        })
+        .collect()
+    }
+
+    /// The revision a voter of this epoch says it has.
+    fn told_revision(&self, id: EtcdId, readings: &MemberEvidence) -> Option<i64> {
+        let status = readings
+            .client
+            .value()
+            .filter(|status| status.member_id == id && status.cluster_id == self.epoch.cluster_id);
+        let metrics = readings.metrics.value().filter(|metrics| metrics.member_id == Some(id));
+        let metrics = metrics.and_then(|metrics| metrics.revision);
+        status.map(|status| status.revision).max(metrics)
+    }
+}
+
+impl Ended {
+    /// A majority that elected a leader since the end `before` may have written until `now`.
+    fn after_elections(mut self, before: &Self, now: Time) -> Self {
+        let is_new = |(name, seen): (&MemberName, &i64)| {
+            before.elections.get(name).is_some_and(|earlier| seen > earlier)
+        };
+        let noticed = self.elections.iter().any(is_new).then(|| now.max(self.at));
+        self.elected = noticed.or(before.elected);
+        self.at = self.elected.map_or(self.at, |elected| self.at.max(elected));
+        for (name, seen) in &before.elections {
+            self.elections.get_or_insert_with(name.clone(), || *seen);
+        }
+        self
+    }
+}
+
+/// Whether something is there that can take writes: it answers, it follows a leader, or it runs and has
+/// a log. One that runs without a log has never answered anybody.
+fn runs(readings: &MemberEvidence) -> bool {
+    let has_log = readings.data.value().is_some_and(|data| data.state == DataState::Present);
+    let is_led = readings.metrics.value().is_some_and(|seen| seen.has_leader == Some(true));
+    let has_process = matches!(readings.process.value(), Some(Some(_)));
+    readings.client.value().is_some() || is_led || (has_process && has_log)
+}
+
+fn known_at<T>(reading: &Reading<T>) -> Option<Time> {
+    reading.value().map(|_| reading.at)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,254 @@
+//! The attempt history of each subject and response, from which backoff and cooldown are computed.
+//!
+//! Attempts, cooldown and backoff are read from here, so a restart or a new incident forgets
+//! nothing. It decides nothing; `decision` does.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::{
+        id::{ClusterName, PlaybookName, ResponseName, RunId},
+        time::Time,
+    },
+    rules::response::Backoff,
+    run::event::Outcome,
+};
+
+/// What an incident or a ledger is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Subject {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The response.
+    pub response: ResponseName,
+    /// The values of the response's subject labels other than `cluster`, in its order.
+    pub labels: Vec<(String, String)>,
+}
+
+impl Subject {
+    /// The node, of one that is about a node: its label `node`, unless the response calls that otherwise.
+    pub fn node(&self) -> Option<&str> {
+        let named = self.labels.iter().find(|(name, _)| name == "node");
+        named.or_else(|| self.labels.first()).map(|(_, node)| node.as_str())
+    }
+}
+
+impl std::fmt::Display for Subject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.cluster)?;
+        self.labels.iter().try_for_each(|(name, value)| write!(f, " {name}={value:?}"))
+    }
+}
+
+/// One ended attempt: all rungs of one incident count once.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The last run of it.
+    pub run: RunId,
+    /// The playbook of that run.
+    pub playbook: PlaybookName,
+    /// How it ended.
+    pub outcome: Outcome,
+    /// When it ended.
+    pub at: Time,
+    /// Whether a person had approved it; an automatic one counts for the daily limit.
+    pub approved: bool,
+    /// Whether its playbook destroys data and went past the point of no return.
+    pub destructive: bool,
+    /// Whether a person said no, or nobody answered: that holds the next question back, and uses
+    /// none of the limit up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub denied: bool,
+}
+
+/// Attempts of one subject.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Ledger {
+    /// Attempts by playbook and outcome: never reset.
+    #[serde(with = "pairs")]
+    pub total: BTreeMap<(PlaybookName, Outcome), u64>,
+    /// The last attempts, oldest first; bounded by [`RECENT_MAX`].
+    pub recent: Vec<Attempt>,
+    /// The end of the last destructive attempt that no person approved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_automatic: Option<Time>,
+    /// Attempts that failed since the last success.
+    pub failures: u32,
+    /// Questions in a row that got no yes.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub denials: u32,
+    /// Since when the subject is unhealthy.
+    pub unhealthy_since: Option<Time>,
+}
+
+/// Attempts kept one by one: more than any `attempts.max` that makes sense within its window.
+pub const RECENT_MAX: usize = 100;
+
+impl Ledger {
+    /// Folds an ended attempt in.
+    pub fn ended(&mut self, attempt: Attempt) {
+        *self.total.entry((attempt.playbook.clone(), attempt.outcome)).or_default() += 1;
+        self.denials = if attempt.denied { self.denials + 1 } else { 0 };
+        match attempt.outcome {
+            _ if attempt.denied => {} // nothing was tried
+            Outcome::Succeeded => self.failures = 0,
+            Outcome::Failed | Outcome::Undone | Outcome::Parked => self.failures += 1,
+            Outcome::Cancelled => {} // it got well by itself: no backoff
+        }
+        if attempt.destructive && !attempt.approved {
+            self.last_automatic = Some(attempt.at);
+        }
+        self.recent.push(attempt);
+        if self.recent.len() > RECENT_MAX {
+            self.recent.remove(0);
+        }
+    }
+
+    /// All attempts ever.
+    pub fn attempts(&self) -> u64 {
+        self.total.values().sum()
+    }
+
+    /// The end of the last success.
+    pub fn last_success(&self) -> Option<Time> {
+        self.last(|one| one.outcome == Outcome::Succeeded).map(|one| one.at)
+    }
+
+    /// The end of the last failure.
+    pub fn last_failure(&self) -> Option<Time> {
+        let failed =
+            |outcome| matches!(outcome, Outcome::Failed | Outcome::Undone | Outcome::Parked);
+        self.last(|one| failed(one.outcome) && !one.denied).map(|one| one.at)
+    }
+
+    fn last(&self, wanted: impl Fn(&Attempt) -> bool) -> Option<&Attempt> {
+        self.recent.iter().rev().find(|attempt| wanted(attempt))
+    }
+
+    /// The last question, where it got no yes, and when it comes again: each further one waits as long
+    /// as after one more failure, so that nobody is asked all night.
+    pub fn asks_again(&self, backoff: &Backoff) -> Option<(RunId, Time)> {
+        let last = self.last(|one| one.denied).filter(|_| self.denials > 0)?;
+        Some((last.run, last.at.after(self.pause_after(self.denials, backoff))))
+    }
+
+    /// Attempts (cancelled and denied ones left out) that ended within `window` before `now`.
+    pub fn within(&self, window: Duration, now: Time) -> usize {
+        let counts = |attempt: &&Attempt| {
+            let tried = attempt.outcome != Outcome::Cancelled && !attempt.denied;
+            tried && now.since(attempt.at) < window
+        };
+        self.recent.iter().filter(counts).count()
+    }
+
+    /// Until when backoff holds the next attempt back: `initial × factor^(failures−1)`, at most
+    /// `max`, plus a share of jitter that follows from the failure itself, so that it is the same
+    /// after a restart and differs between clusters.
+    pub fn backoff_until(&self, backoff: &Backoff) -> Option<Time> {
+        let last = self.last_failure().filter(|_| self.failures > 0)?;
+        Some(last.after(self.pause_after(self.failures, backoff)))
+    }
+
+    fn pause_after(&self, times: u32, backoff: &Backoff) -> Duration {
+        let exponent = i32::try_from(times.min(64)).unwrap_or(64) - 1;
+        let span = backoff.initial.as_secs_f64() * backoff.factor.powi(exponent);
+        let capped = span.min(backoff.max.as_secs_f64());
+        let seed = self.recent.last().map_or(0, |attempt| attempt.run.0.as_u128() % 1000);
+        #[expect(clippy::cast_precision_loss, reason = "below 1000")]
+        let share = seed as f64 / 1000.0;
+        Duration::from_secs_f64(capped * (1.0 + backoff.jitter * share))
+    }
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+fn is_zero(count: &u32) -> bool {
+    *count == 0
+}
+
+/// A map as a list: JSON has no keys but text.
+mod pairs {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    use super::{BTreeMap, Outcome, PlaybookName};
+
+    type Total = BTreeMap<(PlaybookName, Outcome), u64>;
+
+    pub(super) fn serialize<S: Serializer>(total: &Total, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(total)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Total, D::Error> {
+        Vec::<((PlaybookName, Outcome), u64)>::deserialize(from)
+            .map(|pairs| pairs.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn attempt(outcome: Outcome, at: i64) -> Attempt {
+        Attempt {
+            run: RunId(uuid::Uuid::from_u128(0)),
+            playbook: "p".into(),
+            outcome,
+            at: Time(at),
+            approved: false,
+            destructive: false,
+            denied: false,
+        }
+    }
+
+    /// Rows: B18.
+    #[test]
+    fn the_total_is_never_reset_although_single_attempts_are_forgotten() {
+        let mut ledger = Ledger::default();
+        for at in 0..250 {
+            ledger.ended(attempt(Outcome::Failed, at));
+        }
+        assert_eq!((ledger.attempts(), ledger.recent.len()), (250, RECENT_MAX));
+        ledger.ended(attempt(Outcome::Succeeded, 251));
+        assert_eq!((ledger.attempts(), ledger.failures), (251, 0));
+    }
+
+    /// Who says no three times has not locked the fourth, approved attempt out.
+    #[test]
+    fn a_denied_attempt_holds_the_next_one_back_and_uses_none_of_the_limit_up() {
+        let mut ledger = Ledger::default();
+        let backoff = Backoff { jitter: 0.0, ..Backoff::default() };
+        let again = |ledger: &Ledger| ledger.asks_again(&backoff).map(|(_, at)| at.0);
+        assert_eq!(again(&ledger), None);
+        for minutes in [1, 2, 4] {
+            ledger.ended(Attempt { denied: true, ..attempt(Outcome::Cancelled, 1000) });
+            assert_eq!(again(&ledger), Some(1000 + minutes * 60_000));
+        }
+        assert_eq!((ledger.failures, ledger.backoff_until(&backoff)), (0, None));
+        assert_eq!(ledger.within(Duration::from_hours(24), Time(2000)), 0);
+        ledger.ended(attempt(Outcome::Undone, 1500));
+        assert_eq!(ledger.within(Duration::from_hours(24), Time(2000)), 1);
+        assert_eq!((ledger.failures, again(&ledger)), (1, None), "it was answered since");
+    }
+
+    #[test]
+    fn backoff_doubles_up_to_its_maximum_and_a_cancelled_attempt_is_no_failure() {
+        let backoff = Backoff {
+            initial: Duration::from_mins(1),
+            factor: 2.0,
+            max: Duration::from_hours(1),
+            jitter: 0.1,
+        };
+        let mut ledger = Ledger::default();
+        assert_eq!(ledger.backoff_until(&backoff), None);
+        ledger.ended(attempt(Outcome::Cancelled, 5));
+        assert_eq!(ledger.backoff_until(&backoff), None);
+        for (failures, seconds) in [(1, 60), (2, 120), (3, 240), (4, 480)] {
+            ledger.ended(attempt(Outcome::Undone, 1000));
+            assert_eq!(ledger.failures, failures);
+            assert_eq!(ledger.backoff_until(&backoff), Some(Time(1000 + seconds * 1000)));
+        }
+        (0..20).for_each(|_| ledger.ended(attempt(Outcome::Failed, 1000)));
+        assert_eq!(ledger.backoff_until(&backoff), Some(Time(1000 + 3_600_000)));
+    }
+}

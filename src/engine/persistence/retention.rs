@@ -1,0 +1,53 @@
+//! Deletes the journal entries of incidents and runs whose retention has ended.
+//!
+//! What cannot be dropped now is dropped later, also by the next process: no snapshot is taken before
+//! all is gone that it would no longer tell of, and a start finds what has lost its beginning.
+
+use std::mem;
+
+use crate::shell::{Engine, event::Event};
+use quorate_domain::base::id::ClusterName;
+use quorate_store::StreamName;
+
+/// Entries dropped in one go, so that the store's writer is never held up for long.
+const CHUNK: usize = 1_000;
+
+impl Engine {
+    /// Drops these entries of a cluster, and what could not be dropped before.
+    pub(crate) fn drop_entries(&mut self, name: &ClusterName, more: Vec<u64>) {
+        let Some(slot) = self.slots.get_mut(name) else { return };
+        slot.undropped.extend(more);
+        if slot.is_dropping || slot.undropped.is_empty() {
+            return;
+        }
+        slot.is_dropping = true;
+        let mut ns = mem::take(&mut slot.undropped);
+        let (store, name) = (self.store.clone(), name.clone());
+        self.performer.aside(async move {
+            let stream = StreamName::Cluster(name.clone());
+            while !ns.is_empty() {
+                let chunk = ns[..ns.len().min(CHUNK)].to_vec();
+                if let Err(error) = store.drop_entries(&stream, chunk).await {
+                    tracing::warn!(cluster = %name, error = %crate::chain(&error),
+                        "ended runs were not dropped; it is tried again within the hour");
+                    // a run of which only the end were gone would be open again at the next start
+                    break;
+                }
+                ns.drain(..ns.len().min(CHUNK));
+            }
+            Event::Dropped(name, ns)
+        });
+    }
+
+    /// Entries were dropped, but for those that are left.
+    pub(crate) fn dropped(&mut self, name: &ClusterName, left: Vec<u64>) {
+        let Some(slot) = self.slots.get_mut(name) else { return };
+        (slot.is_dropping, slot.has_dropped) = (false, true);
+        if left.is_empty() {
+            self.drop_entries(name, Vec::new());
+            self.compact_if_long(name);
+        } else {
+            slot.undropped.splice(0..0, left);
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! Logs and counts records after they are committed.
+//!
+//! Nothing is told before it is durable, so an order that was answered 503 is never logged as done.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::shell::slot::UNWRITTEN;
+use quorate_domain::{
+    api_server::{evidence::Evidence as Servers, verdict as servers},
+    base::{
+        id::{ClusterName, RunId},
+        time::Time,
+    },
+    cell::{Cell, effect::Note},
+    etcd::{
+        probe::{
+            evidence::Evidence,
+            reading::{Cause, Reading, Vantage},
+        },
+        recovery::loss::Loss,
+    },
+    incident::{
+        IncidentEvent, IncidentRecord,
+        bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
+        decision::Reason,
+    },
+    journal::{
+        kept::{KeptChanged, KeptEvent},
+        record::Record,
+    },
+    node::{evidence::Evidence as Nodes, verdict as node},
+    run::{
+        event::{List, RunEvent, RunRecord},
+        state::Stage,
+    },
+};
+use quorate_telemetry::metrics::Metrics;
+
+/// What a person does about a member of the cluster from before a rebuild.
+const OLD_IS_BACK: &str = "an old member is back with its old data; stop it, then move that data aside and \
+                           keep it, for it may hold what counts as lost; the cluster is not harmed";
+/// The same where nothing is known of that other cluster. It may be all that people work with.
+const OTHER_CLUSTER: &str = "either somebody restored the cluster, or this is a member of another one; find out \
+                             which before anything is stopped";
+
+/// On its way back a run writes the last failure of a step down once more, where there is nothing to ask about it.
+fn is_restated(before: &Cell, earlier: &[Record], record: &RunRecord) -> bool {
+    let RunEvent::StepFailed { step, failure, last: true } = &record.event else { return false };
+    let run = before.state.runs.get(&record.run).filter(|run| run.parked.is_none());
+    let stage = run.and_then(|run| run.steps.get(step)).map(|row| &row.stage);
+    matches!(stage, Some(Stage::Failed { failure: known, last: true }) if known == failure)
+        || earlier.iter().any(|one| matches!(one, Record::Run(one) if one == record))
+}
+
+/// Tells what became durable.
+#[derive(Debug)]
+pub(crate) struct Narrator {
+    metrics: Arc<Metrics>,
+}
+
+impl Narrator {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Self {
+        Self { metrics }
+    }
+
+    /// Runs that were under way when the last process ended.
+    #[expect(clippy::unused_self, reason = "all that is told goes through the narrator")]
+    pub(crate) fn resumed<'a>(&self, cells: impl Iterator<Item = &'a Cell>) {
+        for cell in cells {
+            if let Some(run) = cell.state.open_run().filter(|run| run.is_active()) {
+                tracing::warn!(run.id = %run.id, cluster = %cell.name(), "run goes on from the journal");
+            }
+        }
+    }
+
+    /// What a step came to.
+    pub(crate) fn report(
+        &self,
+        before: &Cell,
+        after: &Cell,
+        records: &[Record],
+        notes: &[Note],
+        at: Time,
+    ) {
+        for (place, record) in records.iter().enumerate() {
+            match record {
+                Record::Run(record) if is_restated(before, &records[..place], record) => {}
+                Record::Incident(record) => self.incident(after, record, at),
+                Record::Run(record) => self.run(after, record),
+                other => log_other(after.name(), other),
+            }
+        }
+        for note in notes {
+            self.log_note(after.name(), note);
+        }
+        log_verdict(before, after);
+        log_nodes(before, after);
+        let looked = |cell: &Cell| cell.look().map(|look| look.evidence.at);
+        if let Some(look) = after.look().filter(|_| looked(before) != looked(after)) {
+            count_unheard(&self.metrics, &look.evidence);
+        }
+    }
+
+    fn incident(&self, cell: &Cell, record: &IncidentRecord, at: Time) {
+        let (id, cluster) = (record.incident, cell.name());
+        match &record.event {
+            IncidentEvent::IncidentOpened { subject, alert } => {
+                tracing::info!(incident.id = %id, cluster = %cluster, response = %subject.response,
+                    subject = %subject, alert = %alert, "incident opened; probing begins");
+            }
+            IncidentEvent::IncidentConfirmed { verdict, .. } => {
+                tracing::info!(incident.id = %id, cluster = %cluster, verdict,
+                    "verdict held for the whole grace");
+            }
+            IncidentEvent::IncidentContradicted { verdict } => {
+                tracing::info!(incident.id = %id, cluster = %cluster, verdict, "no longer confirmed");
+            }
+            IncidentEvent::QuarantineDue => {
+                tracing::info!(cluster = %cluster, incident.id = %id, "in question again");
+            }
+            IncidentEvent::QuarantineBegan => {
+                tracing::info!(cluster = %cluster, incident.id = %id, "in quarantine");
+            }
+            IncidentEvent::QuarantineEnded { why } => {
+                tracing::info!(cluster = %cluster, incident.id = %id, "quarantine over: {why}");
+            }
+            IncidentEvent::Decided { action, reason, text, .. } => {
+                let response =
+                    cell.state.incidents.get(&id).map(|i| i.subject.response.to_string());
+                tracing::info!(incident.id = %id, cluster = %cluster,
+                    response = response.as_deref().unwrap_or_default(), decision = action,
+                    reason = reason.as_deref().unwrap_or_default(), "{text}");
+            }
+            IncidentEvent::Dispatched { run, playbook, .. } => {
+                // a rung may run unasked where the cluster proposes
+                let found = cell.state.runs.get(run);
+                let mode = found.map_or(cell.inventory().mode, |run| run.mode.into());
+                tracing::info!(incident.id = %id, run.id = %run, cluster = %cluster,
+                    playbook = %playbook, mode = mode.label(), "starting playbook");
+            }
+            IncidentEvent::RungEnded { .. } => {}
+            IncidentEvent::IncidentClosed { outcome, why } => {
+                let incident = cell.state.incidents.get(&id);
+                if let Some(incident) = incident {
+                    let (response, open) = (&incident.subject.response, incident.opened_at);
+                    self.metrics.incident_closed(response, outcome.label(), at.since(open));
+                }
+                tracing::info!(incident.id = %id, cluster = %cluster, outcome = outcome.label(),
+                    why = why.as_deref().unwrap_or_default(), "incident closed");
+            }
+        }
+    }
+
+    fn run(&self, cell: &Cell, record: &RunRecord) {
+        let (id, cluster) = (record.run, cell.name());
+        match &record.event {
+            RunEvent::StepStarted { step, attempt, .. } => {
+                tracing::info!(run.id = %id, cluster = %cluster, step = %step, attempt, "step started");
+            }
+            RunEvent::StepDone { step, changed, output, .. } => {
+                tracing::info!(run.id = %id, cluster = %cluster, step = %step, changed, "step done");
+                let plan = cell.state.runs.get(&id).map(|run| &run.plan);
+                let kind = plan.and_then(|plan| Some(&plan.step(step)?.kind));
+                if let Some(note) = kind.and_then(|kind| kind.note(output)) {
+                    tracing::warn!(run.id = %id, cluster = %cluster, step = %step, "{note}");
+                }
+            }
+            RunEvent::StepFailed { step, failure, last } => {
+                tracing::warn!(run.id = %id, cluster = %cluster, step = %step, last,
+                    kind = failure.kind.label(), "step failed: {}", failure.message);
+            }
+            RunEvent::EntryStarted { entry, .. } => {
+                tracing::info!(run.id = %id, cluster = %cluster, step = %entry.step, "entry started");
+            }
+            RunEvent::EntryDone { entry, .. } => self.undo(entry.list, "undone"),
+            RunEvent::EntrySkipped { entry, why } => {
+                tracing::info!(run.id = %id, cluster = %cluster, step = %entry.step,
+                    "not needed to clean up: {why}");
+                self.undo(entry.list, "skipped");
+            }
+            RunEvent::EntryFailed { entry, failure, .. } => {
+                tracing::warn!(run.id = %id, cluster = %cluster, step = %entry.step,
+                    kind = failure.kind.label(), "cleaning up failed: {}", failure.message);
+                self.undo(entry.list, "undo_failed");
+            }
+            RunEvent::ApprovalAsked { ask, .. } => {
+                let loss = ask.loss.as_ref().map_or_else(String::new, Loss::in_words);
+                tracing::warn!(run.id = %id, cluster = %cluster, loss, why = ask.why,
+                    "approval waits until {0}: `quorate runs {id}` shows it, `quorate approve {id} \
+                     --reason …` or `quorate deny {id} --reason …` answers it", ask.until);
+            }
+            RunEvent::Approved { by, reason, .. } => {
+                tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run approved");
+            }
+            RunEvent::Denied { by, reason } => {
+                tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run denied");
+            }
+            RunEvent::RunResumed { by, reason, .. } => {
+                tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run goes on");
+            }
+            RunEvent::UnwindStarted { outcome, failure, undo } => {
+                tracing::warn!(run.id = %id, cluster = %cluster, outcome = outcome.label(), undo,
+                    "taking back what was done: {}", failure.message);
+            }
+            RunEvent::RunParked { why, armed } => {
+                tracing::error!(run.id = %id, cluster = %cluster, armed = armed.join("; "),
+                    "run parked: {why}");
+            }
+            RunEvent::RunFinished { outcome, failure } => {
+                let failure =
+                    failure.as_ref().map_or(String::new(), |f| format!(": {}", f.message));
+                tracing::info!(run.id = %id, cluster = %cluster, outcome = outcome.label(),
+                    "run ended{failure}");
+            }
+            other => {
+                tracing::debug!(run.id = %id, cluster = %cluster, record = other.kind(), "run");
+            }
+        }
+    }
+
+    fn undo(&self, list: List, outcome: &'static str) {
+        if list == List::Undo {
+            self.metrics.undo(outcome);
+        }
+    }
+
+    fn log_note(&self, cluster: &ClusterName, note: &Note) {
+        match note {
+            Note::Skipped { response, reason } => {
+                self.metrics.repair_skip(cluster, response, reason.label());
+                if matches!(reason, Reason::Cooldown | Reason::Tolerance | Reason::Backoff) {
+                    self.metrics.backoff_skip(cluster, response, reason.label());
+                }
+            }
+            Note::DecisionLatency(took) => self.metrics.decision(*took),
+            Note::SubjectRefused { subject, alert, is_first } => {
+                self.metrics.subject_refused(cluster, &subject.response);
+                if *is_first {
+                    tracing::error!(cluster = %cluster, response = %subject.response, alert = %alert,
+                        max = SUBJECTS_MAX, "{}", too_many("subjects", "are not followed"));
+                }
+            }
+            Note::IncidentRefused { subject, is_first } => {
+                self.metrics.subject_refused(cluster, &subject.response);
+                if *is_first {
+                    tracing::error!(cluster = %cluster, response = %subject.response,
+                        subject = %subject, max = INCIDENTS_MAX,
+                        "{}", too_many("open incidents", "open none"));
+                }
+            }
+            Note::Room { response, incidents, held } => {
+                let what = if *incidents { "incidents" } else { "subjects" };
+                tracing::warn!(cluster = %cluster, response = %response, held,
+                    "there is room for {what} again; alerts that were refused are taken with their \
+                     next repeat");
+            }
+            Note::Foreign { member, found, ours, is_old } => {
+                let what = if *is_old { OLD_IS_BACK } else { OTHER_CLUSTER };
+                tracing::warn!(cluster = %cluster, member = %member, foreign.cluster_id = %found,
+                    cluster.id = %ours, "a member answers under another cluster's id: {what}");
+            }
+            Note::Warned(warning) => {
+                tracing::warn!(cluster = %cluster, about = warning.about.label(), "{}", warning.text);
+            }
+            Note::Mended(warning) => {
+                tracing::info!(cluster = %cluster, about = warning.about.label(),
+                    "no longer so: {}", warning.text);
+            }
+            // the shell has said so, for all clusters at once
+            Note::LookFailed(why) if &**why == UNWRITTEN => {}
+            Note::LookFailed(why) => {
+                tracing::error!(cluster = %cluster, "a look brought nothing: {why}");
+            }
+        }
+    }
+}
+
+fn log_other(cluster: &ClusterName, record: &Record) {
+    match record {
+        Record::LossRecorded(loss) => {
+            let restart =
+                loss.to_restart().map(|restart| format!("; {restart}")).unwrap_or_default();
+            let next = if loss.is_open() {
+                format!("{restart}; `quorate ack {}` once it was looked at", loss.id)
+            } else {
+                restart
+            };
+            tracing::warn!(run.id = %loss.run, loss.id = %loss.id, cluster = %cluster,
+                survivor = %loss.survivor, revision = loss.retained_revision,
+                lower = loss.loss.lower, upper = ?loss.loss.upper.most(),
+                "{}{next}", loss.loss.in_words());
+        }
+        Record::LossAcknowledged(ack) => {
+            tracing::info!(cluster = %cluster, loss.id = %ack.loss, by = ack.said.by,
+                reason = ack.said.reason, "loss acknowledged");
+        }
+        Record::Attested(attested) => {
+            let said = &attested.attestation;
+            tracing::info!(cluster = %cluster, member = %attested.member, by = said.by,
+                reason = said.reason, "{} counts as gone for good until {}", attested.member, said.until);
+        }
+        Record::WordEnded(ended) => {
+            tracing::info!(cluster = %cluster, member = %ended.member,
+                "{} does not count as gone any more: {}", ended.member, ended.why);
+        }
+        Record::Paused(paused) => {
+            let until = paused.until.map_or("unpaused".into(), |until| until.to_string());
+            tracing::info!(cluster = %cluster, by = paused.said.by, reason = paused.said.reason,
+                "paused until {until}");
+        }
+        Record::Unpaused(said) => {
+            tracing::info!(cluster = %cluster, by = said.by, reason = said.reason, "no longer paused");
+        }
+        Record::KeptChanged(KeptChanged { run, event }) => log_kept(cluster, *run, event),
+        Record::FollowUpReported(report) if !report.is_well => {
+            tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
+        }
+        Record::Incident(_)
+        | Record::Run(_)
+        | Record::AttemptEnded(_)
+        | Record::FollowUpSet(_)
+        | Record::FollowUpReported(_)
+        | Record::HealthChanged(_) => {} // the verdict that changed has a line of its own
+    }
+}
+
+fn log_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
+    match event {
+        KeptEvent::Noted { .. } => {} // the run's end has its line
+        KeptEvent::Ordered { by, reason } => {
+            tracing::info!(%cluster, run.id = %run, by, reason, "what the run keeps is to be removed");
+        }
+        KeptEvent::Removed { member, bytes } => {
+            tracing::info!(%cluster, run.id = %run, %member, bytes, "what the run kept is removed");
+        }
+        KeptEvent::Stopped { why } => {
+            tracing::warn!(%cluster, run.id = %run, "what the run keeps is not removed: {why}");
+        }
+    }
+}
+
+/// A verdict that changed is a line of its own: it is what people look for first.
+fn log_verdict(before: &Cell, after: &Cell) {
+    let verdict = |cell: &Cell| cell.look().map(|look| look.judgement.quorum.label());
+    if let (was, Some(is)) = (verdict(before), verdict(after))
+        && was != Some(is)
+        && (was.is_some() || is != "healthy")
+    {
+        let reason = after.look().map_or("", |look| look.judgement.reason.as_str());
+        tracing::info!(cluster = %after.name(), verdict = is, before = was.unwrap_or("not looked at"),
+            "verdict {is}: {reason}");
+    }
+}
+
+/// Nodes whose new verdict is told one by one; of more a line tells how many.
+const NODES_TOLD: usize = 5;
+
+/// The same for the API servers and for nodes. The first look tells only what is not well.
+fn log_nodes(before: &Cell, after: &Cell) {
+    let (was, Some(is)) = (before.nodes_seen(), after.nodes_seen()) else { return };
+    if was.is_some_and(|was| was.at == is.at) {
+        return;
+    }
+    let (name, verdict) = (after.name(), is.servers.verdict);
+    let before = was.map(|was| was.servers.verdict);
+    if before.map_or(verdict != servers::Verdict::Up, |before| before != verdict) {
+        tracing::info!(cluster = %name, verdict = verdict.label(),
+            before = before.map_or("not looked at", servers::Verdict::label),
+            "API servers {}: {}", verdict.label(), is.servers.reason);
+    }
+    let Some(nodes) = is.nodes.as_ref().filter(|nodes| nodes.unread.is_none()) else { return };
+    let known = was.and_then(|was| was.nodes.as_ref());
+    let changed = nodes.nodes.iter().filter(|(node, state)| {
+        let before = known.and_then(|known| known.nodes.get(*node)).map(|state| state.verdict);
+        before.map_or(state.verdict != node::Verdict::Ready, |before| before != state.verdict)
+    });
+    for (node, state) in changed.clone().take(NODES_TOLD) {
+        tracing::info!(cluster = %name, node = %node, verdict = state.verdict.label(),
+            "node {}: {}", state.verdict.label(), state.why);
+    }
+    let more = changed.count().saturating_sub(NODES_TOLD);
+    if more > 0 {
+        tracing::info!(cluster = %name, nodes.more = more, "as many more nodes have another verdict");
+    }
+}
+
+/// What is said once, when a bound is reached.
+fn too_many(what: &str, effect: &str) -> String {
+    format!(
+        "the response has too many {what} in this cluster: further alerts {effect} until some \
+         resolve, only those about the cluster as a whole are; look for a label that takes ever new \
+         values in what this response's `signals` match"
+    )
+}
+
+/// Counts what each vantage said.
+pub(crate) fn count_readings(metrics: &Metrics, evidence: &Evidence) {
+    for member in evidence.members.values() {
+        count(metrics, "etcd", Vantage::Network, &member.client);
+        count(metrics, "etcd_peer", Vantage::Network, &member.peer);
+        count(metrics, "etcd_metrics", Vantage::Network, &member.metrics);
+        count(metrics, "process", Vantage::Host, &member.process);
+        count(metrics, "data", Vantage::Host, &member.data);
+        count(metrics, "prometheus", Vantage::Prometheus, &member.up);
+    }
+}
+
+/// Counts what the API servers said, and whether the nodes could be read.
+pub(crate) fn count_nodes(metrics: &Metrics, servers: &Servers, nodes: &Nodes) {
+    for server in &servers.servers {
+        count(metrics, "api_server", Vantage::Network, &server.ready);
+    }
+    count(metrics, "nodes", Vantage::Kubernetes, &nodes.nodes);
+    if let Some(leases) = &nodes.leases {
+        count(metrics, "leases", Vantage::Kubernetes, leases);
+    }
+}
+
+/// Counts what was said and may not be heard; the rest is counted as it is read.
+fn count_unheard(metrics: &Metrics, evidence: &Evidence) {
+    fn one<T>(metrics: &Metrics, target: &'static str, reading: &Reading<T>) {
+        if let Some(cause @ (Cause::Unearned | Cause::Unmounted)) = reading.cause() {
+            metrics.evidence_unknown(target, cause.label());
+        }
+    }
+    for member in evidence.members.values() {
+        one(metrics, "etcd_metrics", &member.metrics);
+        one(metrics, "process", &member.process);
+        one(metrics, "data", &member.data);
+        one(metrics, "prometheus", &member.up);
+    }
+}
+
+fn count<T>(metrics: &Metrics, target: &'static str, vantage: Vantage, reading: &Reading<T>) {
+    let took = Duration::from_millis(u64::from(reading.took_ms));
+    let outcome = reading.cause().map_or("known", Cause::label);
+    if reading.asked() {
+        metrics.probe(target, vantage.label(), outcome, took);
+    }
+    if let Some(cause) = reading.cause() {
+        metrics.evidence_unknown(target, cause.label());
+    }
+}

@@ -1,0 +1,184 @@
+//! Builds the notices about a repair that are attached to its node or cluster.
+//!
+//! It is told once it is durable, by a task of its own with a limit: no run waits for it, and none fails by it.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::effects::{Performer, cell_cancel::CellCancel};
+use quorate_domain::{
+    base::{
+        id::{ClusterName, NodeName},
+        time::Time,
+    },
+    cell::{Cell, input::Input},
+    incident::{IncidentEvent, IncidentRecord},
+    journal::record::Record,
+    rules::playbook::model::Destroys,
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        state::Run,
+    },
+};
+use quorate_targets::{
+    Target,
+    monitoring::notice::{About, Notice, Recovery},
+};
+
+/// An API server that was repaired takes them again within this, or nobody needs them any more.
+const LIMIT: Duration = Duration::from_mins(5);
+
+impl Performer {
+    /// Tells them, in their order.
+    pub(crate) fn notify(
+        &self,
+        name: &ClusterName,
+        target: &Arc<dyn Target>,
+        notices: Vec<Notice>,
+        cell_cancel: &CellCancel,
+    ) {
+        if notices.is_empty() {
+            return;
+        }
+        let target = target.clone();
+        let work = async move {
+            for notice in &notices {
+                target.announce(notice).await;
+            }
+            Input::Wake
+        };
+        self.spawn(name, cell_cancel.looks.clone(), LIMIT, work, |_| Input::Wake);
+    }
+
+    /// Has the object that holds the members say how their repair stands, where that is not as `before`.
+    pub(crate) fn show(
+        &self,
+        before: Option<&Cell>,
+        cell: &Cell,
+        target: &Arc<dyn Target>,
+        cell_cancel: &CellCancel,
+    ) {
+        if cell.inventory().hosting.is_none() {
+            return;
+        }
+        let (now, version, target) = (recovery(cell), cell.state.next, target.clone());
+        if before.is_some_and(|before| recovery(before) == now) {
+            return;
+        }
+        let work = async move {
+            target.show(version, &now).await;
+            Input::Wake
+        };
+        self.spawn(cell.name(), cell_cancel.looks.clone(), LIMIT, work, |_| Input::Wake);
+    }
+}
+
+fn recovery(cell: &Cell) -> Recovery {
+    let state = &cell.state;
+    let last = state.runs.values().rfind(|run| run.plan.destroys == Destroys::Data);
+    let loss = state.losses.values().next_back();
+    let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+    let is_ended = |run: &Run| {
+        let mut later =
+            state.runs.values().filter(|later| later.id > run.id && later.past_return.is_some());
+        later.any(|later| matches!(later.finished, Some((Outcome::Succeeded, ..))))
+    };
+    let grows =
+        state.open_run().is_some_and(|run| run.past_return.is_some() && run.parked.is_none());
+    let phase = match last.map(|run| (run, run.finished.as_ref().map(|(outcome, ..)| *outcome))) {
+        Some((run, None)) if run.parked.is_some() => Some("Failed"),
+        Some((run, None)) if loss.is_some_and(|loss| loss.run == run.id) => Some("ScalingOut"),
+        Some((_, None)) => Some("Rebuilding"),
+        // what was given up when the cluster worked already is brought to its end by another run
+        Some((run, Some(_))) if run.past_return.is_some() && !is_down && is_ended(run) => {
+            Some("Completed")
+        }
+        Some((run, Some(_))) if run.past_return.is_some() && !is_down && grows => {
+            Some("ScalingOut")
+        }
+        Some((_, Some(Outcome::Failed | Outcome::Undone | Outcome::Parked))) => Some("Failed"),
+        Some(_) | None if is_down && state.open_incidents().next().is_some() => Some("Detecting"),
+        Some(_) | None => loss.map(|_| "Completed"),
+    };
+    let ended = state.ledgers.values().flat_map(|ledger| ledger.total.values()).sum::<u64>();
+    Recovery {
+        phase,
+        run: last.map(|run| run.id),
+        attempts: ended + u64::from(last.is_some_and(|run| run.finished.is_none())),
+        loss: loss.cloned(),
+        is_loss_open: state.open_loss().is_some(),
+    }
+}
+
+/// What of these records people are told.
+pub(crate) fn of(cell: &Cell, records: &[Record], at: Time) -> Vec<Notice> {
+    let is_hosted = cell.inventory().hosting.is_some();
+    if cell.inventory().kubernetes.is_none() && !is_hosted {
+        return Vec::new();
+    }
+    let on = |node: Option<NodeName>| {
+        if is_hosted { Some(About::Cluster) } else { node.map(About::Node) }
+    };
+    let notice = |about, (reason, is_warning), note| Notice { about, reason, note, is_warning, at };
+    let told = records.iter().filter_map(|record| match record {
+        Record::Run(record) => {
+            let run = cell.state.runs.get(&record.run)?;
+            let (what, note) = of_run(run, record)?;
+            Some(notice(on(node_of(cell, run))?, what, note))
+        }
+        Record::Incident(record) => {
+            let (node, words) = skipped(cell, record)?;
+            Some(notice(on(node)?, ("RepairSkipped", false), words))
+        }
+        Record::LossRecorded(loss) if loss.is_open() => {
+            let note = format!("{} (`quorate ack {}`)", loss.loss.in_words(), loss.id);
+            Some(notice(About::Cluster, ("PossibleDataLoss", true), note))
+        }
+        _ => None,
+    });
+    told.collect()
+}
+
+fn of_run(run: &Run, record: &RunRecord) -> Option<((&'static str, bool), String)> {
+    let (id, playbook) = (run.id, &run.plan.playbook);
+    match &record.event {
+        RunEvent::RunStarted { by, .. } => {
+            let note = format!("{playbook} begins, by {by}: `quorate runs {id}`");
+            Some((("RepairStarted", false), note))
+        }
+        RunEvent::RunFinished { outcome: Outcome::Succeeded, .. } => {
+            Some((("RepairSucceeded", false), format!("{playbook} is done: `quorate runs {id}`")))
+        }
+        RunEvent::RunFinished { outcome: Outcome::Cancelled, .. } => {
+            let note = format!("{playbook} is not needed, or not wanted: `quorate runs {id}`");
+            Some((("RepairCancelled", false), note))
+        }
+        RunEvent::RunFinished { outcome, failure } => {
+            let why = failure.as_ref().map_or(outcome.label(), |failure| failure.message.as_str());
+            Some((("RepairFailed", true), format!("{playbook}: {why}: `quorate runs {id}`")))
+        }
+        RunEvent::RunParked { why, .. } => {
+            let note = format!("{playbook} waits for a person: {why}: `quorate runs {id}`");
+            Some((("RepairFailed", true), note))
+        }
+        _ => None,
+    }
+}
+
+/// The node that a run is about: what its incident is about, or what it was given.
+fn node_of(cell: &Cell, run: &Run) -> Option<NodeName> {
+    let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
+    let subject = incident.and_then(|incident| node(&incident.subject.labels));
+    subject.or_else(|| run.plan.nodes.keys().next().cloned())
+}
+
+fn node(labels: &[(String, String)]) -> Option<NodeName> {
+    let mut labels = labels.iter().filter(|(name, _)| name == "node");
+    labels.next().map(|(_, node)| node.as_str().into())
+}
+
+fn skipped(cell: &Cell, record: &IncidentRecord) -> Option<(Option<NodeName>, String)> {
+    let IncidentEvent::Decided { action, reason, text, .. } = &record.event else { return None };
+    let subject = &cell.state.incidents.get(&record.incident)?.subject;
+    let reason = reason.as_ref().filter(|_| action == "skip")?;
+    Some((node(&subject.labels), format!("{}: {reason}: {text}", subject.response)))
+}

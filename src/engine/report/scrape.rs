@@ -1,0 +1,227 @@
+//! Computes the gauges of `/metrics` from the current state, so that they cannot drift.
+
+use std::collections::BTreeMap;
+
+use crate::state::State;
+use quorate_domain::{
+    base::time::Time,
+    cell::Cell,
+    etcd::{
+        health::{preflight::Capability, warnings::Concern},
+        probe::reading::Cause,
+        recovery::loss::{LossRecord, LossState},
+    },
+    journal::record::FollowUpKind,
+    node::verdict::Judgement,
+    run::event::Outcome,
+};
+use quorate_telemetry::metrics::Scrape;
+
+impl State {
+    /// What there is right now.
+    pub fn scrape(&self, store_bytes: u64) -> Scrape {
+        let now = self.now();
+        let cells = self.cells();
+        let mut scrape = Scrape {
+            alerts_active: self.alerts.counts().firing as u64,
+            last_alert: self.alerts.last_arrival(),
+            store_healthy: self.is_journal_healthy(),
+            store_bytes,
+            store_owned_clusters: cells.len() as u64,
+            ..Scrape::default()
+        };
+        let unlabelled = self.alerts.unlabelled(&self.settings().rules).into_iter();
+        scrape.alerts_missing_label =
+            unlabelled.filter(|one| one.is_firing).map(|one| (one.name, one.label)).collect();
+        let mut runs = BTreeMap::<_, u64>::new();
+        for cell in &cells {
+            let (name, state) = (cell.name(), &cell.state);
+            let mut incidents = BTreeMap::<_, u64>::new();
+            for incident in state.open_incidents() {
+                let response = incident.subject.response.clone();
+                *incidents.entry((response, incident.phase())).or_default() += 1;
+            }
+            let incidents = incidents.into_iter();
+            scrape.incidents_open.extend(
+                incidents.map(|((response, phase), count)| (name.clone(), response, phase, count)),
+            );
+            for run in state.runs.values() {
+                *runs.entry(run.state()).or_default() += 1;
+            }
+            if self.why_stopped(name).is_some() {
+                scrape.cluster_stopped.push(name.clone());
+            }
+            scrape_calls(cell, &mut scrape);
+            let left = cell.leftovers_count(now);
+            if left > 0 {
+                scrape.repair_leftovers.push((name.clone(), left as u64));
+            }
+            scrape_losses(cell, &mut scrape);
+            scrape_ledgers(cell, now, &mut scrape);
+            if !cell.setup.is_retired {
+                scrape_watched(cell, &mut scrape);
+            }
+        }
+        scrape.runs_in_state = runs.into_iter().collect();
+        scrape
+    }
+}
+
+/// What ends when a cluster is taken out of the inventory: nobody would ever clear it.
+fn scrape_watched(cell: &Cell, scrape: &mut Scrape) {
+    let (name, state) = (cell.name(), &cell.state);
+    if let Some(look) = cell.look() {
+        scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
+    }
+    scrape_nodes(cell, scrape);
+    if let Some(found) = cell.outcomes() {
+        for what in Capability::ALL {
+            let mut tried = found.iter().filter(|(of, _)| *of == what).peekable();
+            if tried.peek().is_some() {
+                let ok = tried.all(|(_, ok)| *ok);
+                scrape.capability_ok.push((name.clone(), what.label(), ok));
+            }
+        }
+    }
+    let unless_none = |label, count| (count > 0).then(|| (name.clone(), label, count as u64));
+    for about in Concern::ALL {
+        let warnings = cell.sight.warnings.iter().filter(|one| one.about == about);
+        scrape.cluster_warnings.extend(unless_none(about.label(), warnings.count()));
+    }
+    scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
+        let last = state.routines.get(playbook).cloned().unwrap_or_default();
+        (name.clone(), playbook.clone(), *every, last)
+    }));
+    for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
+        let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
+        scrape.watch_findings.extend(unless_none(label(kind), found));
+    }
+}
+
+/// What people are called for, and which probes they would look at first.
+fn scrape_calls(cell: &Cell, scrape: &mut Scrape) {
+    let (name, state) = (cell.name(), &cell.state);
+    let waits = state.open_run().filter(|run| run.parked.is_some() || run.is_asking());
+    scrape.runs_waiting.extend(waits.map(|run| (name.clone(), run.state())));
+    let escalated = state.open_incidents().filter(|incident| incident.is_escalated());
+    scrape.escalated.extend(escalated.map(|one| (name.clone(), one.subject.response.clone())));
+    scrape.blocked.extend(state.open_incidents().filter_map(|one| {
+        Some((name.clone(), one.subject.response.clone(), one.blocked_for()?.label()))
+    }));
+    for (member, read) in cell.look().into_iter().flat_map(|look| look.evidence.members.iter()) {
+        let probes = [
+            ("client", read.client.cause()),
+            ("peer", read.peer.cause()),
+            ("metrics", read.metrics.cause()),
+            ("process", read.process.cause()),
+            ("data", read.data.cause()),
+        ];
+        let failed = probes.into_iter().filter_map(|(probe, cause)| {
+            let cause = cause.filter(|cause| *cause != Cause::NotConfigured)?;
+            Some((name.clone(), member.clone(), probe, cause.label()))
+        });
+        scrape.probes_failed.extend(failed);
+    }
+}
+
+fn scrape_nodes(cell: &Cell, scrape: &mut Scrape) {
+    let Some(seen) = cell.nodes_seen() else { return };
+    let name = cell.name();
+    scrape.cluster_verdict.push((name.clone(), "api", seen.servers.verdict.label()));
+    let counts = seen.nodes.as_ref().map(Judgement::counts).unwrap_or_default().into_iter();
+    scrape
+        .nodes
+        .extend(counts.map(|(verdict, count)| (name.clone(), verdict.label(), count as u64)));
+}
+
+fn scrape_losses(cell: &Cell, scrape: &mut Scrape) {
+    let (name, losses) = (cell.name(), &cell.state.losses);
+    let events = losses.values().filter(|loss| loss.state != LossState::Nothing).count();
+    if events > 0 {
+        scrape.data_loss_events.push((name.clone(), events as u64));
+    }
+    let bounds = bounds(losses.values().filter(|loss| loss.is_open()));
+    if let Some((lower, upper)) = bounds {
+        scrape.data_loss_possible.push(name.clone());
+        scrape.data_loss_revisions.push((name.clone(), "lower", Some(lower)));
+        scrape.data_loss_revisions.push((name.clone(), "upper", upper));
+        let open = losses.values().filter(|loss| loss.is_open());
+        let window = open.map(|loss| loss.loss.window.span()).sum();
+        scrape.data_loss_window.push((name.clone(), window));
+    }
+}
+
+fn scrape_ledgers(cell: &Cell, now: Time, scrape: &mut Scrape) {
+    let name = cell.name();
+    let mut attempts = BTreeMap::<_, u64>::new();
+    for (subject, ledger) in &cell.state.ledgers {
+        for ((playbook, outcome), count) in &ledger.total {
+            *attempts.entry((playbook.clone(), *outcome)).or_default() += count;
+        }
+        let response = cell.response(subject.response.as_str());
+        let until = response.and_then(|r| ledger.backoff_until(&r.guards.backoff));
+        if let Some(until) = until.filter(|until| *until > now) {
+            scrape.backoff_until.push((name.clone(), subject.response.clone(), until));
+        }
+    }
+    let rows = attempts.into_iter();
+    scrape.repair_attempts.extend(rows.map(|((playbook, outcome), count)| {
+        (name.clone(), playbook, Outcome::label(outcome), count)
+    }));
+    for incident in cell.state.open_incidents() {
+        let Some(response) = cell.response(incident.subject.response.as_str()) else { continue };
+        if incident.confirmed_at.is_none()
+            && let Some(due) = cell.streaks_of(incident.id).confirming.due(&response.grace)
+        {
+            let left = due.since(now);
+            scrape.grace_remaining.push((name.clone(), response.name.clone(), left));
+        }
+    }
+}
+
+fn label(kind: FollowUpKind) -> &'static str {
+    match kind {
+        FollowUpKind::Proof => "proof",
+        FollowUpKind::OldMembers => "zombies",
+        FollowUpKind::Leftovers => "leftovers",
+        FollowUpKind::Marks => "marks",
+    }
+}
+
+/// The sum of the bounds of losses; one that has no upper bound leaves the sum without.
+fn bounds<'a>(losses: impl Iterator<Item = &'a LossRecord>) -> Option<(u64, Option<u64>)> {
+    let bounds = losses.map(|loss| (loss.loss.lower, loss.loss.upper.most()));
+    bounds.reduce(|(lower, upper), (least, most)| {
+        let upper = upper.zip(most).map(|(sum, most)| sum.saturating_add(most));
+        (lower.saturating_add(least), upper)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bounds;
+    use quorate_domain::{
+        etcd::recovery::loss::{Unbound, Upper},
+        journal::record::{Record, VERSION},
+    };
+
+    #[test]
+    fn an_unknown_upper_bound_makes_the_sum_unknown() {
+        let body = include_str!("../../../tests/fixtures/journal/v1/loss_recorded.json").trim_end();
+        let Ok(Record::LossRecorded(loss)) = Record::decode("loss_recorded", VERSION, body) else {
+            panic!("no loss: {body}");
+        };
+        let of = |lower, upper: Option<u64>| {
+            let mut loss = loss.clone();
+            let capped = |most| Upper::Capped { most, per_s: 1 };
+            let unknown = Upper::Unknown(Unbound::NoRate);
+            (loss.loss.lower, loss.loss.upper) = (lower, upper.map_or(unknown, capped));
+            loss
+        };
+        let (known, other, unknown) = (of(1, Some(2)), of(3, Some(4)), of(0, None));
+        assert_eq!(bounds([].into_iter()), None);
+        assert_eq!(bounds([&known, &other].into_iter()), Some((4, Some(6))));
+        assert_eq!(bounds([&known, &unknown].into_iter()), Some((1, None)));
+        assert_eq!(bounds([&unknown].into_iter()), Some((0, None)));
+    }
+}

@@ -1,0 +1,79 @@
+//! Shuts down in order: starts nothing new, waits for running actions, then closes the store.
+//!
+//! Every wait in it has a bound, whatever the disk does: what is not durable by then is asked for, or
+//! in doubt, after the restart.
+
+use std::{pin::pin, time::Duration};
+
+use super::{Engine, Fatal, slot::Slot};
+use crate::chain;
+use quorate_domain::{base::id::ClusterName, cell::input::Input};
+
+/// Between two looks at what is left to do.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// How long commits alone are waited for: the grace is for steps, and a disk that hangs would use all of it.
+const COMMITS_WITHIN: Duration = Duration::from_secs(10);
+
+impl Engine {
+    /// No run takes another step; looks go on, for who still waits for an answer.
+    pub(crate) fn halt(&mut self) {
+        self.performer.halt();
+        let names: Vec<ClusterName> = self.slots.keys().cloned().collect();
+        for name in &names {
+            self.give(name, Input::Stopping);
+        }
+    }
+
+    /// Stops in order, or says why what is on disk cannot be told.
+    pub(crate) async fn stop(mut self) -> Result<(), Fatal> {
+        self.stopping = true;
+        self.halt();
+        self.performer.begin_nothing();
+        self.come_to_rest().await?;
+        self.performer.cancel();
+        self.stop_intake.cancel();
+        self.intake_tasks.close();
+        // what it sent stands in line before the close, which alone knows a bound for the disk
+        self.intake.ended().await;
+        self.store.close().await.map_err(|error| Fatal(chain(&error)))?;
+        self.intake_tasks.wait().await;
+        tracing::info!("the engine has stopped; runs go on from the journal at the next start");
+        Ok(())
+    }
+
+    /// Waits for what acts and for what is on its way to the disk, under the grace.
+    async fn come_to_rest(&mut self) -> Result<(), Fatal> {
+        let mut until = tokio::time::Instant::now() + self.settings.shutdown_grace;
+        let mut fatal = self.store.fatal();
+        let mut idle = pin!(self.performer.idle());
+        let mut acting = true;
+        while acting || self.is_busy() {
+            self.step_due();
+            self.state.beat();
+            tokio::select! {
+                biased;
+                error = &mut fatal => return Err(Fatal(chain(&error))),
+                Some(landed) = futures::StreamExt::next(&mut self.committing) => self.landed(landed)?,
+                Some(event) = self.events.recv() => self.take(event),
+                () = &mut idle, if acting => {
+                    acting = false;
+                    until = until.min(tokio::time::Instant::now() + COMMITS_WITHIN);
+                }
+                () = tokio::time::sleep_until(until) => {
+                    let what = if acting { "a step" } else { "a commit" };
+                    tracing::warn!("{what} is still under way: it will be in doubt after the restart");
+                    return Ok(());
+                }
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn is_busy(&self) -> bool {
+        let waits = |slot: &Slot| slot.stopped.is_none() && slot.not_before.is_none();
+        let has_inputs = self.slots.values().any(|slot| waits(slot) && !slot.inbox.is_empty());
+        !self.committing.is_empty() || !self.events.is_empty() || has_inputs
+    }
+}

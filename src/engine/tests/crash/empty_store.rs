@@ -1,0 +1,57 @@
+//! A server with an empty store finds the traces of an unknown run.
+
+use std::time::Duration;
+
+use crate::harness::{Setup, TestBed, three};
+use quorate_domain::{
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
+};
+use quorate_sim::{Ask, Fault, State, Wrong};
+use quorate_store::memory;
+
+/// `m3` is lost and replaced. In the middle of this action quorate ends, and its store with it.
+async fn forgotten_at(action: &str) -> TestBed {
+    let late = Wrong::Late(Duration::from_secs(20));
+    let target = three().fault(Fault::new(Ask::Act, action, late.clone()));
+    let bed = TestBed::seen(target.clone(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, action, async |bed| bed.target.met(&late)).await;
+    bed.pass(1).await;
+    let now = bed.now();
+    bed.stop().await;
+    let bed = TestBed::on(target, memory(), Setup::new(Mode::Auto), now).await;
+    bed.pass(30).await;
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed
+}
+
+fn ended(run: &Run) -> (&str, Option<Outcome>) {
+    (run.plan.playbook.as_str(), run.finished.as_ref().map(|(outcome, ..)| *outcome))
+}
+
+/// Its block would else be taken for that of a person, who wants the member off.
+/// Rows: E6, E21, E22.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_was_taken_out_joins_once_nobody_answers_for_its_run() {
+    let bed = forgotten_at("etcd.member_remove").await;
+    bed.pass(1800).await;
+    assert!(bed.runs().await.is_empty(), "another quorate may be at work");
+    let run = bed.until_rest(7200).await;
+    assert_eq!(ended(&run), ("etcd-rejoin-member", Some(Outcome::Succeeded)), "{run:?}");
+    assert!(bed.target.voters().len() == 3 && !bed.target.residue("m3"));
+}
+
+/// It votes still, and nobody knows any more that its data is lost: a person says so.
+/// Rows: E6, E21, E22.
+#[tokio::test(start_paused = true)]
+async fn a_lost_voter_that_was_only_blocked_is_replaced_on_a_persons_word() {
+    let bed = forgotten_at("host.service.mask").await;
+    bed.pass(4200).await;
+    assert!(bed.runs().await.is_empty());
+    bed.attest("m3", 36_000).await.unwrap();
+    let run = bed.until_rest(3600).await;
+    assert_eq!(ended(&run), ("etcd-replace-member", Some(Outcome::Succeeded)), "{run:?}");
+    assert!(bed.target.voters().len() == 3 && !bed.target.residue("m3"));
+}

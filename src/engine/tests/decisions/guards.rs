@@ -1,0 +1,279 @@
+//! Guards that hold back a confirmed incident, including backoff.
+
+use crate::harness::{QUORUM, Setup, TestBed, said, shipped, three};
+use quorate_domain::{
+    inventory::Mode, journal::record::FollowUpKind, rules::action::ErrorKind, run::event::Outcome,
+};
+use quorate_engine::commands::Order;
+use quorate_sim::State;
+
+const RESPONSE: &str = "etcd-quorum-lost";
+
+/// Members whose data is there and that do not start are a question.
+#[tokio::test(start_paused = true)]
+async fn what_may_come_back_is_asked_about_and_a_person_s_word_settles_it() {
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = TestBed::seen(target, Setup::frugal(Mode::Auto)).await;
+    bed.end_majority().await;
+    let run = bed.until_rest(300).await;
+    let (outcome, failure, _) = run.finished.unwrap();
+    let why = failure.unwrap().message;
+    assert!(why.contains("No member could be started"), "{why}");
+    assert_eq!(outcome, Outcome::Undone);
+    bed.until_reason(60, "permanence").await;
+    bed.pass(600).await;
+    assert_eq!((bed.runs().await.len(), bed.reason(RESPONSE).await.as_str()), (1, "permanence"));
+    assert!(bed.attest("m1", 3600).await.is_err(), "m1 is alive");
+    bed.target.heal("host.service.start");
+    bed.attest("m2", 3600).await.unwrap();
+    bed.attest("m3", 3600).await.unwrap();
+    let rebuilt = async |bed: &TestBed| {
+        let runs = bed.runs().await;
+        runs.len() == 2 && runs[1].state() == "succeeded"
+    };
+    bed.until(900, "it is rebuilt", rebuilt).await;
+}
+
+/// Their hosts were away for a while: what failed before is worth another try, and nobody has to say so.
+/// Rows: B18, E5.
+#[tokio::test(start_paused = true)]
+async fn members_that_can_be_started_again_after_a_failed_start_are() {
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let bed = TestBed::start(target, Mode::Auto, 3).await;
+    bed.pass(30).await;
+    let both = |state| ["m2", "m3"].map(|name| bed.target.set(name, state));
+    both(State::Stopped);
+    bed.alert(QUORUM, &[], true).await;
+    bed.until_reason(300, "permanence").await;
+    bed.target.heal("host.service.start");
+    both(State::Unreachable);
+    bed.pass(300).await;
+    assert_eq!(bed.runs().await.len(), 1);
+    both(State::Stopped);
+    let started = async |bed: &TestBed| {
+        let runs = bed.runs().await;
+        runs.len() == 2 && runs[1].state() == "succeeded"
+    };
+    bed.until(900, "they are started", started).await;
+    assert_eq!(bed.runs().await[1].plan.playbook.as_str(), "etcd-start-members");
+}
+
+async fn outcome(bed: &TestBed) -> Option<Outcome> {
+    let run = bed.until_rest(900).await;
+    run.finished.map(|(outcome, ..)| outcome)
+}
+
+/// What a run asks, and why: whoever answers it here says no.
+async fn asked_again(bed: &TestBed, runs: usize) -> String {
+    let asks = async |bed: &TestBed| {
+        let open = bed.runs().await;
+        open.len() == runs && open[runs - 1].is_asking()
+    };
+    bed.until(7200, "the next question", asks).await;
+    let run = bed.runs().await.swap_remove(runs - 1);
+    bed.command(Order::Deny(run.id, said())).await.unwrap();
+    run.ask.unwrap().1.why.unwrap_or_default()
+}
+
+/// Rows: B15, B16, B17, E21.
+#[tokio::test(start_paused = true)]
+async fn an_open_loss_and_the_daily_limit_leave_a_second_rebuild_to_a_person() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Auto)).await;
+    bed.lose_majority().await;
+    assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
+    bed.until(300, "it closes", async |bed| bed.closed().await.is_some()).await;
+    bed.lose_majority().await;
+    bed.until_reason(120, "cooldown").await;
+    let why = asked_again(&bed, 2).await;
+    assert!(why.starts_with("loss_open"), "{why}");
+    let losses = bed.known(|state| state.losses.values().cloned().collect::<Vec<_>>()).await;
+    assert_eq!((losses.len(), losses[0].retained_revision), (1, 100));
+    let bed = bed.crash().await;
+    bed.command(Order::Ack(losses[0].id, said())).await.unwrap();
+    let why = asked_again(&bed, 3).await;
+    assert!(why.starts_with("daily_limit"), "{why}");
+    assert_eq!(bed.known(|state| state.losses.size()).await, 1);
+}
+
+/// Rows: E14.
+#[tokio::test(start_paused = true)]
+async fn tools_of_another_minor_hold_a_repair_back_until_they_fit() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Auto)).await;
+    bed.target.set_tools("3.6.1");
+    bed.target.set("m1", State::Silent);
+    bed.lose_majority().await;
+    bed.until_reason(120, "version").await;
+    // Nobody says its version now: what was seen while all was well counts, after a restart too.
+    let bed = bed.crash().await;
+    bed.pass(300).await;
+    assert_eq!((bed.reason(RESPONSE).await.as_str(), bed.target.effects().len()), ("version", 0));
+    bed.target.set_tools("3.5.30");
+    bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_holds_everything_back_until_it_ends() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Auto)).await;
+    let pause = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
+    bed.command(pause).await.unwrap();
+    bed.lose_majority().await;
+    bed.until_reason(120, "paused").await;
+    let bed = bed.crash().await;
+    bed.pass(300).await;
+    assert_eq!(bed.reason(RESPONSE).await, "paused");
+    assert!(bed.runs().await.is_empty());
+    bed.command(Order::Unpause("c1".into(), said())).await.unwrap();
+    bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
+}
+
+/// Rows: C18, E21.
+#[tokio::test(start_paused = true)]
+async fn a_second_response_never_starts_a_second_run() {
+    let mut files = shipped();
+    let twin = files[0].1.replace("name: etcd-quorum-lost", "name: twin");
+    files.push(("responses/twin.yaml".into(), twin));
+    let setup = Setup { rules: Some(files), ..Setup::new(Mode::Propose) };
+    let bed = TestBed::seen(three(), setup).await;
+    bed.lose_majority().await;
+    bed.until_asked().await;
+    bed.pass(300).await;
+    assert_eq!((bed.incidents().await.len(), bed.runs().await.len()), (2, 1));
+    assert_eq!(bed.reason("twin").await, "conflict");
+}
+
+/// Rows: C9.
+#[tokio::test(start_paused = true)]
+async fn a_node_waits_while_quorum_is_in_question_and_no_longer() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Propose)).await;
+    bed.end_majority().await;
+    bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
+    bed.until(60, "inhibited", async |bed| bed.reason("node-not-ready").await == "inhibited").await;
+    let page = bed.metrics.render();
+    assert!(page.lines().any(|line| {
+        line.contains("repair_skips")
+            && line.contains("node-not-ready")
+            && line.contains("inhibited")
+    }));
+    bed.target.set("m2", State::Up);
+    bed.target.set("m3", State::Up);
+    let free = async |bed: &TestBed| bed.reason("node-not-ready").await != "inhibited";
+    bed.until(60, "no longer", free).await;
+}
+
+/// Rows: C(b), C17.
+#[tokio::test(start_paused = true)]
+async fn the_ledger_knows_since_when_a_subject_is_unhealthy() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Propose)).await;
+    bed.target.set("m3", State::Stopped);
+    let since = bed.now();
+    bed.alert(QUORUM, &[], true).await;
+    bed.pass(100).await;
+    let bed = bed.crash().await;
+    let known = async |bed: &TestBed| {
+        bed.known(|state| state.ledgers.values().next().and_then(|l| l.unhealthy_since)).await
+    };
+    assert_eq!(known(&bed).await, Some(since));
+    bed.target.set("m3", State::Up);
+    bed.until(120, "it closes", async |bed| bed.closed().await.is_some()).await;
+    assert_eq!(known(&bed).await, None);
+    assert!(bed.known(|state| state.ledgers.is_empty()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_proof_is_repeated_after_ten_minutes() {
+    let bed = TestBed::seen(three(), Setup::frugal(Mode::Auto)).await;
+    bed.lose_majority().await;
+    assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
+    let follow_ups = async |bed: &TestBed| {
+        bed.known(|state| state.follow_ups.iter().map(|w| w.kind).collect::<Vec<_>>()).await
+    };
+    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers, FollowUpKind::Proof]);
+    let rebuilt =
+        bed.runs().await[0].step("restore").unwrap().output().unwrap()["cluster_id"].clone();
+    let ids = bed.known(|state| state.follow_ups.iter().map(|w| w.cluster_id).collect::<Vec<_>>());
+    let ids = ids.await;
+    assert!(ids.iter().all(|id| rebuilt == id.to_string()), "{ids:?} {rebuilt}");
+    bed.pass(540).await;
+    assert_eq!(follow_ups(&bed).await.len(), 2);
+    let bed = bed.crash().await;
+    bed.pass(120).await;
+    assert_eq!(follow_ups(&bed).await, [FollowUpKind::OldMembers]);
+    assert!(bed.known(|state| state.findings.is_empty()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proof_that_cannot_be_repeated_is_shown_at_scrape_until_it_can() {
+    let target = three().fail_from("etcd.compare", 2, ErrorKind::Tool);
+    let bed = TestBed::seen(target, Setup::frugal(Mode::Auto)).await;
+    let findings =
+        async |bed: &TestBed| bed.handle.read(|s| s.scrape(0).watch_findings).await.unwrap();
+    assert_eq!(findings(&bed).await, []);
+    assert_eq!(
+        bed.handle.state().scrape(0).cluster_warnings,
+        [],
+        "zeros are for few clusters only"
+    );
+    bed.lose_majority().await;
+    assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
+    bed.pass(1300).await;
+    assert_eq!(findings(&bed).await, [("c1".into(), "proof", 1)]);
+    bed.target.heal("etcd.compare");
+    bed.until(3600, "it is over", async |bed| findings(bed).await.is_empty()).await;
+}
+
+/// What is found is told until it is gone, also past the days for which it is looked out for.
+/// Rows: E5.
+#[tokio::test(start_paused = true)]
+async fn an_old_member_that_is_back_is_told_until_it_is_gone_and_no_longer() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    for member in ["m2", "m3"] {
+        bed.target.set(member, State::Unreachable);
+    }
+    bed.alert(QUORUM, &[], true).await;
+    bed.pass(11).await;
+    for member in ["m2", "m3"] {
+        bed.attest(member, 36_000).await.unwrap();
+    }
+    let run = bed.until_asked().await;
+    bed.approve(&run, None).await.unwrap();
+    assert_eq!(outcome(&bed).await, Some(Outcome::Succeeded));
+    let found = async |bed: &TestBed| {
+        let told = bed.known(|state| state.findings.values().map(|one| one.text.clone()).collect());
+        let told: Vec<String> = told.await;
+        told.iter().any(|text| text.contains("m2 (cluster"))
+    };
+    assert!(!found(&bed).await);
+    bed.target.set("m2", State::Up);
+    bed.until(600, "it is told", found).await;
+    let bed = bed.crash_for(8 * 24 * 3600).await;
+    bed.pass(120).await;
+    assert!(found(&bed).await, "it still answers");
+    bed.target.set("m2", State::Gone);
+    let is_over = async |bed: &TestBed| {
+        bed.known(|state| state.findings.is_empty() && state.follow_ups.is_empty()).await
+    };
+    bed.until(600, "it is over", is_over).await;
+}
+
+/// A playbook that cannot be fixed to the cluster is as good as none, and that is counted.
+#[tokio::test(start_paused = true)]
+async fn a_playbook_of_which_no_plan_can_be_made_is_told_and_counted() {
+    let mut files = shipped();
+    let with = "after: 0s, with: {bump: \"${signals.api.firing}\"},";
+    files[0].1 = files[0].1.replace("after: 0s,", with);
+    assert!(files[0].1.contains("with:"));
+    let setup = Setup { rules: Some(files), ..Setup::new(Mode::Auto) };
+    let bed = TestBed::seen(three(), setup).await;
+    bed.lose_majority().await;
+    bed.until_reason(120, "no_playbook").await;
+    bed.pass(120).await;
+    assert!(bed.runs().await.is_empty());
+    let counted = "quorate_repair_skips_total{cluster=\"c1\",response=\"etcd-quorum-lost\",reason=\"no_playbook\"} 1";
+    assert!(bed.metrics.render().contains(counted));
+    let standing = bed.incidents().await[0].standing.clone().unwrap();
+    assert!(
+        standing.text.contains("bump") && standing.text.contains("ladder"),
+        "{}",
+        standing.text
+    );
+}

@@ -1,0 +1,132 @@
+//! Maintenance windows.
+
+use std::{sync::Arc, time::Duration};
+
+use crate::{
+    harness::{Setup, TestBed, let_pass, three},
+    playbooks::manual_runs::run_with,
+};
+use quorate_domain::{
+    base::time::Time,
+    incident::{backoff::Ledger, decision::Reason},
+    inventory::{Cluster, Mode},
+    maintenance::Window,
+    run::{event::Outcome, state::Run},
+};
+use quorate_sim::{Ask, Fault, Wrong};
+
+const REBUILD: &str = "etcd-rebuild-hosts";
+
+/// Reloads with windows between so many seconds from now; when the first one ends.
+pub(crate) async fn windows(bed: &TestBed, spans: &[(u64, u64)]) -> Time {
+    let at = |seconds| bed.now().after(Duration::from_secs(seconds));
+    let maintenance = spans.iter().map(|(from, to)| Window::Once(at(*from)..at(*to))).collect();
+    let (end, (cluster, target)) = (at(spans[0].1), bed.clusters[0].clone());
+    let cluster = Cluster { maintenance, ..Cluster::clone(&cluster) };
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+    end
+}
+
+async fn told(bed: &TestBed) -> String {
+    let mut incidents = bed.incidents().await.into_iter();
+    let found = incidents.find(|one| one.subject.response.as_str() == "etcd-quorum-lost");
+    found.unwrap().standing.unwrap().text
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repair_waits_for_the_end_of_the_window_also_where_a_reload_moves_that() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    let end = windows(&bed, &[(0, 3600)]).await;
+    bed.lose_majority().await;
+    bed.pass(300).await;
+    assert_eq!(bed.reason("etcd-quorum-lost").await, "maintenance");
+    assert!(told(&bed).await.contains(&end.to_string()));
+    let end = windows(&bed, &[(0, 301)]).await;
+    bed.pass(300).await;
+    assert!(told(&bed).await.contains(&end.to_string()));
+    assert!(bed.runs().await.is_empty());
+    let run = bed.until_rest(900).await;
+    assert_eq!((run.state(), run.started_at), ("succeeded", end));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_is_taken_back_when_a_window_begins_and_comes_again_after_it() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+    let end = windows(&bed, &[(301, 901)]).await;
+    bed.lose_majority().await;
+    let asking = bed.until_asked().await;
+    let_pass(end.before(Duration::from_mins(10)).since(bed.now())).await;
+    let late = bed.approve(&asking, None).await.unwrap_err().to_string();
+    assert!(late.contains(&end.to_string()), "{late}");
+    let (outcome, why, _) = bed.until_rest(60).await.finished.unwrap();
+    assert_eq!(outcome, Outcome::Cancelled);
+    assert!(why.unwrap().message.contains("maintenance"));
+    assert_eq!(bed.target.effects_of("host.service.mask"), 0);
+    let is_clean = |one: &Ledger| (one.failures, one.denials) == (0, 0);
+    assert!(bed.known(move |state| state.ledgers.values().all(is_clean)).await);
+    bed.until(900, "it asks again", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    assert_eq!(bed.runs().await[1].started_at, end);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_is_at_work_does_not_pass_its_point_of_no_return_in_a_window() {
+    let slow = Fault::new(Ask::Act, "etcd.restore", Wrong::Late(Duration::from_mins(5)));
+    let bed = TestBed::seen(three().fault(slow.from(1)), Setup::new(Mode::Auto)).await;
+    windows(&bed, &[(240, 3600)]).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(900).await;
+    assert_eq!((bed.target.effects_of("etcd.restore"), run.past_return), (1, None));
+    assert!(run.finished.unwrap().1.unwrap().message.contains("maintenance window"));
+    assert!(bed.target.runs("m1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_that_was_approved_just_before_a_window_takes_no_member_down_in_it() {
+    let slow = Fault::new(Ask::Act, "host.service.mask", Wrong::Late(Duration::from_secs(5)));
+    let bed = TestBed::seen(three().fault(slow), Setup::new(Mode::Propose)).await;
+    bed.lose_majority().await;
+    let asking = bed.until_asked().await;
+    windows(&bed, &[(1, 3600)]).await;
+    bed.approve(&asking, None).await.unwrap();
+    let (outcome, why, _) = bed.until_rest(900).await.finished.unwrap();
+    assert_eq!((outcome, bed.target.effects_of("host.service.stop")), (Outcome::Cancelled, 0));
+    assert!(why.unwrap().message.contains("maintenance window"));
+    assert!(bed.known(|state| state.ledgers.values().all(|one| one.failures == 0)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_person_passes_over_the_window_that_is_and_not_over_the_next() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+    windows(&bed, &[(0, 200), (300, 3600)]).await;
+    bed.lose_majority().await;
+    bed.pass(100).await;
+    let refused = run_with(&bed, REBUILD, &[], &[Reason::Paused]).await.unwrap_err().to_string();
+    assert!(refused.contains("--override maintenance"), "{refused}");
+    run_with(&bed, REBUILD, &[], &[Reason::Maintenance]).await.unwrap();
+    bed.pass(190).await;
+    assert!(bed.runs().await[0].is_asking());
+    assert_eq!(bed.until_rest(60).await.state(), "cancelled");
+
+    run_with(&bed, REBUILD, &[], &[Reason::Maintenance]).await.unwrap();
+    bed.pass(60).await;
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.until(900, "it succeeds", async |bed| bed.runs().await[1].state() == "succeeded").await;
+}
+
+/// The journal was written by a clock that was a day ahead.
+#[tokio::test(start_paused = true)]
+async fn a_window_counts_by_the_wall_clock_too() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.pass(5).await;
+    let (target, store) = (bed.target.clone(), bed.store.clone());
+    let wall = bed.now().before(Duration::from_hours(24));
+    bed.stop().await;
+    let bed = TestBed::on(target, store.restart(), Setup::new(Mode::Auto), wall).await;
+    let (cluster, target) = bed.clusters[0].clone();
+    let maintenance = [Window::Once(wall..wall.after(Duration::from_hours(1)))].into();
+    let cluster = Cluster { maintenance, ..Cluster::clone(&cluster) };
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+    assert!(bed.handle.state().now() > wall.after(Duration::from_hours(23)));
+    bed.until_reason(300, "maintenance").await;
+}

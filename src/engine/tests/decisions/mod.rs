@@ -1,0 +1,11 @@
+//! From alerts to a decision: correlation, grace periods, guards and modes.
+
+mod attestations;
+mod cardinality;
+mod correlation;
+mod grace;
+mod guards;
+pub(crate) mod maintenance;
+mod modes;
+mod preflight;
+mod schedules;

@@ -1,0 +1,363 @@
+//! Halts the engine after a chosen journal commit, as a kill would.
+//!
+//! From then on nothing becomes durable and no effect begins; the test then drops the engine and
+//! starts another one on what is left.
+
+use std::{
+    fmt,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
+
+use futures::{future::BoxFuture, stream::BoxStream};
+use tokio::sync::Notify;
+
+use quorate_domain::{
+    api_server::evidence::Evidence as Servers,
+    base::{
+        id::{HostName, RunId},
+        time::Time,
+    },
+    etcd::probe::evidence::Evidence,
+    host::evidence::Hosts,
+    journal::kept::Aside,
+    node::evidence::Evidence as Nodes,
+    rules::{
+        action::{Call, Done, Failure, Probed},
+        expr::Value,
+    },
+};
+use quorate_sim::FakeTarget;
+use quorate_store::{
+    AlertRow, Append, Batch, Entry, Fence, MemoryStore, ObservedRow, Pending, Store, StoreError,
+    StreamHead, StreamName,
+};
+use quorate_targets::{AlertState, Deadline, Depth, Target, Toolsets, monitoring::notice::Notice};
+
+/// When the world stops.
+#[derive(Debug, Default)]
+pub(crate) struct Gate {
+    seen: AtomicUsize,
+    last: AtomicUsize,
+    effects_too: AtomicBool,
+    last_record: Mutex<Option<&'static str>>,
+    shut: AtomicBool,
+    bell: Notify,
+    trouble: Mutex<Option<(usize, Outcome)>>,
+    sizes: Mutex<Vec<usize>>,
+    reconciled: AtomicUsize,
+    /// What the next question to the Alertmanager meets.
+    pub(crate) next_question: Mutex<Option<Breaks>>,
+    /// Whether a step that lists commands breaks off.
+    pub(crate) breaks_steps: AtomicBool,
+    /// Whether the intake breaks off at its next commit.
+    pub(crate) breaks_intake: AtomicBool,
+    /// Whether the journal cannot be read.
+    pub(crate) unreadable: AtomicBool,
+    /// Whether nothing can be dropped from it.
+    pub(crate) keeps_all: AtomicBool,
+}
+
+/// What a commit comes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    NotDurable,
+    UnknownAndThere,
+    UnknownAndNotThere,
+}
+
+/// How a question breaks off.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Breaks {
+    Panics,
+    Hangs,
+}
+
+impl Gate {
+    /// Shuts after this many more commits to the journal; `effects_too`: what these allowed to
+    /// begin does not begin any more.
+    pub(crate) fn shut_after(&self, commits: usize, effects_too: bool) {
+        self.effects_too.store(effects_too, Ordering::SeqCst);
+        self.last.store(self.seen() + commits, Ordering::SeqCst);
+    }
+
+    /// Shuts after the first commit with a record that holds this text; what was allowed to begin by then does.
+    pub(crate) fn shut_after_record(&self, text: &'static str) {
+        *self.last_record.lock().unwrap() = Some(text);
+    }
+
+    /// Whether a commit is the last one for what it holds.
+    fn holds_last_record(&self, batch: &Batch) -> bool {
+        let mut entries = batch.appends.iter().flat_map(|append| &append.entries);
+        let text = *self.last_record.lock().unwrap();
+        text.is_some_and(|text| entries.any(|entry| entry.body().contains(text)))
+    }
+
+    /// The `nth` commit from now on comes to this.
+    pub(crate) fn trouble(&self, nth: usize, outcome: Outcome) {
+        *self.trouble.lock().unwrap() = Some((self.seen() + nth, outcome));
+    }
+
+    /// Questions to the Alertmanager so far.
+    pub(crate) fn reconciled(&self) -> usize {
+        self.reconciled.load(Ordering::SeqCst)
+    }
+
+    fn hurt(&self, store: &MemoryStore) {
+        let trouble = *self.trouble.lock().unwrap();
+        let Some((_, outcome)) = trouble.filter(|(at, _)| *at == self.seen() + 1) else { return };
+        match outcome {
+            Outcome::NotDurable => store.fail_next(1),
+            Outcome::UnknownAndThere => store.unknown_next(true),
+            Outcome::UnknownAndNotThere => store.unknown_next(false),
+        }
+    }
+
+    /// Commits to the journal so far.
+    pub(crate) fn seen(&self) -> usize {
+        self.seen.load(Ordering::SeqCst)
+    }
+
+    /// How many records each of them had about the first cluster. One that was hurt counts twice.
+    pub(crate) fn sizes(&self) -> Vec<usize> {
+        self.sizes.lock().unwrap().clone()
+    }
+
+    fn count_batch(&self, batch: &Batch) {
+        let of_first = |append: &&Append| append.stream == StreamName::Cluster("c1".into());
+        let entries = batch.appends.iter().filter(of_first).map(|append| append.entries.len());
+        self.sizes.lock().unwrap().push(entries.sum());
+    }
+
+    /// Whether it is shut.
+    pub(super) fn is_shut(&self) -> bool {
+        self.shut.load(Ordering::SeqCst)
+    }
+
+    /// Waits until it shuts.
+    pub(crate) async fn shuts(&self) {
+        while !self.is_shut() {
+            self.bell.notified().await;
+        }
+    }
+
+    async fn pass(&self) {
+        if self.is_shut() && self.effects_too.load(Ordering::SeqCst) {
+            futures::future::pending::<()>().await;
+        }
+    }
+}
+
+/// A store that stops at the gate.
+#[derive(Debug)]
+pub(crate) struct GatedStore(pub(crate) Arc<MemoryStore>, pub(crate) Arc<Gate>);
+
+impl Store for GatedStore {
+    fn commit(&self, batch: Batch) -> Pending {
+        let breaks = !batch.alerts.is_empty() && self.1.breaks_intake.load(Ordering::SeqCst);
+        assert!(!breaks, "the intake breaks off for the test");
+        let counts = !batch.appends.is_empty();
+        if counts {
+            self.1.hurt(&self.0);
+            self.1.count_batch(&batch);
+        }
+        let is_last = self.1.holds_last_record(&batch);
+        let pending = self.0.commit(batch);
+        if counts && !self.1.is_shut() {
+            let seen = self.1.seen.fetch_add(1, Ordering::SeqCst) + 1;
+            if is_last || seen == self.1.last.load(Ordering::SeqCst) {
+                self.0.hold();
+                self.1.shut.store(true, Ordering::SeqCst);
+                self.1.bell.notify_one();
+            }
+        }
+        pending
+    }
+
+    fn read(&self, stream: &StreamName, n: u64) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
+        if self.1.unreadable.load(Ordering::SeqCst) {
+            let source = Arc::new(std::io::Error::other("no read, for the test"));
+            return Box::pin(async { Err(StoreError::Read { source }) });
+        }
+        self.0.read(stream, n)
+    }
+
+    fn claim(&self, stream: &StreamName) -> BoxFuture<'static, Result<Fence, StoreError>> {
+        self.0.claim(stream)
+    }
+
+    fn read_at(
+        &self,
+        stream: &StreamName,
+        ns: Vec<u64>,
+    ) -> BoxFuture<'_, Result<Vec<Entry>, StoreError>> {
+        self.0.read_at(stream, ns)
+    }
+
+    fn read_tails(&self) -> BoxStream<'_, Result<Vec<Entry>, StoreError>> {
+        self.0.read_tails()
+    }
+
+    fn streams(&self) -> BoxFuture<'_, Result<Vec<StreamHead>, StoreError>> {
+        self.0.streams()
+    }
+
+    fn compact(
+        &self,
+        stream: &StreamName,
+        upto: u64,
+        fence: Fence,
+        snapshot: Vec<u8>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        self.0.compact(stream, upto, fence, snapshot)
+    }
+
+    fn drop_entries(
+        &self,
+        stream: &StreamName,
+        ns: Vec<u64>,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        if self.1.keeps_all.load(Ordering::SeqCst) {
+            let source = Arc::new(std::io::Error::other("the disk is full, for the test"));
+            return Box::pin(async { Err(StoreError::Failed { source }) });
+        }
+        self.0.drop_entries(stream, ns)
+    }
+
+    fn alert_rows(&self) -> BoxStream<'_, Result<Vec<AlertRow>, StoreError>> {
+        self.0.alert_rows()
+    }
+
+    fn observed(&self) -> BoxFuture<'_, Result<Vec<ObservedRow>, StoreError>> {
+        self.0.observed()
+    }
+
+    fn heal(&self) {
+        self.0.heal();
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.bytes()
+    }
+
+    fn written_by(&self) -> Option<String> {
+        self.0.written_by()
+    }
+
+    fn fatal(&self) -> BoxFuture<'static, StoreError> {
+        self.0.fatal()
+    }
+
+    fn close(&self) -> BoxFuture<'static, Result<(), StoreError>> {
+        self.0.close()
+    }
+}
+
+/// A target whose effects stop at the gate.
+#[derive(Clone)]
+pub(crate) struct GatedTarget(pub(crate) FakeTarget, pub(crate) Arc<Gate>);
+
+impl fmt::Debug for GatedTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GatedTarget").finish_non_exhaustive()
+    }
+}
+
+impl Target for GatedTarget {
+    fn assess<'a>(
+        &'a self,
+        depth: Depth,
+        now: &'a (dyn Fn() -> Time + Send + Sync),
+    ) -> BoxFuture<'a, Evidence> {
+        self.0.assess(depth, now)
+    }
+
+    fn follow(&self) -> BoxFuture<'_, ()> {
+        self.0.follow()
+    }
+
+    fn look_at_nodes<'a>(
+        &'a self,
+        leases: bool,
+        now: &'a (dyn Fn() -> Time + Send + Sync),
+    ) -> BoxFuture<'a, Option<(Servers, Nodes)>> {
+        self.0.look_at_nodes(leases, now)
+    }
+
+    fn look_at_hosts<'a>(
+        &'a self,
+        hosts: &'a [HostName],
+        now: &'a (dyn Fn() -> Time + Send + Sync),
+    ) -> BoxFuture<'a, Hosts> {
+        self.0.look_at_hosts(hosts, now)
+    }
+
+    fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>> {
+        self.0.before(call)
+    }
+
+    fn act<'a>(
+        &'a self,
+        call: &'a Call,
+        before: &'a Value,
+        deadline: &'a Deadline,
+    ) -> BoxFuture<'a, Result<Done, Failure>> {
+        Box::pin(async move {
+            self.1.pass().await;
+            self.0.act(call, before, deadline).await
+        })
+    }
+
+    fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {
+        self.0.probe(call, before)
+    }
+
+    fn announce<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
+        self.0.announce(notice)
+    }
+
+    fn renew(&self, run: RunId) -> BoxFuture<'_, ()> {
+        self.0.renew(run)
+    }
+
+    fn unclaim(&self, run: RunId) -> BoxFuture<'_, ()> {
+        self.0.unclaim(run)
+    }
+
+    fn clean<'a>(
+        &'a self,
+        run: RunId,
+        aside: &'a Aside,
+        deadline: &'a Deadline,
+    ) -> BoxFuture<'a, Result<u64, Failure>> {
+        Box::pin(async move {
+            self.1.pass().await;
+            self.0.clean(run, aside, deadline).await
+        })
+    }
+
+    fn commands(&self, call: &Call) -> Vec<String> {
+        assert!(!self.1.breaks_steps.load(Ordering::SeqCst), "a step breaks off for the test");
+        self.0.commands(call)
+    }
+
+    fn revision_max(&self, from: Time, until: Time) -> BoxFuture<'_, Option<i64>> {
+        self.0.revision_max(from, until)
+    }
+
+    fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
+        self.0.tools()
+    }
+
+    fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
+        self.1.reconciled.fetch_add(1, Ordering::SeqCst);
+        let breaks = self.1.next_question.lock().unwrap().take();
+        match breaks {
+            None => self.0.alerts(),
+            Some(Breaks::Panics) => Box::pin(async { panic!("it panics for the test") }),
+            Some(Breaks::Hangs) => Box::pin(futures::future::pending()),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Outages of some or all of several API servers.
+
+use std::time::Duration;
+
+use crate::harness::{Setup, TestBed, three};
+use quorate_domain::{
+    host::trouble::Trouble,
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
+};
+use quorate_sim::{
+    ApiState, Ask, FakeTarget, Fault, NodeState,
+    PlaneState::{self, Broken, Stopped, Up},
+    State, Wrong,
+};
+
+fn target() -> FakeTarget {
+    three().nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
+}
+
+/// Both API servers are down in these ways; what came of the first run about it.
+async fn repaired(first: PlaneState, second: PlaneState) -> (TestBed, Run) {
+    let bed = down(target(), first, second).await;
+    let run = until_over(&bed).await;
+    (bed, run)
+}
+
+/// The first two API servers are down in these ways, and an alert says so.
+async fn down(target: FakeTarget, first: PlaneState, second: PlaneState) -> TestBed {
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set_plane("h-m1", first);
+    bed.target.set_plane("h-m2", second);
+    bed.alert("KubeAPIDown", &[], true).await;
+    bed
+}
+
+async fn until_over(bed: &TestBed) -> Run {
+    let is_over =
+        async |bed: &TestBed| bed.runs().await.first().is_some_and(|run| run.finished.is_some());
+    bed.until(3600, "the run ends", is_over).await;
+    bed.runs().await.swap_remove(0)
+}
+
+/// The first run ends without having changed anything, and says this.
+async fn assert_refused(bed: &TestBed, said: &[&str]) {
+    let (outcome, why) = ended(&until_over(bed).await);
+    assert_eq!(outcome, Outcome::Undone, "{why}");
+    assert!(said.iter().all(|said| why.contains(said)), "{why}");
+    assert_eq!(bed.target.effects(), []);
+}
+
+fn stop_majority(target: &FakeTarget) {
+    target.set("m2", State::Stopped);
+    target.set("m3", State::Stopped);
+}
+
+fn ended(run: &Run) -> (Outcome, String) {
+    let (outcome, failure, ..) = run.finished.clone().unwrap();
+    (outcome, failure.map_or(String::new(), |failure| failure.message))
+}
+
+/// Rows: C9, C13, C(h), C(i).
+#[tokio::test(start_paused = true)]
+async fn repair_api_server_recovers_on_second_control_plane_node() {
+    let (bed, run) = repaired(Broken, Stopped).await;
+    assert_eq!(ended(&run).0, Outcome::Succeeded, "{:?}", ended(&run));
+    assert!(bed.target.serves("h-m2") && !bed.target.serves("h-m1"));
+    assert_eq!(bed.target.effects_of("host.service.restart"), 0, "no kubelet is bounced");
+}
+
+/// Rows: C13.
+#[tokio::test(start_paused = true)]
+async fn what_is_tried_for_one_server_beside_another_uses_up_no_attempt_of_an_outage() {
+    let bed = TestBed::seen(target(), Setup::new(Mode::Auto)).await;
+    bed.target.set_plane("h-m2", Stopped);
+    bed.target.set_trouble("h-m2", Trouble::Off);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.pass(1200).await;
+    assert_eq!(bed.runs().await.len(), 3);
+    bed.target.set_plane("h-m1", Stopped);
+    bed.until(400, "the last one is started", async |bed| bed.target.serves("h-m1")).await;
+}
+
+/// Rows: C13, E9.
+#[tokio::test(start_paused = true)]
+async fn a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it() {
+    for alert in ["KubeAPIDown", "KubeAPIInstanceUnreachable"] {
+        let bed = TestBed::seen(target(), Setup::new(Mode::Auto)).await;
+        bed.target.set_api(ApiState::Fails);
+        bed.alert(alert, &[], true).await;
+        bed.pass(600).await;
+        assert!(bed.runs().await.is_empty(), "{alert}");
+    }
+}
+
+/// Rows: C13.
+#[tokio::test(start_paused = true)]
+async fn a_server_that_stays_down_above_its_restarted_runtime_is_started_by_the_same_run() {
+    let bed = down(target(), Stopped, Broken).await;
+    bed.target.set_trouble("h-m1", Trouble::Runtime);
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+}
+
+/// A person has drained the first control plane, and stopped what runs there. An outage goes before that.
+/// Rows: C(g), E24.
+#[tokio::test(start_paused = true)]
+async fn a_server_whose_node_is_worked_on_is_left_down_while_another_one_serves() {
+    let bed = TestBed::seen(target().planes(["h-m3"]), Setup::new(Mode::Auto)).await;
+    bed.target.cordon("n1");
+    bed.target.set_plane("h-m1", Stopped);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.pass(600).await;
+    assert!(bed.runs().await.is_empty());
+    let told = format!("{:?}", bed.incidents().await);
+    assert!(told.contains("the node of h-m1 is cordoned"), "{told}");
+    bed.target.set_plane("h-m2", Stopped);
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+    assert!(bed.target.serves("h-m2") && !bed.target.serves("h-m1"));
+    bed.target.set_plane("h-m2", Broken);
+    bed.target.set_plane("h-m3", Broken);
+    bed.until(600, "the first one is started", async |bed| bed.target.serves("h-m1")).await;
+}
+
+/// A yes to the first question would start only what was down then.
+/// Rows: C13, E25.
+#[tokio::test(start_paused = true)]
+async fn a_question_about_one_server_keeps_no_outage_of_all_waiting() {
+    let bed = TestBed::seen(target(), Setup::new(Mode::Propose)).await;
+    bed.target.set_plane("h-m2", Broken);
+    bed.alert("KubeAPIInstanceUnreachable", &[], true).await;
+    bed.until(600, "it asks", async |bed| bed.runs().await.iter().any(Run::is_asking)).await;
+    bed.target.set_plane("h-m1", Stopped);
+    let asks = async |bed: &TestBed| bed.runs().await.get(1).is_some_and(Run::is_asking);
+    bed.until(300, "it asks anew", asks).await;
+    bed.approve(&bed.runs().await[1], None).await.unwrap();
+    bed.until(60, "one serves", async |bed| bed.target.serves("h-m1")).await;
+}
+
+/// The second is not touched once the first is back.
+/// Rows: C13, C(h).
+#[tokio::test(start_paused = true)]
+async fn the_first_recovery_ends_the_repair() {
+    let (bed, run) = repaired(Stopped, Stopped).await;
+    assert_eq!(ended(&run).0, Outcome::Succeeded, "{:?}", ended(&run));
+    assert!(bed.target.serves("h-m1") && !bed.target.serves("h-m2"));
+}
+
+/// Rows: C11, C13, C(f), C(j).
+#[tokio::test(start_paused = true)]
+async fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
+    let (bed, run) = repaired(Broken, Broken).await;
+    let (outcome, why) = ended(&run);
+    assert_ne!(outcome, Outcome::Succeeded);
+    for host in ["h-m1", "h-m2"] {
+        assert!(why.contains(&format!("{host}: api_server: crashes")), "{why}");
+        assert!(!bed.target.serves(host));
+    }
+    assert_eq!(bed.target.effects_of("host.static_pod.move_out"), 2, "each was tried once");
+    assert_eq!(bed.target.effects_of("host.static_pod.move_in"), 2, "each manifest is back");
+}
+
+/// Rows: C13, E15, E16.
+#[tokio::test(start_paused = true)]
+async fn no_api_server_is_restarted_for_a_certificate_that_ended_or_a_full_disk() {
+    let bed = down(target(), Stopped, Stopped).await;
+    bed.target.set_trouble("h-m1", Trouble::Certificate);
+    bed.target.set_trouble("h-m2", Trouble::DiskFull);
+    let said = ["does not help", "h-m1: api_server: certificate", "h-m2: api_server: disk_full"];
+    assert_refused(&bed, &said).await;
+}
+
+/// The guards let it begin, for there was a quorum then.
+/// Rows: C9, C13.
+#[tokio::test(start_paused = true)]
+async fn no_api_server_is_restarted_once_its_etcd_has_lost_its_quorum() {
+    let slow = Fault::new(Ask::Act, "host.service.diagnose", Wrong::Late(Duration::from_secs(10)));
+    let bed = down(target().fault(slow), Stopped, Stopped).await;
+    bed.until(600, "a host is asked", async |bed| !bed.target.calls().is_empty()).await;
+    stop_majority(&bed.target);
+    assert_refused(&bed, &["without it no API server works"]).await;
+}
+
+/// A restart would have helped the second.
+/// Rows: C9, C13.
+#[tokio::test(start_paused = true)]
+async fn where_it_gets_worse_no_other_control_plane_is_touched() {
+    let another_goes_down: fn(&FakeTarget) = |target| target.set_plane("h-m3", Stopped);
+    let ways = [(another_goes_down, "It got worse"), (stop_majority, "a more urgent incident")];
+    for (worsen, said) in ways {
+        let bed = down(target().planes(["h-m3"]), Broken, Stopped).await;
+        let is_tried = async |bed: &TestBed| bed.target.effects_of("host.static_pod.move_in") > 0;
+        bed.until(600, "the first is started anew", is_tried).await;
+        worsen(&bed.target);
+        let (outcome, why) = ended(&until_over(&bed).await);
+        assert!(outcome != Outcome::Succeeded && why.contains(said), "{why}");
+        let effects = bed.target.effects();
+        assert_eq!(bed.target.effects_of("host.static_pod.move_out"), 1, "{effects:?}");
+        assert!(!bed.target.serves("h-m2") && bed.target.restraints().is_empty());
+    }
+}
+
+/// The kubelet of `n1`, a control plane, is dead; its API server is so, and the other one is well.
+async fn dead_kubelet(server: PlaneState) -> TestBed {
+    let bed = TestBed::seen(target(), Setup::new(Mode::Auto)).await;
+    bed.target.set_plane("h-m1", server);
+    bed.target.set_node("n1", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n1")], true).await;
+    bed
+}
+
+/// Rows: C14, C(i).
+#[tokio::test(start_paused = true)]
+async fn the_kubelet_of_a_control_plane_is_restarted_only_while_its_own_api_server_is_ready() {
+    let bed = dead_kubelet(Stopped).await;
+    assert_refused(&bed, &["n1 is a control plane, and its own API server is not ready"]).await;
+    let bed = dead_kubelet(Up).await;
+    assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
+    assert_eq!(bed.target.effects_of("host.service.restart"), 1);
+}
+
+/// Rows: C14, E15, E16.
+#[tokio::test(start_paused = true)]
+async fn no_kubelet_is_restarted_for_what_a_restart_does_not_cure() {
+    for trouble in [Trouble::Certificate, Trouble::DiskFull, Trouble::Off] {
+        let bed = dead_kubelet(Up).await;
+        bed.target.set_trouble("h-m1", trouble);
+        assert_refused(&bed, &["A restart does not help n1", trouble.label()]).await;
+    }
+}

@@ -1,0 +1,58 @@
+//! Notices attached to a node or a cluster.
+
+use crate::harness::{Setup, TestBed, handed_over, three};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
+use quorate_sim::{FakeTarget, NodeState};
+use quorate_targets::monitoring::notice::About;
+
+fn target() -> FakeTarget {
+    three().nodes(["n1", "n2", "n3", "n4"])
+}
+
+/// The kubelet of `n4` is dead, and an alert says so.
+async fn lost(target: FakeTarget, mode: Mode) -> TestBed {
+    let bed = TestBed::seen(target, Setup::new(mode)).await;
+    bed.target.set_node("n4", NodeState::Dead);
+    bed.alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+    bed
+}
+
+fn of_n4(reason: &'static str) -> (&'static str, About) {
+    (reason, About::Node("n4".into()))
+}
+
+/// Rows: B18, C14.
+#[tokio::test(start_paused = true)]
+async fn a_node_is_told_that_its_repair_begins_and_how_it_ended() {
+    let fails = target().fail_from("host.service.restart", 1, ErrorKind::Tool);
+    for (target, end) in [(target(), "RepairSucceeded"), (fails, "RepairFailed")] {
+        let bed = lost(target, Mode::Auto).await;
+        bed.until_rest(600).await;
+        handed_over().await;
+        let mut told = bed.target.told();
+        told.retain(|(reason, _)| *reason != "RepairSkipped");
+        assert_eq!(told, [of_n4("RepairStarted"), of_n4(end)]);
+    }
+}
+
+/// Rows: B18.
+#[tokio::test(start_paused = true)]
+async fn a_node_is_told_once_that_its_repair_is_skipped() {
+    let bed = lost(target(), Mode::Observe).await;
+    bed.pass(1800).await;
+    assert_eq!(bed.target.told(), [of_n4("RepairSkipped")]);
+}
+
+/// Rows: B15, B18.
+#[tokio::test(start_paused = true)]
+async fn a_loss_is_told_beside_the_cluster_where_that_holds_a_kubernetes() {
+    let loss = vec![("PossibleDataLoss", About::Cluster)];
+    for (target, told) in [(target(), loss), (three(), Vec::new())] {
+        let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+        bed.lose_majority().await;
+        bed.until_rest(1200).await;
+        handed_over().await;
+        assert_eq!(bed.known(|state| state.losses.size()).await, 1);
+        assert_eq!(bed.target.told(), told);
+    }
+}

@@ -1,0 +1,5 @@
+//! Repairs of single members while the cluster has a quorum.
+
+mod degraded;
+mod moved;
+mod parked_runs;

@@ -1,0 +1,6 @@
+//! The journal: durability, format and snapshots.
+
+mod commit_outcomes;
+mod durability;
+mod record_format;
+mod snapshots;

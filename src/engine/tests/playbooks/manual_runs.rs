@@ -1,0 +1,249 @@
+//! Playbooks that an operator starts.
+
+use crate::harness::{Setup, TestBed, said, three};
+use quorate_domain::{
+    cell::commands::types::{ByHand, OrderError},
+    etcd::verdict::Quorum,
+    incident::{backoff::Ledger, decision::Reason},
+    inventory::Mode,
+    journal::record::{Attribution, FollowUpKind},
+    rules::{action::ErrorKind, expr::Value},
+    run::{
+        event::{ModeWord, Outcome},
+        state::Run,
+    },
+};
+use quorate_engine::commands::{CommandError, Order, Reply};
+use quorate_sim::{Ask, FakeTarget, Fault, State, Wrong};
+
+async fn run(bed: &TestBed, playbook: &str, overrides: &[Reason]) -> Result<Reply, OrderError> {
+    run_with(bed, playbook, &[], overrides).await
+}
+
+pub(crate) async fn run_with(
+    bed: &TestBed,
+    playbook: &str,
+    params: &[(&str, &str)],
+    overrides: &[Reason],
+) -> Result<Reply, OrderError> {
+    let by_hand = ByHand {
+        cluster: "c1".into(),
+        playbook: playbook.into(),
+        params: params.iter().map(|(name, text)| ((*name).to_owned(), Value::str(*text))).collect(),
+        said: said(),
+        overrides: overrides.to_vec(),
+    };
+    bed.command(Order::Run(Box::new(by_hand))).await.map_err(|error| match error {
+        CommandError::Refused(error) => error,
+        other => panic!("{other}"),
+    })
+}
+
+async fn refused(bed: &TestBed, overrides: &[Reason]) -> String {
+    run(bed, "etcd-rebuild-hosts", overrides).await.unwrap_err().to_string()
+}
+
+/// Rows: B18, C18. What holds a response back holds a person back too; what is only about when can be passed
+/// over, and the journal says who did.
+#[tokio::test(start_paused = true)]
+async fn a_person_is_bound_by_the_same_guards_and_passes_over_what_is_only_about_when() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    let said = refused(&bed, &[]).await;
+    assert!(said.contains("not_confirmed"), "a healthy cluster: {said}");
+    let pause = Order::Pause { cluster: "c1".into(), said: crate::harness::said(), lasts: None };
+    bed.command(pause).await.unwrap();
+    bed.lose_majority().await;
+    bed.until_reason(120, "paused").await;
+    let said = refused(&bed, &[]).await;
+    assert!(said.contains("--override paused"), "{said}");
+    let said = refused(&bed, &[Reason::Permanence]).await;
+    assert!(said.contains("quorate attest"), "{said}");
+    let said = refused(&bed, &[Reason::LossBudget]).await;
+    assert!(said.contains("quorate approve"), "{said}");
+    assert_eq!(
+        run(&bed, "etcd-rebuild", &[]).await,
+        Err(OrderError::NotFound("playbook etcd-rebuild".into()))
+    );
+    assert!(bed.runs().await.is_empty());
+
+    run(&bed, "etcd-rebuild-hosts", &[Reason::Paused]).await.unwrap();
+    let said = refused(&bed, &[Reason::Paused]).await;
+    assert!(said.contains("repair already in progress"), "one run a cluster: {said}");
+    let asking = bed.until_asked().await;
+    assert_eq!(
+        asking.mode,
+        ModeWord::from(Mode::Propose),
+        "one look is no grace, also in mode auto"
+    );
+    bed.approve(&asking, None).await.unwrap();
+    let ended = bed.until_rest(900).await;
+    assert_eq!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
+    assert!(ended.by.contains("ann by hand, despite paused: looked at it"), "{}", ended.by);
+    let tried = bed.known(|state| state.ledgers.values().map(Ledger::attempts).sum::<u64>()).await;
+    assert_eq!(tried, 1);
+    // it counts for what the response does next
+    bed.lose_majority().await;
+    bed.command(Order::Unpause("c1".into(), crate::harness::said())).await.unwrap();
+    bed.until_reason(120, "cooldown").await;
+    assert!(refused(&bed, &[]).await.contains("--override cooldown"));
+    assert_eq!(bed.reason("etcd-quorum-lost").await, "cooldown");
+}
+
+/// Rows: B18. Who passes over a pause passes over the one that he saw.
+#[tokio::test(start_paused = true)]
+async fn a_pause_that_comes_after_the_order_holds_the_run_back() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+    let pause = |by: &str| {
+        let said = Attribution { by: by.into(), ..said() };
+        Order::Pause { cluster: "c1".into(), said, lasts: None }
+    };
+    bed.command(pause("ann")).await.unwrap();
+    bed.lose_majority().await;
+    bed.pass(60).await;
+    run(&bed, "etcd-rebuild-hosts", &[Reason::Paused]).await.unwrap();
+    let asking = bed.until_asked().await;
+    bed.command(pause("bob")).await.unwrap();
+    bed.approve(&asking, None).await.unwrap();
+    let ended = bed.until_rest(900).await;
+    assert_ne!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
+    assert!(ended.past_return.is_none() && bed.target.runs("m1"));
+}
+
+/// With the old id nobody could tell two clusters apart, and the others would be a majority: their hosts are
+/// silent, or answer without the volumes that hold their data.
+/// Rows: E4, E5, E8.
+#[tokio::test(start_paused = true)]
+async fn no_cluster_keeps_its_id_while_an_old_majority_could_come_back() {
+    for state in [State::Unreachable, State::Unmounted] {
+        let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+        for lost in ["m2", "m3"] {
+            bed.target.set(lost, state);
+        }
+        bed.pass(60).await;
+        for lost in ["m2", "m3"] {
+            bed.attest(lost, 36_000).await.unwrap();
+        }
+        bed.command(Order::Look("c1".into())).await.unwrap();
+        run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
+        let ended = bed.until_rest(900).await;
+        let (outcome, failure, ..) = ended.finished.unwrap();
+        let why = failure.unwrap().message;
+        assert_eq!(outcome, Outcome::Undone, "{state:?}");
+        assert!(why.contains("a second cluster") && why.contains("etcd-rebuild-hosts"), "{why}");
+        assert!(ended.past_return.is_none() && bed.target.runs("m1"));
+    }
+}
+
+/// Its revision is not raised, so it is behind what was seen of the cluster, and stands on another directory.
+async fn forced_from_a_laggard(target: FakeTarget) -> (TestBed, Run) {
+    let bed = TestBed::seen(target, Setup::new(Mode::Propose)).await;
+    for lost in ["m2", "m3"] {
+        bed.target.set(lost, State::Gone);
+    }
+    bed.target.set("m1", State::Laggard(5));
+    bed.pass(60).await;
+    bed.command(Order::Look("c1".into())).await.unwrap();
+    run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
+    let asking = bed.until_asked().await;
+    bed.approve(&asking, None).await.unwrap();
+    let run = bed.until_rest(900).await;
+    (bed, run)
+}
+
+/// Rows: E1, E19.
+#[tokio::test(start_paused = true)]
+async fn a_survivor_that_lagged_is_not_taken_for_an_emptied_member_when_the_cluster_keeps_its_id() {
+    let (bed, run) = forced_from_a_laggard(three()).await;
+    assert_eq!(run.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
+    assert_eq!(bed.known(|state| state.losses.size()).await, 1);
+    assert_eq!(bed.target.voters().len(), 3);
+}
+
+/// Rows: E19, E21.
+#[tokio::test(start_paused = true)]
+async fn nor_when_the_run_is_given_up_before_it_saw_it() {
+    let wrong = Wrong::FailsAfter(ErrorKind::Tool);
+    let target = three().fault(Fault::new(Ask::Act, "host.service.start", wrong));
+    let (bed, run) = forced_from_a_laggard(target).await;
+    assert!(run.parked.is_some() && run.past_return.is_some() && bed.target.runs("m1"));
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.pass(60).await;
+    assert_eq!(bed.known(|state| state.losses.size()).await, 1);
+    let cell = bed.handle.state().cell("c1").unwrap();
+    let judgement = &cell.look().unwrap().judgement;
+    assert_eq!(judgement.quorum, Quorum::Single, "{}", judgement.reason);
+}
+
+/// Its process is down, so only what was seen before tells of the flag; nobody is asked, and nothing is stopped.
+/// Rows: E8.
+#[tokio::test(start_paused = true)]
+async fn no_cluster_keeps_its_id_whose_survivor_was_started_with_the_flag() {
+    let bed = TestBed::seen(three().flagged("m1"), Setup::new(Mode::Auto)).await;
+    bed.target.set("m1", State::Stopped);
+    for lost in ["m2", "m3"] {
+        bed.target.set(lost, State::Gone);
+    }
+    bed.pass(60).await;
+    bed.attest("m1", 36_000).await.unwrap(); // its data is read where it stands
+    bed.command(Order::Look("c1".into())).await.unwrap();
+    run(&bed, "etcd-force-new-cluster", &[]).await.unwrap();
+    let ended = bed.until_rest(900).await;
+    let (outcome, failure, ..) = ended.finished.unwrap();
+    let why = failure.unwrap().message;
+    assert_eq!(outcome, Outcome::Undone);
+    assert!(why.contains("last seen healthy") && why.contains("etcd-rebuild-hosts"), "{why}");
+    assert!(ended.ask.is_none() && ended.past_return.is_none());
+}
+
+/// It has the id of the cluster, and not one that the cluster lists.
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn an_old_member_of_a_cluster_that_kept_its_id_is_reported() {
+    let (bed, run) = forced_from_a_laggard(three()).await;
+    let found = async |bed: &TestBed| {
+        let key = (run.id, FollowUpKind::OldMembers);
+        bed.known(move |state| state.findings.get(&key).map(|one| one.text.clone())).await
+    };
+    bed.pass(60).await;
+    assert_eq!(found(&bed).await, None);
+    bed.target.set("m3", State::Old);
+    bed.until(60, "it is told", async |bed| found(bed).await.is_some()).await;
+    let text = found(&bed).await.unwrap();
+    assert!(text.contains("old members are back") && text.contains("m3 (member "), "{text}");
+}
+
+/// Whoever only looks harms nobody.
+#[tokio::test(start_paused = true)]
+async fn what_changes_nothing_is_run_as_often_as_somebody_wants_also_where_nothing_may_be_done() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Observe)).await;
+    for count in 1..=4 {
+        run(&bed, "etcd-leaderless", &[]).await.unwrap();
+        let is_over = async |bed: &TestBed| {
+            let runs = bed.runs().await;
+            runs.len() == count && runs.iter().all(|run| run.finished.is_some())
+        };
+        bed.until(60, "it is over", is_over).await;
+    }
+    assert_eq!(bed.target.effects(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_playbook_that_does_not_fit_changes_nothing_and_says_why() {
+    let join = [("member", "m3"), ("source", "m1")];
+    for (playbook, params, m3, told) in [
+        ("etcd-free-space", &[][..], State::Stopped, "the one too many"),
+        ("etcd-join-member", &join, State::LeftOut, "m3 has data"),
+        ("etcd-start-members", &[], State::Up, "nobody to start"),
+    ] {
+        let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+        bed.target.set("m3", m3);
+        bed.pass(600).await;
+        run_with(&bed, playbook, params, &[Reason::Tolerance]).await.unwrap();
+        let failure = bed.until_rest(300).await.finished.and_then(|end| end.1);
+        assert!(
+            failure.as_ref().is_some_and(|one| one.message.contains(told)),
+            "{playbook}: {failure:?}"
+        );
+        assert_eq!(bed.target.effects(), []);
+    }
+}

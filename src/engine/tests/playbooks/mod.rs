@@ -1,0 +1,9 @@
+//! Custom playbooks and manual runs.
+
+mod compatibility;
+mod continue_on_error;
+mod expression_types;
+mod incidental;
+pub(crate) mod manual_runs;
+mod preemption;
+mod scripts;

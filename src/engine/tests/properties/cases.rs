@@ -1,0 +1,178 @@
+//! Each playbook, and a world that calls for it.
+
+use std::collections::BTreeMap;
+
+use super::{Life, look_at, picture};
+use crate::harness::{QUORUM, Setup, TestBed};
+use quorate_domain::{inventory::Mode, rules::expr::Value};
+use quorate_sim::{FakeTarget, Filled, NodeState, PlaneState, State};
+
+/// One playbook and a world that calls for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Case {
+    pub(super) playbook: &'static str,
+    /// Whether the survivor was restarted and is silent, so that it is read by a scratch copy.
+    silent: bool,
+    mode: Mode,
+}
+
+pub(super) const CASES: [Case; 27] = [
+    Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
+    Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
+    Case { playbook: "etcd-start-members", silent: false, mode: Mode::Propose },
+    Case { playbook: "etcd-replace-member", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-rejoin-member", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-promote-member", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-restart-member", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-free-space", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-force-new-cluster", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-leaderless", silent: false, mode: Mode::Propose },
+    Case { playbook: "etcd-move-member", silent: false, mode: Mode::Auto },
+    Case { playbook: "node-restart-kubelet", silent: false, mode: Mode::Auto },
+    Case { playbook: "api-server-restart", silent: false, mode: Mode::Auto },
+    Case { playbook: "node-drain", silent: false, mode: Mode::Auto },
+    Case { playbook: "node-replace", silent: false, mode: Mode::Auto },
+    Case { playbook: "network-restart", silent: false, mode: Mode::Auto },
+    Case { playbook: "network-apply", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-backup", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-drill", silent: false, mode: Mode::Auto },
+    Case { playbook: "control-plane-restart", silent: false, mode: Mode::Auto },
+    Case { playbook: "node-join-revert", silent: false, mode: Mode::Auto },
+    Case { playbook: "node-join", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-restore-backup", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-rebuild-statefulset", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-grow-statefulset", silent: false, mode: Mode::Auto },
+    Case { playbook: "k3s-cluster-reset", silent: false, mode: Mode::Auto },
+];
+
+/// Playbooks about nodes and API servers.
+const OF_NODES: [&str; 9] = [
+    "control-plane-restart",
+    "node-join",
+    "node-join-revert",
+    "node-restart-kubelet",
+    "api-server-restart",
+    "node-drain",
+    "node-replace",
+    "network-restart",
+    "network-apply",
+];
+
+/// Playbooks that only others call: their cases are those of the callers.
+pub(super) const CALLED: [&str; 6] = [
+    "etcd-check-joiners",
+    "etcd-check-place",
+    "etcd-join-member",
+    "etcd-join-pod",
+    "etcd-make-writable",
+    "etcd-stop-blank-members",
+];
+
+impl Case {
+    /// What goes wrong, and the alert that says so; without one a person has the playbook run.
+    pub(super) fn wrong(self) -> (&'static [(&'static str, State)], &'static str) {
+        match self.playbook {
+            "etcd-rebuild-hosts" => (&[("m2", State::Gone), ("m3", State::Gone)], QUORUM),
+            "etcd-restore-backup" => {
+                (&[("m1", State::Gone), ("m2", State::Gone), ("m3", State::Gone)], "")
+            }
+            "node-join" => (&[("m3", State::LeftOut), ("m3", State::Gone)], ""),
+            "etcd-grow-statefulset" => (&[("m3", State::LeftOut)], ""),
+            "node-join-revert" => (&[("m3", State::Learner)], ""),
+            "etcd-force-new-cluster" | "etcd-rebuild-statefulset" | "k3s-cluster-reset" => {
+                (&[("m2", State::Gone), ("m3", State::Gone)], "")
+            }
+            "etcd-start-members" => (&[("m2", State::Stopped), ("m3", State::Stopped)], QUORUM),
+            "etcd-replace-member" => (&[("m3", State::Gone)], "etcdMembersDown"),
+            "etcd-rejoin-member" => (&[("m3", State::LeftOut)], "etcdMembersDown"),
+            "etcd-promote-member" => (&[("m3", State::Learner)], "etcdMembersDown"),
+            "etcd-restart-member" => (&[("m3", State::Hung)], "etcdMembersDown"),
+            "etcd-move-member" => (&[], "etcdMembersDown"),
+            "etcd-free-space" => (&[], "etcdDatabaseQuotaLowSpace"),
+            "etcd-leaderless" => (&[], "etcdHighNumberOfLeaderChanges"),
+            "node-drain"
+            | "node-replace"
+            | "network-restart"
+            | "network-apply"
+            | "etcd-backup"
+            | "etcd-drill"
+            | "control-plane-restart" => (&[], ""),
+            "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
+            "api-server-restart" => (&[], "KubeAPIDown"),
+            other => panic!("what calls for {other}?"),
+        }
+    }
+
+    pub(super) fn is_by_hand(self) -> bool {
+        self.wrong().1.is_empty()
+    }
+
+    /// An engine whose cluster just broke; nothing says so yet.
+    pub(super) async fn begin(self, target: FakeTarget) -> Life {
+        self.begin_among(target, Vec::new()).await
+    }
+
+    /// The same, with further clusters.
+    pub(super) async fn begin_among(self, target: FakeTarget, others: Vec<FakeTarget>) -> Life {
+        let setup = Setup { others, ..Setup::new(self.mode) };
+        let target = if OF_NODES.contains(&self.playbook) {
+            target.nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
+        } else {
+            target
+        };
+        let bed = TestBed::with(target, setup).await;
+        bed.pass(30).await;
+        if self.playbook == "etcd-restore-backup" {
+            bed.target.back_up("m2");
+        }
+        let (wrong, _) = self.wrong();
+        for (member, state) in wrong {
+            bed.target.set(member, *state);
+        }
+        if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
+            bed.target.set_node("n3", NodeState::Dead);
+        }
+        if self.playbook == "node-join" {
+            bed.target.delete_node("n3");
+        }
+        if self.playbook.starts_with("network-") || self.playbook == "node-join-revert" {
+            bed.target.set_node("n3", NodeState::NotReady);
+        }
+        if self.playbook == "node-replace" {
+            bed.pass(240).await;
+        }
+        if self.playbook == "api-server-restart" {
+            bed.target.set_plane("h-m1", PlaneState::Stopped);
+            bed.target.set_plane("h-m2", PlaneState::Stopped);
+        }
+        if self.playbook == "etcd-free-space" {
+            drop(bed.target.clone().full(Filled::History));
+        }
+        if self.playbook == "etcd-move-member" {
+            bed.target.set("m3", State::Unreachable);
+            bed.target.move_away("m3", "m3");
+            bed.pass(60).await;
+            bed.attest("http://m3:2380", 360_000).await.unwrap();
+        }
+        if self.silent {
+            bed.target.set("m1", State::Silent);
+        }
+        if self.is_by_hand() {
+            look_at(&bed).await;
+        }
+        let before = picture(&bed.target);
+        Life { case: self, before, commits: bed.gate.seen(), bed, parks: 0, mends: Vec::new() }
+    }
+
+    /// What a person orders it with.
+    pub(super) fn params(self) -> BTreeMap<String, Value> {
+        let given: &[(&str, &str)] = match self.playbook {
+            "node-join" | "node-join-revert" => &[("node", "n3"), ("host", "h-m3")],
+            "node-drain" | "node-replace" => &[("node", "n3")],
+            "network-apply" => &[("file", "file"), ("sha256", "sha256")],
+            _ => &[],
+        };
+        given.iter().map(|(name, value)| ((*name).to_owned(), Value::str(*value))).collect()
+    }
+}

@@ -1,0 +1,145 @@
+//! Calls that fail, once or until somebody mends them: taken back, or parked with a way to the end.
+
+use super::{CASES, Case, Hurt, Life, calls, has_applied, instants, outcome};
+use crate::harness::three;
+use quorate_domain::{rules::action::ErrorKind, run::event::Outcome};
+use quorate_sim::{Ask, FakeTarget, Fault, Wrong};
+
+/// How a call fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum How {
+    /// What stands there cannot be read.
+    Before,
+    /// Without an effect.
+    Act,
+    /// After its effect.
+    After,
+    /// Without an effect, as every later call of this action, until it is mended.
+    Until,
+}
+
+const HOW: [How; 4] = [How::Before, How::Act, How::After, How::Until];
+
+impl How {
+    fn world(self, action: &str, nth: u32) -> FakeTarget {
+        let fails = Wrong::Fails(ErrorKind::Tool);
+        match self {
+            Self::Before => three().fault(Fault::new(Ask::Before, action, fails).nth(nth)),
+            Self::Act => three().fail(action, nth, ErrorKind::Tool),
+            Self::After => three().fail_after(action, nth, ErrorKind::Tool),
+            Self::Until => three().fail_from(action, nth, ErrorKind::Tool),
+        }
+    }
+}
+
+/// A life in which a call fails. Where it fails until it is mended, the same call of an undo may too.
+async fn fails(case: Case, (action, nth): &(String, u32), how: How) -> (Life, Option<Outcome>) {
+    let world = how.world(action, *nth);
+    let (life, run) = case.live(world, std::slice::from_ref(action), Hurt::None).await;
+    let what = format!("{case:?}: {action} {nth} fails: {how:?}");
+    life.assert_ended_well(&run, &what).await;
+    let ended = outcome(&run);
+    let may_fail = how == How::Until || has_applied(&run);
+    assert!(may_fail || ended != Some(Outcome::Failed), "{what}");
+    (life, ended)
+}
+
+/// The calls of the rebuild that only a silent survivor needs: to read its data.
+const TO_READ: [&str; 4] =
+    ["host.service.stop", "etcd.data_copy", "etcd.scratch_start", "etcd.snapshot"];
+
+/// Every one of these calls fails in each way; how many lives were undone, and how many parked.
+async fn all_fail(case: Case, calls: &[(String, u32)]) -> (usize, usize) {
+    let (mut undone, mut parked) = (0, 0);
+    for call in calls {
+        for how in HOW {
+            let (life, ended) = fails(case, call, how).await;
+            undone += usize::from(ended == Some(Outcome::Undone));
+            parked += usize::from(life.parks > 0);
+            life.bed.stop().await;
+        }
+    }
+    (undone, parked)
+}
+
+/// Rows: A1, A2, A3, A6, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_is_taken_back_or_parks_with_a_way_until_end() {
+    let (undone, parked) = all_fail(CASES[0], &calls(CASES[0]).await).await;
+    assert!(undone > 30 && parked > 20, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, A3, A6, E2.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_reads_a_silent_survivor_is_taken_back() {
+    let mut calls = calls(CASES[1]).await;
+    calls.retain(|(action, nth)| TO_READ.contains(&action.as_str()) && *nth == 1);
+    calls.push(("etcd.scratch_stop".into(), 1));
+    let (undone, parked) = all_fail(CASES[1], &calls).await;
+    assert!(undone > 8 && parked > 0, "{undone} were undone, {parked} parked");
+}
+
+/// A member that does not start is passed over; where none does, nothing was changed.
+/// Rows: A1, A2.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_starts_members_leaves_a_majority_or_what_was_there() {
+    let (undone, parked) = all_fail(CASES[3], &calls(CASES[3]).await).await;
+    assert!(undone > 0 && parked == 0, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, A4, A5, A6, E6, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_replaces_a_member_leaves_a_whole_cluster_or_what_was_there() {
+    let (undone, parked) = all_fail(CASES[4], &calls(CASES[4]).await).await;
+    assert!(undone > 0 && parked > 0, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, A4, A5, A13, E6.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_brings_a_member_back_leaves_a_whole_cluster_or_what_was_there()
+{
+    let (undone, _) = all_fail(CASES[5], &calls(CASES[5]).await).await;
+    assert!(undone > 0, "{undone} were undone");
+}
+
+/// Rows: A1, A2, A4, A5, A6, E6, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_moves_a_member_leaves_a_whole_cluster_or_what_was_there() {
+    let (undone, parked) = all_fail(CASES[11], &calls(CASES[11]).await).await;
+    assert!(undone > 0 && parked > 0, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, A5.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_restarts_a_member_leaves_it_running_or_as_it_was() {
+    let (undone, parked) = all_fail(CASES[7], &calls(CASES[7]).await).await;
+    assert!(undone > 3, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, E15.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_that_makes_room_leaves_a_whole_cluster() {
+    let (undone, parked) = all_fail(CASES[8], &calls(CASES[8]).await).await;
+    assert!(undone > 8 && parked == 0, "{undone} were undone, {parked} parked");
+}
+
+/// Rows: A1, A2, E8, E23, E24.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_failure_at_any_call_of_the_other_playbooks_ends_well_and_leaves_nothing_behind() {
+    for case in [CASES[6], CASES[9], CASES[10]].iter().chain(&CASES[12..]) {
+        let calls = calls(*case).await;
+        assert!(!calls.is_empty(), "{case:?}");
+        for call in instants(0..=calls.len() - 1) {
+            all_fail(*case, &calls[call..=call]).await;
+        }
+    }
+}

@@ -1,0 +1,350 @@
+//! Kills after every record: on the way, on the way back, around finalizers, parking and resuming.
+
+use std::collections::BTreeMap;
+
+use super::{CASES, Case, Hurt, calls, effects, instants, is_whole, outcome};
+use crate::harness::three;
+use quorate_domain::{rules::action::ErrorKind, run::event::Outcome};
+use quorate_sim::{Ask, FakeTarget, Fault, Wrong};
+
+/// How many commits a life makes, and what it does, when nobody disturbs it.
+async fn undisturbed(case: Case) -> (usize, BTreeMap<(String, String), usize>) {
+    let (life, _) = case.live(three(), &[], Hurt::None).await;
+    let found = (life.kinds().await.len(), effects(&life.bed.target));
+    life.bed.stop().await;
+    found
+}
+
+/// What the kills of a law leave of the last effect that was allowed to begin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Last {
+    /// It is tried both with it and without.
+    Both,
+    /// In turns: the laws beside this one try the others.
+    InTurns,
+}
+
+impl Last {
+    fn variants(self, commits: usize) -> &'static [bool] {
+        match self {
+            Self::Both => &[false, true],
+            Self::InTurns if commits.is_multiple_of(2) => &[false],
+            Self::InTurns => &[true],
+        }
+    }
+}
+
+/// Playbooks of a few steps.
+const BRIEF: [Case; 12] = [
+    CASES[6], CASES[10], CASES[12], CASES[13], CASES[14], CASES[15], CASES[16], CASES[17],
+    CASES[18], CASES[19], CASES[20], CASES[21],
+];
+
+async fn any_kill(case: Case, last: Last) {
+    let (commits, expected) = undisturbed(case).await;
+    let rebuilds = ["etcd-rebuild-hosts", "etcd-force-new-cluster"].contains(&case.playbook);
+    let is_brief = BRIEF.iter().any(|brief| brief.playbook == case.playbook);
+    let few = if rebuilds {
+        80
+    } else if is_brief {
+        4
+    } else {
+        12
+    };
+    assert!(commits > few, "only {commits} commits");
+    for commits in instants(1..=commits) {
+        for &effects_too in last.variants(commits) {
+            let kill = Hurt::Kill { commits, effects_too };
+            let (life, run) = case.live(three(), &[], kill).await;
+            life.assert_ended_well(&run, &format!("{case:?}: {kill:?}")).await;
+            // nobody can tell what a hook did that was killed
+            let doubts = usize::from(run.has_called(|action, _| action == "host.run"));
+            assert!(life.parks <= doubts, "{case:?}: {kill:?}");
+            assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{kill:?}");
+            assert_eq!(effects(&life.bed.target), expected, "{case:?}: {kill:?}");
+            life.bed.stop().await;
+        }
+    }
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_about_the_end() {
+    any_kill(CASES[0], Last::Both).await;
+}
+
+/// Rows: B12, E2, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_silent() {
+    any_kill(CASES[1], Last::InTurns).await;
+}
+
+/// Rows: B12, E22, E25.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_person_is_asked() {
+    any_kill(CASES[2], Last::InTurns).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_members_are_started_again() {
+    any_kill(CASES[3], Last::Both).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_member_is_replaced() {
+    any_kill(CASES[4], Last::Both).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_member_is_moved() {
+    any_kill(CASES[11], Last::InTurns).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_member_is_brought_back() {
+    any_kill(CASES[5], Last::Both).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_member_is_restarted() {
+    any_kill(CASES[7], Last::Both).await;
+}
+
+/// Rows: B12, E15, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_room_is_made() {
+    any_kill(CASES[8], Last::InTurns).await;
+}
+
+/// Rows: B12, E8, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_the_survivor_is_told_that_it_is_alone() {
+    any_kill(CASES[9], Last::InTurns).await;
+}
+
+/// Rows: A6, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_host_joins() {
+    any_kill(CASES[22], Last::InTurns).await;
+}
+
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_a_backup_is_restored() {
+    any_kill(CASES[23], Last::InTurns).await;
+}
+
+/// Rows: B12, E18, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_where_members_are_pods() {
+    any_kill(CASES[24], Last::InTurns).await;
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_record_changes_nothing_about_the_brief_playbooks() {
+    for case in BRIEF {
+        any_kill(case, Last::Both).await;
+    }
+}
+
+/// Each action of each playbook fails until it is mended, so that it is taken back, finalized, or parked and
+/// resumed. The rebuild has laws of its own for these, below.
+/// Rows: A6, B12, E22, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_any_failure_of_any_playbook_ends_well() {
+    let mut lives = 0;
+    for case in &CASES[3..] {
+        let mut actions = calls(*case).await;
+        actions.retain(|(_, nth)| *nth == 1);
+        for action in instants(0..=actions.len() - 1).map(|place| &actions[place].0) {
+            let world = || three().fail_from(action, 1, ErrorKind::Tool);
+            let mends = std::slice::from_ref(action);
+            let (life, _) = case.live(world(), mends, Hurt::None).await;
+            let kinds = life.kinds().await;
+            life.bed.stop().await;
+            let with =
+                |end: &str| kinds.iter().position(|all| all.iter().any(|kind| kind.ends_with(end)));
+            // from a little after it was resumed on, it is a life as any other
+            let until = with("run_resumed").map_or(kinds.len(), |resumed| resumed + 4);
+            for commits in instants(with("_failed").unwrap()..=until) {
+                let kill = Hurt::Kill { commits, effects_too: Last::InTurns.variants(commits)[0] };
+                let (life, run) = case.live(world(), mends, kill).await;
+                life.assert_ended_well(&run, &format!("{case:?}, {action}: {kill:?}")).await;
+                life.bed.stop().await;
+                lives += 1;
+            }
+        }
+    }
+    assert!(lives > 20, "only {lives} lives");
+}
+
+/// Rows: B12, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn kills_without_end_change_nothing_about_the_end() {
+    for case in CASES {
+        let (_, expected) = undisturbed(case).await;
+        let mut life = case.begin(three()).await;
+        life.alert().await;
+        for kills in 0.. {
+            assert!(kills < 400, "no end in sight");
+            life.bed.gate.shut_after(3, false); // ask, start again, done: less would never go on
+            let (next, run) = life.until_gate().await;
+            life = next;
+            if let Some(run) = run {
+                assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{case:?}: {:?}", run.finished);
+                break;
+            }
+        }
+        assert_eq!(effects(&life.bed.target), expected, "{case:?}");
+        assert!(is_whole(&life.bed.target) != (case.playbook == "node-join-revert"), "{case:?}");
+    }
+}
+
+/// Every kill from the first record of this kind on, where something of an action fails until it is
+/// mended: the run ends well, by itself or once a person let it go on.
+async fn any_kill_from(kind: &str, case: Case, world: impl Fn() -> FakeTarget, mends: &[&str]) {
+    let mends: Vec<String> = mends.iter().map(|action| (*action).to_owned()).collect();
+    let (life, run) = case.live(world(), &mends, Hurt::None).await;
+    life.assert_ended_well(&run, &format!("{case:?}, {mends:?}")).await;
+    let (from, until) = life.commits_from(kind).await;
+    let expected = outcome(&run);
+    life.bed.stop().await;
+    assert!(until > from + 2, "{mends:?}: only commits {from} to {until}");
+    for commits in instants(from - 1..=until) {
+        for &effects_too in Last::InTurns.variants(commits) {
+            let kill = Hurt::Kill { commits, effects_too };
+            let (life, run) = case.live(world(), &mends, kill).await;
+            let what = format!("{case:?}, {mends:?}: {kill:?} of {from} to {until}");
+            life.assert_ended_well(&run, &what).await;
+            assert_eq!(outcome(&run), expected, "{what}");
+            life.bed.stop().await;
+        }
+    }
+}
+
+/// A step before the point of no return that fails, the further back the more is to be taken back.
+const TAKEN_BACK: [(Case, &str); 4] = [
+    (CASES[0], "host.service.mask"),
+    (CASES[0], "etcd.restore"),
+    (CASES[1], "etcd.restore"),
+    (CASES[0], "etcd.data_in"),
+];
+
+/// Rows: A6, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_between_any_two_records_of_an_undo_changes_nothing_about_the_end() {
+    for (case, action) in TAKEN_BACK {
+        let world = || three().fail_from(action, 1, ErrorKind::Tool);
+        // where the same call is needed on the way back, a person mends it
+        any_kill_from("unwind_started", case, world, &[action]).await;
+    }
+}
+
+/// Entries of undo that fail, where the restore failed first.
+const UNDO_FAILS: [&str; 2] = ["host.service.unmask", "host.service.start"];
+
+/// Rows: A5, A6, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_around_an_undo_that_fails_never_calls_it_done() {
+    for entry in UNDO_FAILS {
+        let world = || {
+            let world = three().fail_from("etcd.restore", 1, ErrorKind::Tool);
+            world.fail_from(entry, 1, ErrorKind::Tool)
+        };
+        any_kill_from("unwind_started", CASES[0], world, &[entry]).await;
+    }
+}
+
+/// A call: its action, and its place among the calls of that action.
+type Nth = (&'static str, u32);
+
+/// Finalizers that fail until they are mended: in which case, what fails first if anything does, and
+/// from which call of its action on.
+const FINALIZERS: [(Case, Option<Nth>, Nth); 5] = [
+    (CASES[0], None, ("host.service.reset_args", 1)),
+    (CASES[1], None, ("etcd.scratch_stop", 1)),
+    (CASES[0], Some(("host.service.start", 2)), ("etcd.member_remove", 1)),
+    (CASES[0], Some(("host.service.start", 2)), ("host.service.mask", 4)),
+    (CASES[0], Some(("etcd.member_promote", 1)), ("host.service.stop", 4)),
+];
+
+/// Rows: A6, E8, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_around_a_finalizer_that_fails_leaves_nothing_behind() {
+    for (case, step, (entry, nth)) in FINALIZERS {
+        let world = || {
+            let world = three().fail_from(entry, nth, ErrorKind::Tool);
+            step.into_iter()
+                .fold(world, |world, (step, nth)| world.fail(step, nth, ErrorKind::Tool))
+        };
+        any_kill_from("finalizer_failed", case, world, &[entry]).await;
+    }
+}
+
+/// Steps after the point of no return that fail until they are mended, and from which call on.
+const PARKED: [Nth; 3] =
+    [("etcd.member_add_learner", 1), ("etcd.member_promote", 2), ("etcd.compare", 1)];
+
+/// Rows: B12, E22, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_around_parking_and_resuming_changes_nothing_about_the_end() {
+    for (action, nth) in PARKED {
+        let world = || three().fail_from(action, nth, ErrorKind::Tool);
+        any_kill_from("step_failed", CASES[0], world, &[action]).await;
+    }
+}
+
+/// The first question after the kill is answered by nobody: it is asked again.
+/// Rows: E22, E23.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn a_kill_after_which_no_probe_can_tell_ends_well_all_the_same() {
+    let fails = Wrong::Fails(ErrorKind::Unavailable);
+    let unknown =
+        || three().fault(Fault { action: None, ..Fault::new(Ask::Probe, "", fails.clone()) });
+    let (life, _) = CASES[0].live(three(), &[], Hurt::None).await;
+    let (kinds, expected) = (life.kinds().await, effects(&life.bed.target));
+    life.bed.stop().await;
+    // only what was begun is in doubt; one instant of three may miss nearly all of these
+    let begins = (1..).zip(&kinds).filter(|(_, all)| all.iter().any(|kind| kind == "step_started"));
+    let mut met = 0;
+    for (commits, _) in begins {
+        for &effects_too in Last::InTurns.variants(commits) {
+            let kill = Hurt::Kill { commits, effects_too };
+            let (life, run) = CASES[0].live(unknown(), &[], kill).await;
+            life.assert_ended_well(&run, &format!("{kill:?}")).await;
+            if outcome(&run) == Some(Outcome::Succeeded) {
+                assert_eq!(effects(&life.bed.target), expected, "{kill:?}");
+            }
+            met += usize::from(life.bed.target.met(&fails));
+            life.bed.stop().await;
+        }
+    }
+    assert!(met > 5, "only {met} lives met a doubt");
+}

@@ -1,0 +1,241 @@
+//! Runs abandoned past the point of no return record their loss and list the remaining work.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::harness::{TestBed, said, three};
+use quorate_domain::{
+    base::time::Time,
+    inventory::Mode,
+    rules::{
+        action::{Call, ErrorKind},
+        expr::Value,
+    },
+    run::state::Run,
+};
+use quorate_engine::commands::Order;
+use quorate_http::views::{Question, RunView, WhyView};
+use quorate_sim::{FakeTarget, State};
+use quorate_targets::{Deadline, Target as _};
+
+/// The others cannot be added: the run parks with one voter of three.
+async fn given_up() -> (TestBed, Run) {
+    given_up_on(three().fail_from("etcd.member_add_learner", 1, ErrorKind::Tool)).await
+}
+
+async fn given_up_on(target: FakeTarget) -> (TestBed, Run) {
+    let bed = TestBed::start(target, Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(1200).await;
+    assert!(run.parked.is_some() && run.past_return.is_some());
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    bed.pass(30).await;
+    (bed, run)
+}
+
+fn left(bed: &TestBed) -> Vec<(String, u64)> {
+    let left = bed.handle.state().scrape(0).repair_leftovers;
+    left.into_iter().map(|(cluster, count)| (cluster.to_string(), count)).collect()
+}
+
+fn view(bed: &TestBed, run: &Run) -> RunView {
+    let state = bed.handle.state();
+    let cell = state.cell("c1").unwrap();
+    RunView::whole(&cell, cell.state.runs.get(&run.id).unwrap(), state.now())
+}
+
+pub(crate) async fn act(target: &FakeTarget, action: &str, args: &[(&str, Value)]) -> Value {
+    let args = args.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+    let call = Call::new(
+        action,
+        args.collect::<BTreeMap<_, _>>(),
+        quorate_domain::base::id::RunId(uuid::Uuid::nil()),
+        Time(0),
+    );
+    let before = target.before(&call).await.unwrap();
+    let deadline = Deadline::after(Duration::from_mins(1));
+    target.act(&call, &before, &deadline).await.unwrap_or_else(|e| panic!("{action}: {e:?}")).output
+}
+
+/// A person adds a member by hand, as the listed commands say.
+async fn join(target: &FakeTarget, member: &str) {
+    let named = || ("member", Value::str(member));
+    act(target, "host.service.stop", &[named()]).await;
+    act(target, "etcd.data_out", &[named(), ("to", Value::str("failed"))]).await;
+    let added = act(target, "etcd.member_add_learner", &[named()]).await;
+    let args = Value::map([
+        ("initial-cluster-state", Value::str("existing")),
+        ("initial-cluster", added.get("initial_cluster").unwrap().clone()),
+    ]);
+    act(target, "host.service.set_args", &[named(), ("args", args)]).await;
+    act(target, "host.service.unmask", &[named()]).await;
+    act(target, "host.service.start", &[named()]).await;
+    act(target, "etcd.member_promote", &[("id", added.get("id").unwrap().clone())]).await;
+    act(target, "host.service.reset_args", &[named()]).await;
+}
+
+/// Rows: E19, E21.
+#[tokio::test(start_paused = true)]
+async fn what_a_run_left_that_was_given_up_is_told_until_the_cluster_is_whole() {
+    let (bed, run) = given_up().await;
+    assert_eq!(bed.known(|state| state.losses.size()).await, 1, "what it lost is written down");
+    assert_eq!(left(&bed), [("c1".into(), 2)], "two of three members are no voters");
+    let shown = view(&bed, &run).leftovers;
+    for (member, left) in ["m2", "m3"].into_iter().zip(&shown) {
+        assert!(left.what.contains(member), "{left:?}");
+        let commands = left.commands.join("\n");
+        for action in ["etcd.member_add_learner", "host.service.unmask", "host.service.start"] {
+            assert!(commands.contains(&format!("{action} {member}")), "{action}: {commands}");
+        }
+    }
+    let (state, question) = (bed.handle.state(), Question::Run(run.id));
+    let why = WhyView::new(state, &run.id.to_string(), &question, &question.about(state)).unwrap();
+    assert!(why.next.iter().any(|next| next.starts_with("by hand: m2")), "{:?}", why.next);
+    let bed = bed.crash_for(3600).await;
+    assert_eq!(left(&bed), [("c1".into(), 1)], "who was not looked at yet may be well");
+    bed.pass(30).await;
+    assert_eq!(left(&bed), [("c1".into(), 2)], "a restart forgets nothing");
+    bed.target.heal("etcd.member_add_learner");
+    join(&bed.target, "m2").await;
+    bed.pass(70).await;
+    assert_eq!(left(&bed), [("c1".into(), 1)]);
+    join(&bed.target, "m3").await;
+    bed.pass(70).await;
+    assert_eq!(left(&bed), []);
+    assert!(view(&bed, &run).leftovers.is_empty());
+    bed.target.set("m3", State::Stopped);
+    bed.pass(70).await;
+    assert_eq!(left(&bed), [], "what comes later is not what the run left");
+}
+
+/// A finalizer that fails to the end is among what is left, with the command that makes up for it.
+/// Rows: A6, E8, E19.
+#[tokio::test(start_paused = true)]
+async fn a_finalizer_that_was_given_up_is_told_until_the_cluster_is_whole() {
+    let target = three().fail_from("host.service.reset_args", 1, ErrorKind::Tool);
+    let target = target.fail_from("etcd.compare", 1, ErrorKind::Tool);
+    let bed = TestBed::start(target, Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(3600).await;
+    assert!(run.parked.is_some() && run.past_return.is_some(), "{:?}", run.finished);
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let shown = view(&bed, &run).leftovers;
+    assert_eq!(shown[0].what, "step rejoin[m2].join.args left host.service.reset_args undone");
+    assert_eq!(shown[0].commands, ["host.service.reset_args m2"]);
+    assert_eq!((shown.len(), left(&bed)), (2, vec![("c1".into(), 2)]), "{shown:?}");
+    bed.target.heal("host.service.reset_args");
+    act(&bed.target, "host.service.reset_args", &[("member", Value::str("m2"))]).await;
+    bed.pass(70).await;
+    assert_eq!(left(&bed), [("c1".into(), 2)], "nobody can see that: it is told on");
+    join(&bed.target, "m3").await;
+    bed.pass(70).await;
+    assert_eq!(left(&bed), []);
+}
+
+/// Empty and with its own arguments it would begin a cluster.
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn a_joiner_that_cannot_be_masked_keeps_its_arguments() {
+    let target = three().fail_from("host.service.start", 2, ErrorKind::Tool);
+    let target = target.fail_from("host.service.mask", 4, ErrorKind::Tool);
+    let bed = TestBed::start(target, Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(3600).await;
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let was_called = |action: &str| bed.target.calls().contains(&(action.into(), "m2".into()));
+    assert!(was_called("host.service.set_args") && !was_called("host.service.reset_args"));
+}
+
+/// What is left about each member, by the commands for it.
+fn listed(bed: &TestBed, run: &Run) -> BTreeMap<String, (String, String)> {
+    let left = view(bed, run).leftovers.into_iter();
+    left.map(|left| {
+        let member = left.what.split(' ').next().unwrap().to_owned();
+        (member, (left.what, left.commands.join("\n")))
+    })
+    .collect()
+}
+
+/// The restored directory is all there is of the cluster, with what clients wrote to it since.
+#[tokio::test(start_paused = true)]
+async fn the_data_of_the_survivor_is_never_to_be_moved_away() {
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Tool);
+    let (bed, run) = given_up_on(target).await;
+    let left = listed(&bed, &run);
+    assert_eq!(left.keys().collect::<Vec<_>>(), ["m1", "m2", "m3"]);
+    let (what, commands) = &left["m1"];
+    assert_eq!(commands, "host.service.start m1");
+    assert!(what.contains("move nothing"), "{what}");
+    assert!(left["m2"].1.contains("etcd.data_out m2"), "{left:?}");
+    bed.target.set("m1", State::Gone);
+    bed.pass(70).await;
+    let (what, commands) = &listed(&bed, &run)["m1"];
+    assert_eq!(commands, "", "started without its data it would be a cluster of its own");
+    assert!(what.contains("volume"), "{what}");
+}
+
+/// Rows: E25.
+#[tokio::test(start_paused = true)]
+async fn what_is_left_is_told_where_the_only_voter_is_given_up() {
+    let (bed, run) =
+        given_up_on(three().fail_from("etcd.member_add_learner", 1, ErrorKind::Tool)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(70).await;
+    bed.attest("m1", 3600).await.unwrap();
+    bed.pass(70).await;
+    let (what, commands) = &listed(&bed, &run)["m1"];
+    assert!(what.contains("snapshots and old data") && commands.is_empty(), "{what}");
+}
+
+/// One that joined and is not seen well in a look is no stranger.
+#[tokio::test(start_paused = true)]
+async fn a_voter_of_the_new_list_is_only_to_be_started() {
+    let target = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Tool);
+    let (bed, run) = given_up_on(target).await;
+    assert_eq!(listed(&bed, &run).keys().collect::<Vec<_>>(), ["m3"]);
+    bed.target.set("m2", State::Stopped);
+    // before quorate starts it by itself, once the grace is over
+    let is_told = async |bed: &TestBed| listed(bed, &run).contains_key("m2");
+    bed.until(50, "m2 is told, too", is_told).await;
+    let left = listed(&bed, &run);
+    assert_eq!(left["m2"].1, "host.service.start m2");
+    assert!(left["m3"].1.contains("etcd.member_add_learner m3"), "{left:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_incident_is_in_no_phase() {
+    let bed = TestBed::start(three(), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    bed.until(1200, "it closes", async |bed| bed.closed().await.is_some()).await;
+    assert_eq!(bed.handle.state().scrape(0).incidents_open, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_was_half_rebuilt_has_not_recovered_by_itself() {
+    let (bed, _) = given_up().await;
+    assert_eq!(bed.incidents().await[0].outcome().label(), "escalated");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_is_not_forgotten_while_what_it_left_is_there() {
+    let (bed, run) = given_up().await;
+    let forgotten = bed.known(|state| state.clone().forget(Time::MAX)).await;
+    assert!(!forgotten.1.contains(&run.id));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_open_loss_of_a_cluster_that_was_taken_out_outlives_restarts() {
+    let (mut bed, _) = given_up().await;
+    bed.setup.names_first = false;
+    for _ in 0..2 {
+        bed = bed.crash().await;
+        bed.pass(60).await;
+        assert_eq!(bed.handle.state().scrape(0).data_loss_possible.len(), 1);
+    }
+}

@@ -1,0 +1,36 @@
+//! A cluster whose store was full when it lost its quorum.
+
+use crate::harness::{TestBed, three};
+use quorate_domain::{
+    inventory::Mode,
+    run::{event::Outcome, state::Run},
+};
+use quorate_sim::Filled;
+
+/// The first run on a cluster whose store was full.
+async fn rebuilt(filled: Filled) -> (TestBed, Run) {
+    let bed = TestBed::start(three().full(filled), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    assert!(!bed.target.write(1), "it was full before");
+    bed.lose_majority().await;
+    let run = bed.until_rest(1200).await;
+    (bed, run)
+}
+
+/// Rows: E15.
+#[tokio::test(start_paused = true)]
+async fn a_full_cluster_takes_writes_after_its_rebuild() {
+    let (bed, run) = rebuilt(Filled::History).await;
+    let ended = run.finished.map(|end| end.0);
+    assert_eq!(ended, Some(Outcome::Succeeded), "{:?}", run.parked);
+    assert!(bed.target.write(1));
+}
+
+/// Rows: E15.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_whose_keys_fill_it_is_never_called_repaired() {
+    let (bed, run) = rebuilt(Filled::Keys).await;
+    let why = run.parked.expect("a person has to make room").why;
+    assert!(why.contains("above its quota"), "{why}");
+    assert_eq!(bed.target.effects_of("etcd.member_add_learner"), 0, "it is made larger first");
+}

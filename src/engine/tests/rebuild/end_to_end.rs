@@ -1,0 +1,39 @@
+//! A whole repair: alert, grace period, decision, run and verification.
+
+use crate::harness::TestBed;
+use quorate_domain::{inventory::Mode, run::event::Outcome};
+use quorate_sim::{FakeTarget, State};
+
+fn three() -> FakeTarget {
+    FakeTarget::new(["m1", "m2", "m3"]).named("c1").revision(100)
+}
+
+/// Rows: B5, B8, B14, B18.
+#[tokio::test(start_paused = true)]
+async fn a_majority_that_is_gone_for_good_is_rebuilt_from_the_survivor() {
+    let bed = TestBed::start(three(), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdInsufficientMembers", &[], true).await;
+    bed.until(30, "grace", async |bed| bed.reason("etcd-quorum-lost").await == "grace").await;
+    bed.until(120, "a run", async |bed| !bed.runs().await.is_empty()).await;
+    bed.until(600, "the run ends", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let runs = bed.runs().await;
+    bed.show().await;
+    assert_eq!(runs[0].finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
+    bed.stop().await;
+}
+
+/// Each of them once waited for a silent member by itself.
+#[tokio::test(start_paused = true)]
+async fn conditions_that_follow_each_other_share_a_look_and_none_sees_one_from_before_an_effect() {
+    let bed = TestBed::start(three(), Mode::Auto, 1000).await;
+    bed.pass(30).await;
+    bed.target.set_slow(std::time::Duration::from_secs(1));
+    bed.lose_majority().await;
+    let run = bed.until_rest(900).await;
+    let at = |step: &str| run.step(&format!("rejoin[m2].join.{step}")).unwrap().at;
+    assert_eq!(at("caught_up"), at("one_cluster"));
+    assert!(at("settled").since(at("promote")).as_secs() >= 1);
+}

@@ -1,0 +1,13 @@
+//! Rebuilds after a lost quorum.
+
+pub(crate) mod abandoned;
+mod alarms;
+mod approval;
+pub(crate) mod early_refusal;
+mod end_to_end;
+mod in_doubt;
+mod other_servers;
+mod retention;
+mod rollback;
+pub(crate) mod uncertain_members;
+mod unreachable_hosts;

@@ -1,0 +1,72 @@
+//! Two independent servers that watch one cluster.
+
+use crate::harness::{QUORUM, TestBed, said, three};
+use quorate_domain::{
+    incident::Closed, inventory::Mode, rules::action::ErrorKind, run::event::Outcome,
+};
+use quorate_engine::commands::Order;
+use quorate_sim::State;
+
+/// Both hold an incident for it, and both begin in the same moment.
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn of_two_quorates_one_rebuilds_and_the_other_one_waits_until_the_cluster_is_well() {
+    let target = three();
+    let one = TestBed::start(target.clone(), Mode::Auto, 3).await;
+    let other = TestBed::start(target, Mode::Auto, 3).await;
+    one.pass(30).await;
+    one.target.set("m2", State::Gone);
+    one.target.set("m3", State::Gone);
+    one.alert(QUORUM, &[], true).await;
+    other.alert(QUORUM, &[], true).await;
+    for bed in [&one, &other] {
+        bed.until(1800, "its incident closes", async |bed| bed.closed().await.is_some()).await;
+    }
+    let rebuilt = async |bed: &TestBed| {
+        let runs = bed.runs().await;
+        assert!(runs.iter().all(|run| run.parked.is_none()), "{runs:#?}");
+        runs.iter().filter(|run| run.past_return.is_some()).count()
+    };
+    assert_eq!(rebuilt(&one).await + rebuilt(&other).await, 1);
+    let (winner, waited) = if rebuilt(&one).await == 1 { (one, other) } else { (other, one) };
+    assert_eq!(winner.closed().await, Some(Closed::Recovered));
+    // the repair may begin before its own grace is over: then it never got as far as to confirm anything
+    let end = waited.closed().await;
+    assert!(matches!(end, Some(Closed::RecoveredByItself | Closed::NotConfirmed)), "{end:?}");
+    let ends = waited.runs().await.into_iter().map(|run| run.finished.map(|(outcome, ..)| outcome));
+    assert!(ends.into_iter().all(|end| end == Some(Outcome::Cancelled)), "it failed at nothing");
+}
+
+/// A question holds the cluster for as long as it stands, and no longer.
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_another_quorate_gives_back_is_repaired() {
+    let target = three();
+    let asking = TestBed::start(target.clone(), Mode::Propose, 3).await;
+    let bed = TestBed::start(target, Mode::Auto, 3).await;
+    bed.pass(30).await;
+    asking.lose_majority().await;
+    let run = asking.until_asked().await;
+    bed.alert(QUORUM, &[], true).await;
+    bed.until_reason(300, "conflict").await;
+    bed.pass(600).await;
+    assert!(bed.runs().await.is_empty());
+    asking.command(Order::Deny(run.id, said())).await.unwrap();
+    let end = bed.until_rest(900).await.finished.map(|(outcome, ..)| outcome);
+    assert_eq!(end, Some(Outcome::Succeeded));
+}
+
+/// Once each further attempt failed at it, and the cluster stayed without a quorum for a day.
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn the_claim_that_a_run_of_ours_left_behind_costs_no_attempt() {
+    let target = three().fail("etcd.choose_survivor", 1, ErrorKind::Tool);
+    let bed = TestBed::start(target, Mode::Auto, 3).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    let first = bed.until_rest(900).await;
+    bed.target.show_claim(first.id, bed.now());
+    bed.until(1800, "its incident closes", async |bed| bed.closed().await.is_some()).await;
+    let ends: Vec<_> = bed.runs().await.into_iter().map(|run| run.finished.unwrap().0).collect();
+    assert_eq!(ends, [Outcome::Undone, Outcome::Succeeded]);
+}

@@ -1,0 +1,298 @@
+//! Members that a probe misses, that exit during a run, or whose data may be foreign.
+
+use std::time::Duration;
+
+use super::early_refusal::waiting_before;
+use crate::{
+    crash::termination::small,
+    harness::{QUORUM, Setup, TestBed, three},
+    playbooks::manual_runs::run_with,
+    properties::look_at,
+};
+use quorate_domain::{
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{path::Path, state::Run},
+};
+use quorate_sim::{Ask, Fault, State, Wrong};
+
+pub(super) fn was_called(bed: &TestBed, action: &str, member: &str) -> bool {
+    bed.target.calls().contains(&(action.into(), member.into()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_when_that_one_look_cannot_tell_is_read_again() {
+    let steps = r#"
+    - name: away
+      wait: {until: '!hosts["h-m2"].reachable', timeout: 5m, poll: 1s}
+    - name: wanted
+      when: 'etcd.members["m2"].data != "present"'
+      host.service.look: {member: m2}
+"#;
+    let bed = TestBed::with(three(), small(steps)).await;
+    bed.pass(30).await;
+    bed.lose_majority().await;
+    bed.until(300, "it has begun", async |bed| !bed.runs().await.is_empty()).await;
+    bed.target.set("m2", State::Unreachable);
+    bed.pass(4).await;
+    bed.target.set("m2", State::Gone);
+    let run = bed.until_rest(900).await;
+    assert!(was_called(&bed, "host.service.look", "m2"), "{:?}", run.steps);
+}
+
+/// Rows: E19.
+#[tokio::test(start_paused = true)]
+async fn a_member_without_data_is_not_passed_over_because_its_host_missed_a_look() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m2", State::Unreachable);
+    run_with(&bed, "etcd-stop-blank-members", &[], &[]).await.unwrap();
+    bed.pass(4).await;
+    bed.target.set("m2", State::Gone);
+    let run = bed.until_rest(900).await;
+    assert!(was_called(&bed, "host.service.look", "m2"), "{:?}", run.steps);
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn a_member_on_other_data_is_not_restarted() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Hung);
+    bed.target.swap_data("m3", 9000);
+    bed.pass(60).await;
+    run_with(&bed, "etcd-restart-member", &[("member", "m3")], &[]).await.unwrap();
+    let steps = format!("{:?}", bed.until_rest(900).await.steps);
+    assert!(steps.contains("m3 is not restarted: "), "{steps}");
+    assert_eq!(bed.target.effects(), []);
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn a_member_on_other_data_is_not_backed_up() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.swap_data("m3", 50);
+    bed.pass(90).await;
+    run_with(&bed, "etcd-backup", &[], &[]).await.unwrap();
+    bed.until_rest(900).await;
+    assert!(was_called(&bed, "etcd.snapshot", "m2") && !was_called(&bed, "etcd.snapshot", "m3"));
+}
+
+/// A cluster in which this action takes some seconds to answer.
+async fn slow(action: &str) -> TestBed {
+    let late = Fault::new(Ask::Act, action, Wrong::Late(Duration::from_secs(5))).from(1);
+    TestBed::seen(three().fault(late), Setup::new(Mode::Auto)).await
+}
+
+/// Rows: E15, E21.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_makes_room_ends_with_the_quorum() {
+    let bed = slow("etcd.defragment").await;
+    run_with(&bed, "etcd-free-space", &[], &[]).await.unwrap();
+    bed.until(60, "it is at it", async |bed| was_called(bed, "etcd.defragment", "m2")).await;
+    bed.target.set("m2", State::Stopped);
+    bed.target.set("m3", State::Stopped);
+    assert_eq!(bed.until_rest(90).await.state(), "cancelled");
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_not_waited_for_once_the_only_voter_has_ended() {
+    let bed = slow("host.service.start").await;
+    bed.lose_majority().await;
+    bed.until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m2")).await;
+    bed.target.set("m2", State::Hung);
+    bed.target.set("m1", State::Stopped);
+    let steps = format!("{:?}", bed.until_rest(300).await.steps);
+    assert!(steps.contains("does not run any more. Start it"), "{steps}");
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn members_without_data_do_not_count_as_stopped_while_a_host_is_silent() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
+    bed.target.set("m2", State::Unreachable);
+    run_with(&bed, "etcd-stop-blank-members", &[], &[]).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("The host of m2 did not answer"), "{end}");
+}
+
+/// Rows: E21.
+#[tokio::test(start_paused = true)]
+async fn a_learner_is_not_waited_for_once_the_quorum_has_gone_beside_its_source() {
+    let bed = slow("host.service.start").await;
+    bed.lose_majority().await;
+    bed.until(600, "it joins", async |bed| was_called(bed, "host.service.start", "m3")).await;
+    bed.target.set("m3", State::Hung);
+    bed.target.set("m2", State::Stopped);
+    let steps = format!("{:?}", bed.until_rest(300).await.steps);
+    assert!(steps.contains("The quorum was lost while m3 joined"), "{steps}");
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_question() {
+    // on a disk that dies every look at its unit fails
+    for disk_dies in [true, false] {
+        let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.stop_majority(3600).await;
+        if disk_dies {
+            bed.target.set("m2", State::Gone);
+            bed.target.set("m3", State::Gone);
+            let fails = Fault::new(Ask::Act, "host.service.look", Wrong::Fails(ErrorKind::Tool));
+            bed.target.add_fault(Fault { calls: 1..=2, ..fails.clone() });
+            bed.target.add_fault(fails.from(4));
+        }
+        bed.alert(QUORUM, &[], true).await;
+        assert_void_without_m3(&bed).await;
+        assert!(!was_called(&bed, "host.service.stop", "m1"));
+    }
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_question() {
+    for fails_from in [3, u32::MAX] {
+        let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+        bed.target.back_up("m1");
+        bed.stop_majority(3600).await;
+        drop(bed.target.clone().fail_from("host.service.look", fails_from, ErrorKind::Tool));
+        order_restore(&bed).await;
+        assert_void_without_m3(&bed).await;
+        assert!(!was_called(&bed, "etcd.restore", "m1"));
+    }
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn a_host_that_answers_at_the_question_alone_has_to_be_fenced() {
+    let bed = TestBed::seen(three(), waiting_before(&["ask"], Mode::Propose)).await;
+    bed.stop_majority(3600).await;
+    bed.target.set("m3", State::Unreachable);
+    bed.alert(QUORUM, &[], true).await;
+    until_done(&bed, "joiners.each[m2].unit").await;
+    bed.target.set("m3", State::Gone);
+    assert_void_without_m3(&bed).await;
+}
+
+/// Rows: E7, E19.
+#[tokio::test(start_paused = true)]
+async fn no_backup_is_restored_on_a_member_that_was_not_fenced() {
+    let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
+    bed.target.back_up("m2");
+    bed.stop_majority(3600).await;
+    order_restore(&bed).await;
+    let run = bed.until_asked().await;
+    bed.target.set("m2", State::Unreachable);
+    bed.approve(&run, None).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("m2, where the backup would be restored"), "{end}");
+}
+
+pub(super) async fn order_restore(bed: &TestBed) {
+    for member in ["m1", "m2", "m3"] {
+        bed.target.set(member, State::Gone);
+    }
+    look_at(bed).await;
+    run_with(bed, "etcd-restore-backup", &[], &[]).await.unwrap();
+}
+
+/// The host of m3 falls silent between the question and the yes.
+async fn assert_void_without_m3(bed: &TestBed) {
+    let run = bed.until_asked().await;
+    bed.target.heal("host.service.look");
+    bed.target.set("m3", State::Unreachable);
+    bed.approve(&run, None).await.unwrap();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("Hosts that answered in this run"), "{end}");
+    assert!(end.contains("m3 on h-m3"), "{end}");
+}
+
+/// The rebuild of a set, whose looks have shown nothing for some seconds when its first pod is to be stopped.
+async fn blind_at_the_fence() -> TestBed {
+    let bed = slow("kubernetes.pause_gitops").await;
+    bed.target.set("m2", State::Gone);
+    bed.target.set("m3", State::Gone);
+    look_at(&bed).await;
+    run_with(&bed, "etcd-rebuild-statefulset", &[], &[]).await.unwrap();
+    bed.approve(&bed.until_asked().await, None).await.unwrap();
+    let pauses =
+        async |bed: &TestBed| bed.target.calls().iter().any(|call| call.0.ends_with("gitops"));
+    bed.until(60, "it is about to fence", pauses).await;
+    bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
+    bed.pass(12).await;
+    bed
+}
+
+/// Rows: E19.
+#[tokio::test(start_paused = true)]
+async fn a_look_that_misses_a_member_does_not_stand_for_it_until_the_run_ends() {
+    let bed = blind_at_the_fence().await;
+    bed.target.heal_looks();
+    let run = bed.until_rest(900).await;
+    assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
+}
+
+/// Rows: E19, E25.
+#[tokio::test(start_paused = true)]
+async fn looks_that_miss_everybody_at_the_question_and_at_the_yes_do_not_void_it() {
+    let bed = TestBed::seen(three(), waiting_before(&["ask"], Mode::Propose)).await;
+    let blink = async || {
+        bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
+        bed.pass(12).await;
+        bed.target.heal_looks();
+    };
+    bed.lose_majority().await;
+    until_done(&bed, "joiners.each[m3].unit").await;
+    blink().await;
+    let run = bed.until_asked().await;
+    bed.pass(1).await;
+    tokio::join!(blink(), bed.approve(&run, None)).1.unwrap();
+    let run = bed.until_rest(900).await;
+    assert_eq!(run.state(), "succeeded", "{:?}", run.finished);
+}
+
+pub(crate) async fn until_done(bed: &TestBed, step: &str) {
+    let path: Path = step.parse().unwrap();
+    let is_done = |run: &Run| run.steps.get(&path).is_some_and(|row| row.output().is_some());
+    bed.until(300, step, async |bed| bed.runs().await.iter().any(is_done)).await;
+}
+
+/// It is known to be down, and not any more that its data is gone.
+/// Rows: E7, E25.
+#[tokio::test(start_paused = true)]
+async fn nobody_is_taken_down_on_readings_that_would_void_the_yes() {
+    let bed = blind_at_the_fence().await;
+    bed.target.set("m2", State::Unreachable);
+    bed.target.set("m3", State::Unreachable);
+    bed.target.heal_looks();
+    let end = format!("{:?}", bed.until_rest(900).await.finished);
+    assert!(end.contains("too little is seen of it: 2 of 3 voters are down"), "{end}");
+}
+
+/// Rows: E7.
+#[tokio::test(start_paused = true)]
+async fn nobody_is_taken_down_where_the_looks_stay_blind() {
+    let bed = blind_at_the_fence().await;
+    assert_eq!(bed.until_rest(900).await.state(), "cancelled");
+    assert_eq!(bed.target.effects_of("statefulset.stop"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_finalizer_that_fails_holds_the_others_back_unless_it_is_about_files_of_ours() {
+    let steps = r#"
+    - {name: ask, approve: {show: [evidence]}}
+    - name: each
+      foreach:
+        in: '["m1"]'
+        as: m
+        do:
+          - {name: a, host.service.mask: {member: m1}, undo: [{host.service.unmask: {member: m1}}], finally: [{host.service.unmask: {member: m1}}]}
+          - {name: b, host.service.mask: {member: m2}, undo: [{host.service.unmask: {member: m2}}], finally: [{FAILS: {member: m2}}]}
+"#;
+    for (action, is_freed) in [("etcd.scratch_stop", true), ("host.service.reset_args", false)] {
+        let setup = small(&steps.replace("FAILS", action));
+        let bed = TestBed::seen(three().fail(action, 1, ErrorKind::Tool), setup).await;
+        bed.lose_majority().await;
+        assert!(bed.until_rest(900).await.parked.is_some());
+        assert_eq!(was_called(&bed, "host.service.unmask", "m1"), is_freed);
+    }
+}

@@ -1,0 +1,291 @@
+//! Hosts that are unreachable for minutes after the point of no return.
+
+use std::time::Duration;
+
+use crate::harness::{Setup, TestBed, said, three};
+use quorate_domain::{
+    cell::commands::types::Terms,
+    inventory::Mode,
+    rules::action::ErrorKind,
+    run::{
+        event::Outcome,
+        state::{Run, StepRun},
+    },
+};
+use quorate_engine::commands::Order;
+use quorate_sim::{Ask, Fault, Moment, State, Wrong};
+
+/// Only its host is back.
+const BACK: State = State::Laggard(0);
+
+fn is_parked(run: &Run) -> bool {
+    run.parked.is_some()
+}
+
+fn outcome(run: &Run) -> Option<Outcome> {
+    run.finished.as_ref().map(|(outcome, ..)| *outcome)
+}
+
+/// What the run says that it waits for.
+async fn awaited(bed: &TestBed) -> Option<String> {
+    let text = bed.handle.read(|state| {
+        let cell = state.cell("c1").unwrap();
+        cell.state.runs.values().next().and_then(|run| cell.awaits(run))
+    });
+    text.await.unwrap()
+}
+
+/// The lost voter `m3` was just taken out of its cluster, and the host on which it joins again is silent.
+async fn taken_out(fault: Option<Fault>) -> TestBed {
+    let late = Wrong::Late(Duration::from_secs(20));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_remove", late));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    let is_past =
+        async |bed: &TestBed| bed.runs().await.first().is_some_and(|run| run.past_return.is_some());
+    bed.until(900, "m3 is taken out", is_past).await;
+    match fault {
+        Some(fault) => bed.target.add_fault(fault),
+        None => bed.target.set("m3", State::Unreachable),
+    }
+    bed
+}
+
+/// Its machine boots, which takes minutes.
+/// Rows: A2, E6, E22.
+#[tokio::test(start_paused = true)]
+async fn a_host_that_is_away_for_minutes_is_waited_for_and_that_is_told() {
+    let bed = taken_out(None).await;
+    bed.pass(600).await;
+    let runs = bed.runs().await;
+    assert!(!is_parked(&runs[0]), "{:?}", runs[0].parked);
+    let told = awaited(&bed).await.unwrap();
+    assert!(told.contains("m3") && told.contains("then a person is asked"), "{told}");
+    bed.target.set("m3", BACK);
+    let run = bed.until_rest(300).await;
+    assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
+    assert_eq!((bed.target.voters().len(), awaited(&bed).await), (3, None));
+}
+
+/// Not even what stands there could be asked. A person who looked has it waited for anew.
+/// Rows: A2, E6.
+#[tokio::test(start_paused = true)]
+async fn a_host_that_stays_away_is_given_up_after_a_quarter_of_an_hour() {
+    let away = Fault::new(Ask::Before, "host.service.stop", Wrong::Fails(ErrorKind::Unavailable));
+    let bed = taken_out(Some(away.from(1))).await;
+    bed.pass(840).await;
+    assert!(!is_parked(&bed.runs().await[0]));
+    let run = bed.until_rest(120).await;
+    assert!(is_parked(&run), "{run:?}");
+    bed.command(Order::Resume(run.id, said())).await.unwrap();
+    bed.pass(600).await;
+    assert!(!is_parked(&bed.runs().await[0]), "it has its time again");
+    bed.target.heal("host.service.stop");
+    assert_eq!(outcome(&bed.until_rest(300).await), Some(Outcome::Succeeded));
+}
+
+/// The connection broke while it acted, and nobody can tell what came of that until the host is back.
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+async fn what_a_host_was_doing_when_it_went_away_is_asked_once_it_is_back() {
+    let lags = Wrong::Lags(Duration::from_mins(5));
+    let bed = taken_out(Some(Fault::new(Ask::Act, "etcd.data_out", lags.clone()))).await;
+    bed.until(120, "its data is moved", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m3", State::Unreachable);
+    bed.pass(480).await;
+    assert!(!is_parked(&bed.runs().await[0]), "{:?}", bed.runs().await[0].parked);
+    bed.target.set("m3", BACK);
+    let run = bed.until_rest(300).await;
+    assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
+}
+
+/// It joined, and is gone again before anybody could see that all is well.
+/// Rows: A2, E24.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
+async fn the_time_of_what_waits_for_a_member_stands_still_while_its_host_is_away() {
+    let late = Wrong::Late(Duration::from_secs(20));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.target.set("m3", State::Gone);
+    bed.alert("etcdMembersDown", &[], true).await;
+    bed.until(900, "m3 joins", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m3", State::Unreachable);
+    bed.pass(420).await;
+    assert!(!is_parked(&bed.runs().await[0]), "{:?}", bed.runs().await[0].parked);
+    bed.target.set("m3", State::Up);
+    let run = bed.until_rest(300).await;
+    assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
+}
+
+/// The survivor's machine burns while the others are added.
+/// Rows: A2, E6.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_waits_no_longer_for_a_voter_that_people_have_given_up_since() {
+    let target = three().fail_from("etcd.member_add_learner", 2, ErrorKind::Unavailable);
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    let has_joined = async |bed: &TestBed| bed.target.effects_of("etcd.member_promote") == 1;
+    bed.until(900, "one has joined", has_joined).await;
+    bed.pass(60).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(120).await;
+    assert!(awaited(&bed).await.is_some(), "it may only boot");
+    let (cluster, member) = ("c1".into(), "m1".into());
+    let terms = Terms { despite_data: true, ..Terms::lasting(Duration::from_hours(1)) };
+    bed.command(Order::Attest { cluster, member, said: said(), terms }).await.unwrap();
+    assert!(is_parked(&bed.until_rest(240).await));
+}
+
+/// With it goes the quorum, so no list is ever read in which it votes.
+/// Rows: E6, E11, E19.
+#[tokio::test(start_paused = true)]
+async fn a_learner_whose_machine_burns_as_it_is_promoted_counts_as_a_voter() {
+    let late = Wrong::Late(Duration::from_secs(2));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.pass(55).await;
+    while bed.target.effects_of("etcd.member_promote") == 0 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    bed.target.set("m2", State::Unreachable);
+    bed.pass(30).await;
+    bed.attest("m2", 3600).await.unwrap();
+    let run = bed.until_rest(90).await;
+    let why = format!("{:?}", run.parked);
+    assert!(why.contains("became a voter") && !why.contains("is not known"), "{why}");
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.pass(30).await;
+    assert!(bed.runs().await[0].finished.is_some(), "nothing waits to learn whether it votes");
+    let verdict = bed.handle.read(|state| {
+        let cell = state.cell("c1").unwrap();
+        let judgement = &cell.look().unwrap().judgement;
+        (judgement.quorum.label(), judgement.voters.len())
+    });
+    assert_eq!(verdict.await.unwrap(), ("lost", 2));
+}
+
+/// The other voter lists it so.
+/// Rows: E19, E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
+async fn nothing_waits_to_learn_whether_one_votes_whose_promotion_was_never_answered() {
+    let lost = Wrong::Hangs(Moment::After);
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", lost));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.pass(55).await;
+    while bed.target.effects_of("etcd.member_promote") == 0 {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    bed.target.set("m2", State::Stopped);
+    let run = bed.until_rest(1800).await;
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.pass(20).await;
+    assert!(bed.runs().await[0].finished.is_some());
+}
+
+/// No further member can join, and the next rebuild waits for this one.
+/// Rows: E6, E19.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_parks_soon_whose_source_burns_at_the_first_promotion() {
+    let late = Wrong::Late(Duration::from_secs(2));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.member_promote", late.clone()));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "one is promoted", async |bed| bed.target.met(&late)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(30).await;
+    bed.attest("m1", 3600).await.unwrap();
+    let run = bed.until_rest(30).await;
+    let why = format!("{:?}", run.parked);
+    assert!(why.contains("m1 is gone for good"), "{why}");
+    bed.command(Order::Abandon(run.id, said())).await.unwrap();
+    bed.until(60, "it has ended", async |bed| bed.runs().await[0].finished.is_some()).await;
+    let (run, now) = (bed.runs().await.remove(0), bed.now());
+    let left = bed.handle.read(move |all| all.cell("c1").unwrap().leftovers(&run, now));
+    let left = format!("{:?}", left.await.unwrap());
+    assert!(left.contains("it is given up: keep it off"), "{left}");
+}
+
+/// Nobody can stop a member whose machine has burnt.
+/// Rows: E25.
+#[tokio::test(start_paused = true)]
+async fn who_gives_up_a_survivor_that_a_run_holds_is_told_the_way() {
+    let lags = Wrong::Lags(Duration::from_mins(5));
+    let target = three().fault(Fault::new(Ask::Act, "etcd.restore", lags.clone()));
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "it restores", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.pass(30).await;
+    let told = bed.attest("m1", 3600).await.unwrap_err().to_string();
+    assert!(told.contains("holds m1") && told.contains("`quorate abandon`"), "{told}");
+}
+
+/// The way back would wait for its host, and keep the others down meanwhile.
+/// Rows: E6, E25.
+#[tokio::test(start_paused = true)]
+async fn a_word_on_a_held_survivor_ends_the_wait_of_the_way_back_and_ends_with_its_return() {
+    let lags = Wrong::Lags(Duration::from_secs(20));
+    let slow = Wrong::Hangs(Moment::Before);
+    let target = three()
+        .fault(Fault::new(Ask::Act, "etcd.data_copy", lags.clone()))
+        .fault(Fault { calls: 1..=2, ..Fault::new(Ask::Before, "host.service.unmask", slow) });
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    bed.until(900, "it copies", async |bed| bed.target.met(&lags)).await;
+    bed.target.set("m1", State::Unreachable);
+    bed.until(600, "the way back waits", async |bed| awaited(bed).await.is_some()).await;
+    let told = awaited(&bed).await.unwrap();
+    assert!(told.contains("quorate attest c1 m1 --gone --despite-data"), "{told}");
+    let told = bed.attest("m1", 3600).await.unwrap().text;
+    assert!(told.contains("the best that the open run has read"), "{told}");
+    let run = bed.until_rest(300).await;
+    let tries = run.entries.values().map(StepRun::next_try).max();
+    assert!(is_parked(&run) && tries < Some(10), "{tries:?}: {:?}", run.parked);
+    let has_word = async |bed: &TestBed| {
+        let word = bed.handle.read(|all| all.cell("c1").unwrap().state.attested.contains_key("m1"));
+        word.await.unwrap()
+    };
+    assert!(has_word(&bed).await, "its readings from before end no word");
+    bed.target.set("m1", BACK);
+    bed.until(60, "its host ends the word", async |bed| !has_word(bed).await).await;
+}
+
+/// The old majority may come back with the host: only fresh evidence leads there.
+/// Rows: E7, E8.
+#[tokio::test(start_paused = true)]
+async fn the_point_of_no_return_is_never_tried_again_unasked() {
+    let target = three().fail_from("host.service.start", 1, ErrorKind::Unavailable);
+    let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
+    bed.lose_majority().await;
+    let run = bed.until_rest(800).await;
+    assert!(is_parked(&run) && run.past_return.is_some(), "{run:?}");
+}
+
+/// One look misses a host, just where a loop asks who is to be gone through.
+#[tokio::test(start_paused = true)]
+async fn what_a_loop_goes_through_is_read_again_until_it_is_known() {
+    let steps = r"
+    - name: missed
+      wait: {until: '!has(etcd.members.m1.data)', timeout: 5m, poll: 1s}
+    - name: each
+      foreach:
+        in: 'etcd.voters.filter(m, etcd.members[m].data == etcd.members.m1.data)'
+        as: m
+        do: [{name: look, host.service.look: {member: '${m}'}}]
+";
+    for (seconds, ends) in [(15, Outcome::Succeeded), (90, Outcome::Undone)] {
+        let bed = TestBed::seen(three(), crate::crash::termination::small(steps)).await;
+        bed.lose_majority().await;
+        bed.until(300, "it runs", async |bed| !bed.runs().await.is_empty()).await;
+        bed.target.set("m1", State::Unreachable);
+        bed.pass(seconds).await;
+        bed.target.set("m1", BACK);
+        bed.pass(30).await;
+        assert_eq!(bed.runs().await[0].finished.as_ref().map(|end| end.0), Some(ends));
+    }
+}

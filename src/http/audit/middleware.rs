@@ -1,0 +1,137 @@
+//! Writes each command to the audit log, and logs those that are refused. The engine logs the rest once they are
+//! durable.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use axum::{
+    body::{Body, to_bytes},
+    extract::Request,
+    middleware::Next,
+    response::Response,
+};
+use serde_json::{Map, Value as Json};
+
+use super::Entry;
+use crate::{
+    ApiState,
+    auth::Caller,
+    error::{Message, Refusal, shown, told},
+    server::serve::Client,
+};
+use quorate_domain::rules::response::Role;
+
+/// Most bytes that are read of an order whose sender may not come in, and for how long.
+const REFUSED_MAX: usize = 16 * 1024;
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The reason that came with an order, and the rest of its body.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Statement(Arc<OnceLock<(Option<String>, Option<String>)>>);
+
+impl Statement {
+    pub(crate) fn record(&self, body: &[u8]) {
+        let Ok(mut given) = serde_json::from_slice::<Map<String, Json>>(body) else { return };
+        let reason = given.remove("reason");
+        let reason =
+            reason.as_ref().and_then(Json::as_str).map(|text| told(text.trim()).into_owned());
+        let terms =
+            (!given.is_empty()).then(|| told(&Json::Object(given).to_string()).into_owned());
+        self.0.get_or_init(|| (reason, terms));
+    }
+
+    fn fill(&self, entry: Entry) -> Entry {
+        let (reason, terms) = self.0.get().cloned().unwrap_or_default();
+        Entry { reason, terms, ..entry }
+    }
+}
+
+fn entry(api: &ApiState, request: &Request) -> Entry {
+    Entry {
+        at: api.clock.now(),
+        by: request.extensions().get::<Caller>().map(|caller| caller.name.clone()),
+        from: request.extensions().get::<Client>().map(|client| client.0),
+        path: shown(request.uri().path()).into_owned(),
+        reason: None,
+        terms: None,
+        status: None,
+        answer: "its sender did not wait; the journal says whether it was done".into(),
+        suppressed: 0,
+    }
+}
+
+/// An order that the gate did not let in. Whoever can reach the port can send those, so few are written, and little of each.
+pub(crate) async fn refused(api: &ApiState, request: Request, refusal: &Refusal) {
+    let Some(line) = api.refusal_log.line("order", refusal) else { return };
+    let (entry, statement) = (entry(api, &request), Statement::default());
+    let body = to_bytes(request.into_body(), REFUSED_MAX);
+    if let Ok(Ok(body)) = tokio::time::timeout(REFUSED_WITHIN, body).await {
+        statement.record(&body);
+    }
+    let (status, answer) = (Some(refusal.status().0.as_u16()), refusal.message().into_owned());
+    let mut entry = statement.fill(Entry { status, answer, suppressed: line.suppressed, ..entry });
+    for text in entry.reason.iter_mut().chain(&mut entry.terms) {
+        *text = shown(text).into_owned();
+    }
+    line.write(Some(&entry.path), entry.from.map(Client), entry.reason.as_deref());
+    entry.write(api.settings().audit.clone()).await;
+}
+
+/// An order that has no answer yet: it is written also when its sender goes away.
+struct Open {
+    entry: Option<Entry>,
+    statement: Statement,
+    file: PathBuf,
+}
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        if let Some(entry) = self.entry.take() {
+            drop(self.statement.fill(entry).send(self.file.clone()));
+        }
+    }
+}
+
+/// Has an order answered.
+pub(crate) async fn answered(api: &ApiState, mut request: Request, next: Next) -> Response {
+    let (entry, statement, file) =
+        (entry(api, &request), Statement::default(), api.settings().audit.clone());
+    let mut open =
+        Open { entry: Some(entry.clone()), statement: statement.clone(), file: file.clone() };
+    // every order of a viewer is refused, and enough of them would push all others out of the log
+    let is_viewer = request.extensions().get::<Caller>().is_some_and(|it| it.role == Role::Viewer);
+    if is_viewer {
+        let refusal = Refusal::Forbidden(String::new());
+        let line = api.refusal_log.line("a viewer's order", &refusal);
+        open.entry = line.map(|line| Entry { suppressed: line.suppressed, ..entry.clone() });
+    }
+    request.extensions_mut().insert(statement.clone());
+    let (parts, body) = next.run(request).await.into_parts();
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let due = open.entry.take();
+    let (is_due, status) = (due.is_some(), Some(parts.status.as_u16()));
+    let mut entry = statement.fill(Entry { status, ..due.unwrap_or(entry) });
+    if let Some(Message(message)) = parts.extensions.get() {
+        let end = if parts.status.is_server_error() { "not confirmed" } else { "refused" };
+        tracing::warn!(
+            by = entry.by,
+            reason = &*shown(entry.reason.as_deref().unwrap_or_default()),
+            http.status = entry.status,
+            http.path = entry.path,
+            http.client = entry.from.map(tracing::field::display),
+            "order {end}: {message}"
+        );
+        entry.answer.clone_from(message);
+    } else {
+        let (text, done) = (String::from_utf8_lossy(&body), serde_json::from_slice::<Json>(&body));
+        entry.answer =
+            told(done.unwrap_or_default()["message"].as_str().unwrap_or(text.trim())).into();
+    }
+    if is_due {
+        entry.write(file).await;
+    }
+    Response::from_parts(parts, Body::from(body))
+}

@@ -1,0 +1,140 @@
+//! The audit log: one JSON line for each command, with its caller and its result.
+//!
+//! The journal has what was done. This has what was asked for, too, and what was refused. It is opened for each line,
+//! so it may be moved away at any time. No order waits long for it, and none fails by it.
+
+pub(crate) mod middleware;
+pub(crate) mod refusal_log;
+
+use std::{
+    fs::{self, OpenOptions},
+    io::{self, Write as _},
+    net::IpAddr,
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+
+use quorate_domain::base::time::Time;
+
+/// Its file in the folder of the store.
+pub const FILE: &str = "audit.jsonl";
+
+/// Beyond this it takes the place of the one before it, as `audit.jsonl.1`: it shares its disk with the journal. Some
+/// hundred thousand orders.
+const BYTES_MAX: u64 = 32 << 20;
+
+/// What is younger than this is not pushed out.
+const KEPT: Duration = Duration::from_hours(7 * 24);
+
+/// How long an answer waits for its line.
+const WITHIN: Duration = Duration::from_millis(500);
+
+/// One order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Entry {
+    /// When it came.
+    pub at: Time,
+    /// The name of its token; none where its sender was not let in.
+    pub by: Option<String>,
+    /// The address that it came from.
+    pub from: Option<IpAddr>,
+    /// Where it was posted.
+    pub path: String,
+    /// Why, as its sender said.
+    pub reason: Option<String>,
+    /// The rest of its body.
+    pub terms: Option<String>,
+    /// The HTTP status of the answer; none where its sender did not wait for that.
+    pub status: Option<u16>,
+    /// What it was told.
+    pub answer: String,
+    /// Orders of senders that may give none, refused alike since the last line of that kind.
+    pub suppressed: u64,
+}
+
+impl Entry {
+    /// Has it written, and does not wait.
+    pub(super) fn send(self, file: PathBuf) -> JoinHandle<()> {
+        // on a disk that hangs they wait without a thread each: `/metrics` needs one, too
+        static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
+        let write = move || {
+            if let Err(error) = self.append(&file) {
+                tracing::error!(%error, file = %file.display(), entry = ?self, "the audit log lacks this order");
+            }
+        };
+        tokio::spawn(async {
+            let _turn = THREADS.acquire().await;
+            tokio::task::spawn_blocking(write).await.ok();
+        })
+    }
+
+    /// Writes it.
+    pub(super) async fn write(self, file: PathBuf) {
+        drop(tokio::time::timeout(WITHIN, self.send(file)).await);
+    }
+
+    fn append(&self, path: &Path) -> io::Result<()> {
+        // two that found it full would put a file of one line in the place of the full one
+        static ALONE: Mutex<()> = Mutex::new(());
+        let alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+        if fs::metadata(path).is_ok_and(|full| full.len() > BYTES_MAX) {
+            self.make_room(path)?;
+        }
+        let mut file =
+            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
+        let mut last = [b'\n'];
+        file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
+        // a line that a crash has cut off must not take this one with it
+        let apart = if last == [b'\n'] { "" } else { "\n" };
+        file.write_all(format!("{apart}{}\n", serde_json::to_string(self)?).as_bytes())?;
+        drop(alone);
+        file.sync_data()
+    }
+
+    /// Refused orders cost their sender nothing: where they come fast enough to push a whole file out, they are left
+    /// to the log. Those that were done fill the journal as much.
+    fn make_room(&self, full: &Path) -> io::Result<()> {
+        let before = full.with_added_extension("1");
+        let age = fs::metadata(&before)
+            .and_then(|meta| meta.modified())
+            .ok()
+            .and_then(|at| at.elapsed().ok());
+        if age.is_none_or(|age| age >= KEPT) {
+            fs::rename(full, before)
+        } else if self.status.is_some_and(|status| status < 300) {
+            Ok(())
+        } else {
+            Err(io::Error::other(
+                "it was filled within a week, and takes only orders that were done until then",
+            ))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_refused_orders_pushes_out_nothing_of_this_week() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, before) = (folder.path().join(FILE), folder.path().join("audit.jsonl.1"));
+        let entry = |status: u16| {
+            let entry = serde_json::json!({"at": Time(0), "path": "/", "status": status, "answer": "", "suppressed": 0});
+            serde_json::from_value::<Entry>(entry).unwrap()
+        };
+        let fill =
+            |bytes: u64| fs::File::create(&path).unwrap().set_len(BYTES_MAX + bytes).unwrap();
+        fill(1);
+        entry(400).append(&path).unwrap();
+        fill(2);
+        assert!(entry(400).append(&path).is_err());
+        entry(200).append(&path).unwrap();
+        assert_eq!(fs::metadata(before).unwrap().len(), BYTES_MAX + 1);
+    }
+}

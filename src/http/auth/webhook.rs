@@ -1,0 +1,168 @@
+//! Authenticates webhook senders by token, password, client certificate or signature.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use axum::http::{HeaderMap, header};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+
+use super::{bearer, secret::Secret};
+use crate::error::Refusal;
+use quorate_domain::base::time::Time;
+
+/// Grafana's name for it: HMAC-SHA256 of `TIMESTAMP:BODY`, as hex.
+const SIGNATURE: &str = "X-Grafana-Alerting-Signature";
+/// Seconds since the epoch. Grafana sends it under the name that its contact point gives.
+const TIMESTAMP: &str = "X-Grafana-Alerting-Timestamp";
+/// How far a signed time may be from ours, either way.
+const SKEW_MAX: Duration = Duration::from_mins(5);
+
+/// What a sender has to show.
+#[derive(Debug)]
+pub enum Sender {
+    /// Nothing.
+    Anybody,
+    /// This bearer token.
+    Bearer(Secret),
+    /// This user's name and password.
+    Basic(String, Secret),
+    /// A certificate that the listener's client CA has signed.
+    Certified,
+    /// The time and the body, signed by this key.
+    Signed(Secret),
+}
+
+/// A signature with its time.
+type Signature = (Time, [u8; 32]);
+
+/// How far a delivery has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Taken {
+    UnderWay,
+    Kept,
+}
+
+/// Those that are being taken, or were and are young enough to be taken again.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Signatures(Arc<Mutex<BTreeMap<Signature, Taken>>>);
+
+impl Signatures {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Signature, Taken>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Looks and notes under one lock: of two that come at once, one is first.
+    fn reserve(&self, signature: Signature) -> Result<Reserved, Refusal> {
+        match self.lock().entry(signature) {
+            Entry::Vacant(free) => free.insert(Taken::UnderWay),
+            Entry::Occupied(taken) if *taken.get() == Taken::Kept => {
+                return Err(unauthorized("this delivery was taken already"));
+            }
+            // the first may yet fail, and a sender does not repeat what got a 4xx
+            Entry::Occupied(_) => {
+                let why = "this delivery is being taken; send it again if that fails";
+                return Err(Refusal::Unavailable(why.into()));
+            }
+        };
+        Ok(Reserved { of: self.clone(), signature })
+    }
+}
+
+/// A signature that nobody else can use for now. Dropped without being spent, it may come again.
+#[derive(Debug)]
+pub(crate) struct Reserved {
+    of: Signatures,
+    signature: Signature,
+}
+
+impl Reserved {
+    /// Only a delivery that is answered as kept spends its signature.
+    pub(crate) fn spend(&self, now: Time) {
+        let mut all = self.of.lock();
+        while all.first_key_value().is_some_and(|((at, _), _)| now.since(*at) > SKEW_MAX * 2) {
+            all.pop_first();
+        }
+        all.insert(self.signature, Taken::Kept);
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        let mut all = self.of.lock();
+        if all.get(&self.signature) == Some(&Taken::UnderWay) {
+            all.remove(&self.signature);
+        }
+    }
+}
+
+fn unauthorized(why: &str) -> Refusal {
+    Refusal::Unauthorized(why.into())
+}
+
+impl Sender {
+    /// All that can be told before the body is read.
+    pub(super) fn check_head(
+        &self,
+        headers: &HeaderMap,
+        is_certified: bool,
+        now: Time,
+    ) -> Result<(), Refusal> {
+        let (is_it, why) = match self {
+            Self::Anybody => return Ok(()),
+            Self::Bearer(secret) => (secret.is(bearer(headers)?), "unknown token"),
+            Self::Basic(user, secret) => {
+                let given = basic(headers).ok_or_else(|| unauthorized("basic auth is needed"))?;
+                let (name, password) = given.split_once(':').unwrap_or_default();
+                (secret.is(password) && name == user, "unknown user or password")
+            }
+            Self::Certified => (is_certified, "a client certificate is needed"),
+            Self::Signed(_) => {
+                let (_, (at, _)) = signature(headers)?;
+                let skew = now.since(at).max(at.since(now));
+                (
+                    skew <= SKEW_MAX,
+                    "the signed time is more than 5 minutes from ours: look at both clocks",
+                )
+            }
+        };
+        if is_it { Ok(()) } else { Err(unauthorized(why)) }
+    }
+
+    /// The rest; the signature, where there is one.
+    pub(crate) fn check_body(
+        &self,
+        headers: &HeaderMap,
+        body: &[u8],
+        signatures: &Signatures,
+    ) -> Result<Option<Reserved>, Refusal> {
+        let Self::Signed(secret) = self else { return Ok(None) };
+        let (written, signature) = signature(headers)?;
+        if !secret.has_signed(&[written.as_bytes(), b":", body], &signature.1) {
+            return Err(unauthorized("the signature is not that of this time and body"));
+        }
+        signatures.reserve(signature).map(Some)
+    }
+}
+
+/// `USER:PASSWORD`.
+fn basic(headers: &HeaderMap) -> Option<String> {
+    let (scheme, given) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let given = STANDARD.decode(given.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    String::from_utf8(given?).ok()
+}
+
+/// The time as it was written, and the signature.
+fn signature(headers: &HeaderMap) -> Result<(&str, Signature), Refusal> {
+    let read = || {
+        let [written, hex] = [TIMESTAMP, SIGNATURE].map(|name| headers.get(name)?.to_str().ok());
+        let (written, hex) = (written?, hex.filter(|hex| hex.len() == 64)?);
+        let bytes = (0..32).map(|at| u8::from_str_radix(hex.get(at * 2..at * 2 + 2)?, 16).ok());
+        let bytes = bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()?;
+        Some((written, (Time(i64::from(written.parse::<u32>().ok()?) * 1000), bytes)))
+    };
+    read()
+        .ok_or_else(|| unauthorized(&format!("the headers {SIGNATURE} and {TIMESTAMP} are needed")))
+}

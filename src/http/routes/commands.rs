@@ -1,0 +1,257 @@
+//! The routes for approve, deny, resume, abandon, acknowledge, attest and pause.
+//!
+//! Here it is decided who may, and that a reason is given; whether it can be done decides the
+//! engine.
+//!
+//! | order | least role |
+//! |---|---|
+//! | approve | what the response's `approval.role` says, else approver |
+//! | attest | approver: it settles that data may be given up |
+//! | clean | approver: it deletes data |
+//! | deny, resume, abandon, ack, pause, unpause | operator |
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    body::Body,
+    extract::{FromRequest, Path, Request, State},
+};
+use serde::{Deserialize, de::DeserializeOwned};
+
+use crate::{
+    API_BODY_MAX, ApiState, audit::middleware::Statement, auth::Caller, error::Refusal, views::Done,
+};
+use quorate_domain::{
+    base::{
+        id::{ClusterName, LossId, MemberName, RunId},
+        time::{Time, parse_duration},
+    },
+    cell::commands::types::Terms,
+    journal::record::Attribution,
+    rules::response::Role,
+};
+use quorate_engine::{commands, state::State as Engine};
+
+/// Longest reason, in characters.
+const REASON_MAX: usize = 2000;
+
+/// How long a person's word on a member counts where no time is given.
+const ATTESTED_FOR: Duration = Duration::from_hours(1);
+
+type Answer = Result<Json<Done>, Refusal>;
+
+/// A JSON body of the API.
+pub(crate) struct Order<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
+    type Rejection = Refusal;
+
+    async fn from_request(request: Request<Body>, _: &Arc<ApiState>) -> Result<Self, Refusal> {
+        let because = request.extensions().get::<Statement>().cloned();
+        let body = axum::body::to_bytes(request.into_body(), API_BODY_MAX).await;
+        let body = body.map_err(|_| {
+            Refusal::TooLarge(format!(
+                "the body ended early or is larger than {API_BODY_MAX} bytes"
+            ))
+        })?;
+        if let Some(statement) = because {
+            statement.record(&body);
+        }
+        // serde takes a list for a struct, and the audit log would have nothing of it
+        if body.trim_ascii_start().starts_with(b"[") {
+            return Err(Refusal::Usage("an order is a JSON object, not a list".into()));
+        }
+        serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
+    }
+}
+
+/// Only a reason.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Because {
+    reason: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Approving {
+    reason: Option<String>,
+    digest: Option<String>,
+    max_loss: Option<u64>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Attesting {
+    member: String,
+    reason: Option<String>,
+    r#for: Option<String>,
+    since: Option<Time>,
+    #[serde(default)]
+    despite_data: bool,
+    #[serde(default)]
+    new_machine: bool,
+    #[serde(default)]
+    revoke: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Pausing {
+    reason: Option<String>,
+    r#for: Option<String>,
+}
+
+impl Caller {
+    pub(super) fn says(self, reason: Option<String>) -> Result<Attribution, Refusal> {
+        let reason = reason.unwrap_or_default().trim().to_owned();
+        if reason.is_empty() {
+            return Err(Refusal::Usage("a `reason` is needed: it is kept with the order".into()));
+        }
+        if reason.chars().count() > REASON_MAX {
+            return Err(Refusal::Usage(format!("a reason of more than {REASON_MAX} characters")));
+        }
+        Ok(Attribution { by: self.name, reason })
+    }
+}
+
+impl ApiState {
+    pub(super) async fn order(&self, command: commands::Order) -> Answer {
+        let reply = tokio::time::timeout(crate::ANSWER_WITHIN, self.handle.command(command)).await;
+        let late =
+            |_| Refusal::Unavailable("the engine does not answer; see whether it was done".into());
+        let reply = reply.map_err(late)??;
+        Ok(Json(Done { message: reply.text }))
+    }
+}
+
+fn run_id(id: &str) -> Result<RunId, Refusal> {
+    RunId::parse(id).ok_or_else(|| Refusal::NotFound(format!("there is no run {id}")))
+}
+
+fn span(text: Option<&str>) -> Result<Option<Duration>, Refusal> {
+    let span = text.map(parse_duration).transpose();
+    match span.map_err(|error| Refusal::Usage(format!("for: {error}")))? {
+        Some(Duration::ZERO) => Err(Refusal::Usage("for: must be longer than 0s".into())),
+        span => Ok(span),
+    }
+}
+
+pub(crate) async fn approve(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Approving>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    let run = run_id(&id)?;
+    let least = api.look(move |state| approver_of(state, run)).await?;
+    caller.require(least)?;
+    let said = caller.says(order.reason)?;
+    let (digest, max_loss) = (order.digest, order.max_loss);
+    api.order(commands::Order::Approve { run, said, digest, max_loss }).await
+}
+
+/// The weakest role that may approve a run: what its response says, else the strongest.
+fn approver_of(state: &Engine, run: RunId) -> Role {
+    let role = || {
+        let cell = state.cell_of_run(run)?;
+        let (response, _) = cell.answered(cell.state.runs.get(&run)?)?;
+        Some(response.approval.role)
+    };
+    role().unwrap_or(Role::Approver)
+}
+
+pub(crate) async fn deny(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    api.order(commands::Order::Deny(run_id(&id)?, caller.says(order.reason)?)).await
+}
+
+pub(crate) async fn resume(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    api.order(commands::Order::Resume(run_id(&id)?, caller.says(order.reason)?)).await
+}
+
+pub(crate) async fn abandon(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    api.order(commands::Order::Abandon(run_id(&id)?, caller.says(order.reason)?)).await
+}
+
+pub(crate) async fn clean(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Approver)?;
+    api.order(commands::Order::Clean(run_id(&id)?, caller.says(order.reason)?)).await
+}
+
+pub(crate) async fn ack(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    let loss = LossId::parse(&id);
+    let loss = loss.ok_or_else(|| Refusal::NotFound(format!("there is no loss {id}")))?;
+    api.order(commands::Order::Ack(loss, caller.says(order.reason)?)).await
+}
+
+pub(crate) async fn attest(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Order(order): Order<Attesting>,
+) -> Answer {
+    caller.require(Role::Approver)?;
+    let lasts = span(order.r#for.as_deref())?.unwrap_or(ATTESTED_FOR);
+    let (cluster, member) = (ClusterName::from(name), MemberName::from(order.member));
+    let said = caller.says(order.reason)?;
+    if order.revoke {
+        return api.order(commands::Order::Revoke(cluster, member, said)).await;
+    }
+    let Attesting { since, despite_data, new_machine, .. } = order;
+    let terms = Terms { lasts, since, despite_data, new_machine };
+    api.order(commands::Order::Attest { cluster, member, said, terms }).await
+}
+
+pub(crate) async fn pause(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Order(order): Order<Pausing>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    let lasts = span(order.r#for.as_deref())?;
+    let said = caller.says(order.reason)?;
+    api.order(commands::Order::Pause { cluster: ClusterName::from(name), said, lasts }).await
+}
+
+pub(crate) async fn unpause(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    Order(order): Order<Because>,
+) -> Answer {
+    caller.require(Role::Operator)?;
+    let said = caller.says(order.reason)?;
+    api.order(commands::Order::Unpause(ClusterName::from(name), said)).await
+}

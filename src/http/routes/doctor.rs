@@ -1,0 +1,29 @@
+//! `GET /api/v1/doctor/CLUSTER` runs the preflight checks.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+
+use crate::{ApiState, LOOK_WITHIN, auth::Caller, error::Refusal, views::DoctorView};
+use quorate_domain::{base::id::ClusterName, cell::commands::types::Order};
+use quorate_engine::state::State as Engine;
+
+pub(crate) async fn doctor(
+    State(state): State<Arc<ApiState>>,
+    _: Caller,
+    Path(cluster): Path<String>,
+) -> Result<Json<DoctorView>, Refusal> {
+    let cluster = ClusterName::from(cluster);
+    let examined = state.handle.command(Order::Examine(cluster.clone()));
+    match tokio::time::timeout(LOOK_WITHIN, examined).await {
+        Ok(examined) => examined?,
+        Err(_) => return Err(Refusal::Unavailable("the examination takes too long".into())),
+    };
+    let found = move |state: &Engine| DoctorView::of(state, &cluster);
+    let found = state.look(found).await?;
+    let found = found.ok_or_else(|| Refusal::NotFound("the cluster is gone".into()))?;
+    Ok(Json(found.beside_refusal(state.refusal())))
+}

@@ -1,0 +1,60 @@
+//! Metrics and health endpoints. As in Prometheus, they need no authentication.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    extract::State,
+    http::{HeaderMap, header},
+    response::{IntoResponse, Response},
+};
+
+use crate::{ApiState, error::Refusal};
+use quorate_telemetry::metrics::{CLASSIC, OPEN_METRICS};
+
+/// An engine that takes longer is not ready; probes have a limit of a second by custom.
+const READY_WITHIN: Duration = Duration::from_millis(900);
+
+/// Current counts are read from what the cells published last. With thousands of clusters that takes tenths of a second,
+/// and so none of the threads that take webhooks.
+pub(crate) async fn metrics(
+    State(api): State<Arc<ApiState>>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
+    let accepted = headers.get(header::ACCEPT).and_then(|accepted| accepted.to_str().ok());
+    let is_open =
+        accepted.is_some_and(|accepted| accepted.contains("application/openmetrics-text"));
+    let turn = api.scraping.clone().lock_owned().await;
+    let made = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        if is_open {
+            (OPEN_METRICS, api.metrics.render())
+        } else {
+            (CLASSIC, api.metrics.render_classic())
+        }
+    });
+    let (kind, page) =
+        made.await.map_err(|_| Refusal::Unavailable("it panicked: a bug in quorate".into()))?;
+    Ok(([(header::CONTENT_TYPE, kind)], page).into_response())
+}
+
+/// The process serves.
+pub(crate) async fn healthy() -> &'static str {
+    "quorate is healthy\n"
+}
+
+/// The journal was replayed (there is no engine before that), takes what is written, and the engine
+/// answers and comes round.
+pub(crate) async fn ready(State(api): State<Arc<ApiState>>) -> Result<&'static str, Refusal> {
+    match tokio::time::timeout(READY_WITHIN, api.handle.read(|_| ())).await {
+        Ok(Some(())) if !api.handle.is_durable() => Err(Refusal::Unavailable(
+            "the journal takes nothing at the moment: alerts are refused, nothing is repaired"
+                .into(),
+        )),
+        Ok(Some(())) if !api.handle.state().is_beating() => Err(Refusal::Unavailable(
+            "the engine hangs: nothing is decided; restart quorate".into(),
+        )),
+        Ok(Some(())) => Ok("quorate is ready\n"),
+        Ok(None) => Err(Refusal::Unavailable("the engine has stopped".into())),
+        Err(_) => Err(Refusal::Unavailable("the engine does not answer".into())),
+    }
+}

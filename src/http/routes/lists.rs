@@ -1,0 +1,322 @@
+//! The read-only routes: lists and single objects.
+//!
+//! Newest first, save for clusters (by name) and alerts (an order that stays). A page is made of
+//! what was last published of each cluster, and holds up nobody: neither the loop nor the intake.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Path, Query, State},
+};
+use serde::Deserialize;
+
+use crate::{
+    ApiState,
+    auth::Caller,
+    error::Refusal,
+    views::{AlertView, ClusterView, IncidentView, LossView, Page, RunView},
+};
+use quorate_domain::{
+    base::id::{ClusterName, IncidentId, LossId, RunId},
+    cell::Cell,
+    etcd::recovery::loss::LossRecord,
+    incident::Incident,
+    rules::vocabulary::QUORUM_VERDICTS,
+    run::state::Run,
+};
+use quorate_engine::{
+    alerts::table::{Belongs, Filter},
+    state::State as Engine,
+};
+use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, PHASES, RUN_STATES};
+
+const LIMIT_DEFAULT: usize = 100;
+
+/// Items of one page.
+const LIMIT_MAX: usize = 1000;
+
+/// `?limit=100&after=…`, and what is to be left out.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Paging {
+    limit: Option<usize>,
+    after: Option<String>,
+    cluster: Option<String>,
+    state: Option<String>,
+    /// How ids begin.
+    prefix: Option<String>,
+}
+
+type Asked = Result<Query<Paging>, axum::extract::rejection::QueryRejection>;
+type Listed<T> = Result<Json<Page<T>>, Refusal>;
+
+fn no_such_state(word: &str, known: &[&str]) -> Refusal {
+    Refusal::Usage(format!(
+        "{:?} is not a state of these; there are: {}",
+        crate::error::shown(word),
+        known.join(", ")
+    ))
+}
+
+impl Paging {
+    fn read(asked: Asked) -> Result<Self, Refusal> {
+        let Query(paging) = asked.map_err(|error| Refusal::Usage(error.body_text()))?;
+        match paging.limit {
+            Some(limit) if !(1..=LIMIT_MAX).contains(&limit) => {
+                Err(Refusal::Usage(format!("limit is {limit}; 1 to {LIMIT_MAX} are possible")))
+            }
+            _ => Ok(paging),
+        }
+    }
+
+    /// The same, of what can be in these states: a mistyped one must not read as "there is none".
+    fn read_of(asked: Asked, states: &[&[&str]]) -> Result<Self, Refusal> {
+        let (paging, known) = (Self::read(asked)?, states.concat());
+        let mut words = paging.state.iter().flat_map(|state| state.split(": "));
+        words
+            .find(|word| !known.contains(word))
+            .map_or(Ok(()), |word| Err(no_such_state(word, &known)))?;
+        Ok(paging)
+    }
+
+    fn limit(&self) -> usize {
+        self.limit.unwrap_or(LIMIT_DEFAULT)
+    }
+
+    /// The id to go on after.
+    fn after<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Refusal> {
+        let wrong =
+            |after: &str| Refusal::Usage(format!("after={after:?} is not a `next` of a page"));
+        let after = self.after.as_deref();
+        after.map(|after| parse(after).ok_or_else(|| wrong(after))).transpose()
+    }
+
+    /// `states` are all that is said of how it stands.
+    fn wants(&self, cluster: &str, states: &[&str]) -> bool {
+        self.cluster.as_deref().is_none_or(|wanted| wanted == cluster)
+            && self.state.as_deref().is_none_or(|wanted| states.contains(&wanted))
+    }
+
+    fn begins(&self, id: &impl ToString) -> bool {
+        self.prefix.as_deref().is_none_or(|prefix| id.to_string().starts_with(prefix))
+    }
+
+    /// A page of views; `key` is what names an item.
+    fn page<S, T>(
+        &self,
+        items: impl Iterator<Item = S>,
+        key: impl Fn(&S) -> String,
+        view: impl Fn(S) -> T,
+    ) -> Page<T> {
+        let mut items = items.peekable();
+        let (mut page, mut last) = (Vec::new(), None);
+        while page.len() < self.limit() {
+            let Some(item) = items.next() else { break };
+            last = Some(key(&item));
+            page.push(view(item));
+        }
+        Page { items: page, next: last.filter(|_| items.peek().is_some()) }
+    }
+}
+
+pub(crate) async fn clusters(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    asked: Asked,
+) -> Listed<ClusterView> {
+    let paging = Paging::read_of(asked, &[QUORUM_VERDICTS])?;
+    let page = move |state: &Engine| {
+        let after = paging.after.as_deref().map(ClusterName::from);
+        let cells = state.cells_after(after.as_ref(), usize::MAX);
+        let cells = cells.iter().filter(|cell| {
+            let verdict = cell.look().map_or("unknown", |look| look.judgement.quorum.label());
+            paging.wants(cell.name().as_str(), &[verdict])
+        });
+        let name = |cell: &&Arc<Cell>| cell.name().to_string();
+        paging.page(cells, name, |cell| ClusterView::line(state, cell))
+    };
+    api.look_long(page).await.map(Json)
+}
+
+pub(crate) async fn cluster(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Path(name): Path<String>,
+) -> Result<Json<ClusterView>, Refusal> {
+    let missing = Refusal::NotFound(format!("there is no cluster {name}"));
+    let view = move |state: &Engine| state.cell(&name).map(|cell| ClusterView::whole(state, &cell));
+    api.look(view).await?.map(Json).ok_or(missing)
+}
+
+pub(crate) async fn alerts(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    asked: Asked,
+) -> Listed<AlertView> {
+    let paging = Paging::read(asked)?;
+    let after = paging.after(|after| after.parse().ok())?;
+    let firing = match paging.state.as_deref() {
+        None => None,
+        Some("firing" | "silenced") => Some(true),
+        Some("resolved") => Some(false),
+        Some(other) => return Err(no_such_state(other, &["firing", "silenced", "resolved"])),
+    };
+    let owner = paging.cluster.as_deref().map(|name| match name {
+        "" | "-" | "none" => Belongs::ToNobody,
+        name => Belongs::To(name.into()),
+    });
+    let state = api.handle.state();
+    let filter = Filter {
+        owner,
+        firing,
+        silenced: paging.state.as_deref() == Some("silenced"),
+        prints: None,
+    };
+    let found = state.alerts.page(after, paging.limit(), &filter).await;
+    let items = found.alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
+    let next = found.next.map(|id| id.to_string());
+    Ok(Json(Page { items, next }))
+}
+
+pub(crate) async fn alert(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Path(print): Path<String>,
+) -> Result<Json<AlertView>, Refusal> {
+    let missing = || Refusal::NotFound(format!("there is no alert {print}"));
+    let [least, most] = [format!("{print:0<16}"), format!("{print:f<16}")]
+        .map(|it| u64::from_str_radix(&it, 16).ok());
+    let (least, most) = least.zip(most).ok_or_else(missing)?;
+    let state = api.handle.state();
+    let mut found = if least == most {
+        state.alerts.by_fingerprint(least)
+    } else {
+        // people type these, and seldom: it walks all alerts, a piece at a time
+        let begins_so = Filter { prints: Some(least..=most), ..Filter::default() };
+        state.alerts.page(None, 5, &begins_so).await.alerts
+    };
+    found.sort_by_key(|alert| alert.fingerprint());
+    found.dedup_by_key(|alert| alert.fingerprint());
+    match &found[..] {
+        [] => Err(missing()),
+        [alert] => Ok(Json(AlertView::new(state, alert))),
+        several => {
+            let all: Vec<_> =
+                several.iter().map(|alert| format!("{:016x}", alert.fingerprint())).collect();
+            Err(Refusal::Usage(format!("several ids begin with {print}: {}", all.join(", "))))
+        }
+    }
+}
+
+pub(crate) async fn incidents(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    asked: Asked,
+) -> Listed<IncidentView> {
+    let paging = Paging::read_of(asked, &[&["open", "closed"], PHASES, INCIDENT_OUTCOMES])?;
+    let after = paging.after(IncidentId::parse)?;
+    let page = move |state: &Engine| {
+        let take = |cell: &Cell, one: &Incident| {
+            let (phase, outcome) =
+                (one.phase(), one.closed.map_or("open", |(outcome, _)| outcome.label()));
+            let states = [phase, outcome, &format!("{phase}: {outcome}")];
+            let wanted =
+                paging.wants(one.subject.cluster.as_str(), &states) && paging.begins(&one.id);
+            wanted.then(|| (one.id, IncidentView::line(cell, one)))
+        };
+        let cluster = paging.cluster.as_deref();
+        let found = state.incidents(after, cluster, take, paging.limit() + 1);
+        paging.page(found.into_iter(), |(id, _)| id.to_string(), |(_, view)| view)
+    };
+    api.look_long(page).await.map(Json)
+}
+
+pub(crate) async fn incident(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<IncidentView>, Refusal> {
+    let missing = Refusal::NotFound(format!("there is no incident {id}"));
+    let Some(id) = IncidentId::parse(&id) else { return Err(missing) };
+    let Some(cell) = api.look(move |state| state.cell_of_incident(id)).await? else {
+        return Err(missing);
+    };
+    let cell = api.recall(cell, Some(id), None).await?;
+    let view = move |state: &Engine| {
+        Some(IncidentView::whole(state.now(), &cell, cell.state.incidents.get(&id)?))
+    };
+    api.look(view).await?.map(Json).ok_or(missing)
+}
+
+pub(crate) async fn runs(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    asked: Asked,
+) -> Listed<RunView> {
+    let paging = Paging::read_of(asked, &[RUN_STATES, &["undone", "given up"]])?;
+    let after = paging.after(RunId::parse)?;
+    let page = move |state: &Engine| {
+        let take = |_: &Cell, one: &Run| {
+            let wanted = paging.wants(one.plan.cluster.as_str(), &[one.state(), one.word()])
+                && paging.begins(&one.id);
+            wanted.then(|| (one.id, RunView::line(one)))
+        };
+        let cluster = paging.cluster.as_deref();
+        let found = state.runs(after, cluster, take, paging.limit() + 1);
+        paging.page(found.into_iter(), |(id, _)| id.to_string(), |(_, view)| view)
+    };
+    api.look_long(page).await.map(Json)
+}
+
+pub(crate) async fn run(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<RunView>, Refusal> {
+    let missing = Refusal::NotFound(format!("there is no run {id}"));
+    let Some(id) = RunId::parse(&id) else { return Err(missing) };
+    let Some(cell) = api.look(move |state| state.cell_of_run(id)).await? else {
+        return Err(missing);
+    };
+    let cell = api.recall(cell, None, Some(id)).await?;
+    let view =
+        move |state: &Engine| Some(RunView::whole(&cell, cell.state.runs.get(&id)?, state.now()));
+    api.look(view).await?.map(Json).ok_or(missing)
+}
+
+pub(crate) async fn losses(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    asked: Asked,
+) -> Listed<LossView> {
+    let paging = Paging::read(asked)?;
+    let after = paging.after(LossId::parse)?;
+    let page = move |state: &Engine| {
+        let take = |_: &Cell, one: &LossRecord| {
+            let word = if one.is_open() { "possible" } else { "acknowledged" };
+            let view = LossView::new(one);
+            let wanted =
+                paging.wants(one.cluster.as_str(), &[word, &view.state]) && paging.begins(&one.id);
+            wanted.then_some((one.id, view))
+        };
+        let cluster = paging.cluster.as_deref();
+        let found = state.losses(after, cluster, take, paging.limit() + 1);
+        paging.page(found.into_iter(), |(id, _)| id.to_string(), |(_, view)| view)
+    };
+    api.look_long(page).await.map(Json)
+}
+
+pub(crate) async fn loss(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Path(id): Path<String>,
+) -> Result<Json<LossView>, Refusal> {
+    let missing = Refusal::NotFound(format!("there is no loss {id}"));
+    let Some(id) = LossId::parse(&id) else { return Err(missing) };
+    let view = move |state: &Engine| {
+        let cell = state.cell_of_loss(id)?;
+        cell.state.losses.get(&id).map(LossView::new)
+    };
+    api.look(view).await?.map(Json).ok_or(missing)
+}

@@ -1,0 +1,196 @@
+//! Parses a webhook body into valid alerts and errors, in one pass.
+//!
+//! Texts are borrowed from the body; labels are copied once, into their final form. Unknown fields
+//! are passed over. A value of an unexpected type spoils its own alert and nothing else: only text that
+//! is no JSON is refused whole. A second pass is for JSON whose values no type of ours can hold.
+
+mod raw;
+mod readable;
+#[cfg(test)]
+mod tests;
+
+use serde::de::{Error as _, IgnoredAny};
+
+pub(crate) use self::raw::ALERTS_MAX;
+use self::raw::{BodyVisitor, List, ListVisitor, Raw, RawAlert, Scalar, Wrong, whole};
+use crate::error::{Refusal, shown};
+use quorate_domain::{alert::Incoming, base::time::Time};
+
+/// Alertmanager's version of the format, which is Mimir's and Cortex's, too.
+const VERSION: &str = "4";
+/// Grafana's, which has all that is read here in the same places.
+pub(super) const GRAFANA: &str = "1";
+
+/// The end that senders write for an alert without one.
+const NO_END: &str = "0001-01-01T00:00:00Z";
+
+/// What a body says.
+#[derive(Debug)]
+pub(crate) struct Delivery {
+    pub(crate) version: String,
+    pub(crate) alerts: Vec<Incoming>,
+    pub(crate) invalid: Vec<Invalid>,
+    pub(crate) truncated: u64,
+    has_alerts: bool,
+    too_many: bool,
+}
+
+/// An alert that cannot be used, and why.
+#[derive(Debug)]
+pub(crate) struct Invalid {
+    index: usize,
+    field: &'static str,
+    message: String,
+}
+
+impl From<Invalid> for Refusal {
+    fn from(invalid: Invalid) -> Self {
+        let Invalid { index, field, message } = invalid;
+        let position = format!("alerts[{index}]");
+        let message = format!("{position}.{field}: {message}");
+        Self::Unusable { message, field: Some(field.into()), position: Some(position) }
+    }
+}
+
+/// Reads the body of a webhook. `now` is the end of a resolved alert without one.
+pub(crate) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
+    json(body, "object", |text| {
+        whole(text, BodyVisitor(|alert: RawAlert<'_>| alert.of_webhook(now))).map(delivery)
+    })
+}
+
+/// Reads what Prometheus and vmalert post to an Alertmanager: a list of alerts without a status.
+pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
+    json(body, "list", |text| {
+        let alerts = whole(text, ListVisitor(|alert: RawAlert<'_>| alert.incoming(None, now)))?;
+        let alerts = Some(alerts.ok_or_else(|| serde_json::Error::custom("it is null"))?);
+        let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
+        Ok(delivery(raw))
+    })
+}
+
+/// Reads a recording: bodies of either kind, one after the other. The error says where, and what is wrong there.
+pub fn recorded(text: &[u8], now: Time) -> Result<Vec<Incoming>, String> {
+    let mut body_budget = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    let (mut alerts, mut from, mut nth) = (Vec::new(), 0, 0);
+    while let Some(body) = body_budget.next() {
+        body.map_err(|error| format!("this is not JSON: {error}"))?;
+        let body = text[from..body_budget.byte_offset()].trim_ascii_start();
+        (from, nth) = (body_budget.byte_offset(), nth + 1);
+        let wrong = |refusal: Refusal| format!("body {nth}: {}", refusal.message());
+        let read = if body.starts_with(b"[") { parse_posted(body, now) } else { parse(body, now) };
+        let mut delivery = read.and_then(Delivery::checked).map_err(wrong)?;
+        if !delivery.invalid.is_empty() {
+            return Err(wrong(delivery.invalid.swap_remove(0).into()));
+        }
+        alerts.append(&mut delivery.alerts);
+    }
+    Ok(alerts)
+}
+
+fn json(
+    body: &[u8],
+    what: &str,
+    read: impl Fn(&str) -> serde_json::Result<Delivery>,
+) -> Result<Delivery, Refusal> {
+    // checked as a whole, no text in it has to be checked by itself
+    let text = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Into::into);
+    let read = read(&text).or_else(|error| readable::of(&text).map_or(Err(error), |it| read(&it)));
+    read.map_err(|error| Refusal::Unusable {
+        message: format!("the body is not a JSON {what}: {error}"),
+        field: None,
+        position: Some(format!("line {} column {}", error.line(), error.column())),
+    })
+}
+
+fn delivery(raw: Raw<'_>) -> Delivery {
+    let has_alerts = raw.alerts.is_some();
+    let List { alerts, invalid, too_many } = raw.alerts.unwrap_or_default();
+    let named = |(index, (field, message))| Invalid { index, field, message };
+    Delivery {
+        version: raw.version.and_then(Scalar::text).unwrap_or_default().into_owned(),
+        alerts,
+        invalid: invalid.into_iter().map(named).collect(),
+        truncated: raw.truncated.map_or(0, |truncated| truncated.number()),
+        has_alerts,
+        too_many,
+    }
+}
+
+impl Delivery {
+    /// Refuses what is no delivery of Alertmanager, and what is too large.
+    pub(super) fn checked(self) -> Result<Self, Refusal> {
+        let missing = |field: &str, what: &str| Refusal::Unusable {
+            message: format!(
+                "the body has no {what}: is a custom `payload` set in Alertmanager's \
+                 webhook_config? quorate reads the standard one"
+            ),
+            field: Some(field.into()),
+            position: None,
+        };
+        match self.version.as_str() {
+            VERSION | GRAFANA => {}
+            "" => return Err(missing("version", "`version`")),
+            other => {
+                let other = shown(other);
+                let message = format!(
+                    "version {other:?} is not known; Alertmanager's is \"4\", Grafana's \"1\""
+                );
+                let field = Some("version".into());
+                return Err(Refusal::Unusable { message, field, position: None });
+            }
+        }
+        if !self.has_alerts {
+            return Err(missing("alerts", "list `alerts`"));
+        }
+        if self.too_many {
+            return Err(Refusal::TooLarge(format!(
+                "the body has more than {ALERTS_MAX} alerts; set `max_alerts` in Alertmanager's \
+                 webhook_config"
+            )));
+        }
+        Ok(self)
+    }
+}
+
+fn missing(field: &'static str) -> Wrong {
+    (field, "is missing".into())
+}
+
+impl RawAlert<'_> {
+    fn of_webhook(mut self, now: Time) -> Result<Incoming, Wrong> {
+        let firing = match self.status.take().and_then(Scalar::text).as_deref() {
+            Some("firing") => true,
+            Some("resolved") => false,
+            Some(other) => return Err(("status", format!("{:?} is not a status", shown(other)))),
+            None if self.is_no_object => return self.incoming(None, now),
+            None => return Err(("status", "`firing` or `resolved` is needed".into())),
+        };
+        self.incoming(Some(firing), now)
+    }
+
+    /// Without a status its end says whether it fires, and it may lack a start.
+    fn incoming(self, firing: Option<bool>, now: Time) -> Result<Incoming, Wrong> {
+        if self.is_no_object {
+            return Err(("labels", "an alert must be an object with labels".into()));
+        }
+        let labels = self.labels.ok_or_else(|| missing("labels"))?;
+        let labels = labels.0.map_err(|message| ("labels", message))?;
+        let starts_at = time("startsAt", self.starts_at)?;
+        let ends_at = if firing == Some(true) { None } else { time("endsAt", self.ends_at)? };
+        let at_least = firing.is_none().then(|| ends_at.map_or(now, |end| end.min(now)));
+        let starts_at = starts_at.or(at_least).ok_or_else(|| missing("startsAt"))?;
+        Ok(Incoming::new(labels, firing, starts_at, ends_at, now))
+    }
+}
+
+fn time(field: &'static str, given: Option<Scalar<'_>>) -> Result<Option<Time>, Wrong> {
+    let Some(given) = given.filter(|given| !matches!(given, Scalar::Null)) else { return Ok(None) };
+    let text = given.text().ok_or_else(|| (field, "must be a text".to_owned()))?;
+    // the last year that can be written, and any beyond it, stand for "never"
+    let year = || text.trim_start_matches('+').split('-').next()?.parse::<u64>().ok();
+    if field == "endsAt" && (text.is_empty() || text == NO_END || year() >= Some(9999)) {
+        return Ok(None);
+    }
+    shown(&text).parse::<Time>().map(Some).map_err(|error| (field, error.to_string()))
+}

@@ -1,0 +1,108 @@
+//! `POST /api/v1/plans` previews a playbook and needs only the viewer role. `POST /api/v1/runs` runs it.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use axum::{Json, extract::State};
+use serde::Deserialize;
+use serde_json::Value as Json_;
+
+use super::commands::Order;
+use crate::{
+    ApiState,
+    auth::Caller,
+    error::Refusal,
+    server::request_limits::Class,
+    views::{Done, Explanation, PlanView},
+};
+use quorate_domain::{
+    base::id::ClusterName,
+    cell::commands::types::ByHand,
+    incident::decision::Reason,
+    rules::{expr::Value, response::Role},
+};
+use quorate_engine::{commands, state::State as Engine};
+
+/// A look ends by itself: its probes take `watch.timeout` at most, a minute, and the tools are asked
+/// behind them. What is known by then is shown.
+pub const LOOK_WITHIN: Duration = Duration::from_secs(75);
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Planning {
+    playbook: String,
+    cluster: String,
+    #[serde(default)]
+    params: BTreeMap<String, Json_>,
+    #[serde(default)]
+    explain: bool,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Running {
+    playbook: String,
+    cluster: String,
+    #[serde(default)]
+    params: BTreeMap<String, Json_>,
+    reason: Option<String>,
+    #[serde(default)]
+    r#override: Vec<String>,
+}
+
+/// Parameters as the playbook's expressions see them.
+fn values(params: &BTreeMap<String, Json_>) -> Result<BTreeMap<String, Value>, Refusal> {
+    let value = |(name, json): (&String, &Json_)| {
+        let value = Value::from_json(json);
+        let value = value.ok_or_else(|| Refusal::Usage(format!("params.{name} is not a value")))?;
+        Ok((name.clone(), value))
+    };
+    params.iter().map(value).collect()
+}
+
+pub(crate) async fn run(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Order(order): Order<Running>,
+) -> Result<Json<Done>, Refusal> {
+    caller.require(Role::Operator)?;
+    let said = caller.says(order.reason)?;
+    let params = values(&order.params)?;
+    let reason = |word: &String| {
+        Reason::parse(word)
+            .ok_or_else(|| Refusal::Usage(format!("{word:?} is not the name of a guard")))
+    };
+    let overrides: Vec<_> = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
+    // the audit log keeps so much of an order: none is padded until the rest falls out
+    if overrides.iter().collect::<BTreeSet<_>>().len() < overrides.len() {
+        return Err(Refusal::Usage("a guard is named twice".into()));
+    }
+    let (cluster, playbook) = (ClusterName::from(order.cluster), order.playbook);
+    let _place = api.request_limits.take(Class::Plan)?; // a look takes longer than an order
+    // the guards judge by what is there now
+    let looked = api.handle.look_now(cluster.clone());
+    tokio::time::timeout(LOOK_WITHIN, looked).await.unwrap_or_default();
+    let by_hand = ByHand { cluster, playbook, params, said, overrides };
+    api.order(commands::Order::Run(Box::new(by_hand))).await
+}
+
+pub(crate) async fn plan(
+    State(api): State<Arc<ApiState>>,
+    _: Caller,
+    Order(order): Order<Planning>,
+) -> Result<Json<PlanView>, Refusal> {
+    let params = values(&order.params)?;
+    let cluster = ClusterName::from(order.cluster);
+    // a plan shows what is there now; a member that is silent takes a whole probe to be so
+    let looked = api.handle.look_now(cluster.clone());
+    tokio::time::timeout(LOOK_WITHIN, looked).await.unwrap_or_default();
+    let preview = move |state: &Engine| {
+        let preview = commands::preview(state, &order.playbook, &cluster, params)?;
+        let explanation = order.explain.then(|| Explanation::new(state, &preview));
+        Ok::<_, commands::CommandError>(PlanView { explanation, ..PlanView::new(state, &preview) })
+    };
+    Ok(Json(api.look(preview).await??))
+}

@@ -1,0 +1,160 @@
+//! The alert webhook. It answers only after the alerts are durable.
+//!
+//! It reads the alerts' own status, never the group's. Good alerts of a body are kept although
+//! others are not. What is refused with a 4xx comes back every `group_interval`, so refusing is
+//! cheap: the secret (by the gate) and the announced size are looked at before the body.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Request, State},
+    response::{IntoResponse, Response},
+};
+use futures::future::BoxFuture;
+use tokio::{runtime, time::Instant};
+use tokio_util::task::TaskTracker;
+
+use super::payload;
+use crate::{ANSWER_WITHIN, ApiState, error::Refusal, server::serve::Client, views::Receipt};
+
+/// Where Alertmanager and Grafana post.
+pub(crate) const PATH: &str = "/api/v1/webhook";
+/// Where Prometheus and vmalert do, as to an Alertmanager.
+pub(crate) const POSTED: &str = "/api/v2/alerts";
+
+/// What is known of a request when it is counted.
+struct Measured {
+    source: &'static str,
+    bytes: u64,
+    client: Option<Client>,
+}
+
+impl Measured {
+    fn of(request: &Request) -> Self {
+        let source = if request.uri().path() == POSTED { "prometheus" } else { "alertmanager" };
+        Self { source, bytes: 0, client: request.extensions().get().copied() }
+    }
+}
+
+/// Both paths.
+pub(crate) async fn receive(State(api): State<Arc<ApiState>>, request: Request) -> Response {
+    let began = Instant::now();
+    let mut measured = Measured::of(&request);
+    let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut measured)).await;
+    let late = || Err(Refusal::Unavailable("the body or the journal took too long".into()));
+    let response = match answer.unwrap_or_else(|_| late()) {
+        Ok(receipt) => Json(receipt).into_response(),
+        Err(refusal) => return refuse(&api, refusal, began, &measured),
+    };
+    api.metrics.webhook(
+        measured.source,
+        response.status().as_u16(),
+        began.elapsed(),
+        measured.bytes,
+    );
+    response
+}
+
+/// A webhook that the gate did not let in, or that came to another path.
+pub(crate) fn refused(api: &ApiState, refusal: Refusal, request: &Request) -> Response {
+    refuse(api, refusal, Instant::now(), &Measured::of(request))
+}
+
+fn refuse(api: &ApiState, refusal: Refusal, began: Instant, measured: &Measured) -> Response {
+    let status = refusal.status().0.as_u16();
+    api.refusal_log.log("webhook", None, measured.client, &refusal);
+    api.metrics.webhook(measured.source, status, began.elapsed(), measured.bytes);
+    refusal.into_response()
+}
+
+async fn take(
+    api: &ApiState,
+    request: Request,
+    measured: &mut Measured,
+) -> Result<Receipt, Refusal> {
+    let (parts, body) = request.into_parts();
+    let settings = api.settings();
+    let (most, now) = (settings.webhook_body_max, api.clock.now());
+    let mut held = api.body_budget.read(&parts.headers, body, most, &mut measured.bytes).await?;
+    let signed = settings.sender.check_body(&parts.headers, &held.bytes, &api.signatures)?;
+    let signed = signed.map(Arc::new);
+    let parse = if parts.uri.path() == POSTED { payload::parse_posted } else { payload::parse };
+    let delivery = parse(&held.bytes, now)?;
+    held.read_out();
+    if delivery.version == payload::GRAFANA {
+        measured.source = "grafana";
+    }
+    let delivery = delivery.checked()?;
+    api.metrics.alerts_truncated(delivery.truncated);
+    let invalid = delivery.invalid.len();
+    api.metrics.alerts_invalid(invalid as u64);
+    if let Some(first) = delivery.invalid.into_iter().next() {
+        let first = Refusal::from(first);
+        if delivery.alerts.is_empty() {
+            return Err(first);
+        }
+        api.refusal_log.log("an alert of a webhook was", None, measured.client, &first);
+    }
+    let accepted = delivery.alerts.len();
+    if accepted == 0 {
+        return Ok(Receipt { accepted, unmatched: 0, unheard: 0, invalid });
+    }
+    let unheard = api.alert_names.record(api.handle.state(), &delivery.alerts);
+    api.metrics.alerts_unheard(unheard as u64);
+    // its room and its signature are taken for as long as the disk has not answered
+    let (handle, held) = (api.handle.clone(), (held, signed.clone()));
+    let durable = async move {
+        let _held = held;
+        handle.observe(delivery.alerts).await
+    };
+    let kept = to_its_end(&api.tasks, durable).await?;
+    if kept.refused > 0 {
+        let text = format!("{} of {accepted} alerts were not kept: there is no room", kept.refused);
+        return Err(Refusal::Unavailable(text));
+    }
+    if let Some(signed) = signed {
+        signed.spend(api.clock.wall());
+    }
+    Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid })
+}
+
+/// Does it in this task; where that is dropped half-way, a task of its own does the rest.
+async fn to_its_end<T: Send + 'static>(
+    tasks: &TaskTracker,
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    struct Rest<'t, T: Send + 'static>(&'t TaskTracker, Option<BoxFuture<'static, T>>);
+
+    impl<T: Send + 'static> Drop for Rest<'_, T> {
+        fn drop(&mut self) {
+            if let Some(work) = self.1.take()
+                && let Ok(runtime) = runtime::Handle::try_current()
+            {
+                self.0.spawn_on(work, &runtime);
+            }
+        }
+    }
+
+    let (_under_way, mut rest) = (tasks.token(), Rest(tasks, None));
+    let done = rest.1.insert(Box::pin(work)).await;
+    rest.1 = None;
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_delivery_whose_client_went_away_is_waited_for_to_its_end() {
+        let (tasks, (answer, disk)) = (TaskTracker::new(), oneshot::channel());
+        assert!(to_its_end(&tasks, disk).now_or_never().is_none());
+        assert_eq!((tasks.len(), answer.send(())), (1, Ok(())));
+        tasks.close();
+        tasks.wait().await;
+    }
+}

@@ -1,0 +1,160 @@
+//! TLS for the listener. Changed files are read again, so a renewed certificate needs no reload.
+//!
+//! A client may show a certificate, and one that does not is let in: probes, scrapes and people have none. Who needs
+//! one is decided by path.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use rustls::{
+    RootCertStore, ServerConfig,
+    crypto::ring::default_provider,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+
+use crate::auth::secret::{Stamp, read_regular, stamp};
+
+/// A bundle of all public authorities has a quarter of this.
+const PEM_BYTES_MAX: u64 = 1 << 20;
+
+/// The files, PEM each.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Files {
+    /// The server's certificate, and those that lead to its authority.
+    pub cert: PathBuf,
+    /// Its key.
+    pub key: PathBuf,
+    /// The authorities of clients.
+    pub client_ca: Option<PathBuf>,
+}
+
+/// A file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{path} cannot be used for TLS: {why}", path = path.display())]
+pub struct TlsError {
+    /// Which.
+    pub path: PathBuf,
+    why: String,
+}
+
+/// What is in force.
+#[derive(Debug)]
+pub struct Tls {
+    files: Files,
+    kept: Mutex<Kept>,
+}
+
+#[derive(Debug)]
+struct Kept {
+    config: Arc<ServerConfig>,
+    /// The files as that was read from them.
+    read: [Option<Stamp>; 3],
+    /// As they were when they were last tried.
+    tried: [Option<Stamp>; 3],
+}
+
+impl Tls {
+    /// Reads the files.
+    pub fn open(files: Files) -> Result<Self, TlsError> {
+        let stamps = files.stamps();
+        Ok(Self {
+            kept: Mutex::new(Kept { config: files.read()?, read: stamps, tried: stamps }),
+            files,
+        })
+    }
+
+    /// The file of the clients' authority as it is now.
+    pub(crate) fn authority(&self) -> Option<Stamp> {
+        self.files.client_ca.as_deref().and_then(stamp)
+    }
+
+    /// Shakes hands; also the [authority](Self::authority) of the client's certificate, where it has shown one of that.
+    pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<(TlsStream<S>, Option<Stamp>)> {
+        let (config, authority) = self.config();
+        let stream = TlsAcceptor::from(config).accept(stream).await?;
+        let certified_by = authority.filter(|_| stream.get_ref().1.peer_certificates().is_some());
+        Ok((stream, certified_by))
+    }
+
+    /// Certificate and key are written one after the other: while they do not fit, those before them stay. Also the
+    /// authority of clients, where it is still that of its file.
+    fn config(&self) -> (Arc<ServerConfig>, Option<Stamp>) {
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let stamps = self.files.stamps();
+        if kept.read != stamps {
+            match self.files.read() {
+                Ok(config) => (kept.config, kept.read) = (config, stamps),
+                Err(error) if kept.tried != stamps => {
+                    tracing::warn!(%error, "the server's certificate stays the one before");
+                }
+                Err(_) => {}
+            }
+            // senders give up on a 401, and their authority has nothing to do with our key
+            if kept.read[2] != stamps[2]
+                && let Ok(config) = self.files.around(Arc::clone(&kept.config.cert_resolver))
+            {
+                (kept.config, kept.read[2]) = (config, stamps[2]);
+            }
+            kept.tried = stamps;
+        }
+        (Arc::clone(&kept.config), stamps[2].filter(|_| kept.read[2] == stamps[2]))
+    }
+}
+
+fn wrong<E: ToString>(path: &Path) -> impl Fn(E) -> TlsError {
+    |why| TlsError { path: path.into(), why: why.to_string() }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let text = read_regular(path, PEM_BYTES_MAX).map_err(wrong(path))?;
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let all = all.map_err(wrong(path))?;
+    if all.is_empty() { Err(wrong(path)("it holds no certificate")) } else { Ok(all) }
+}
+
+impl Files {
+    fn stamps(&self) -> [Option<Stamp>; 3] {
+        [stamp(&self.cert), stamp(&self.key), self.client_ca.as_deref().and_then(stamp)]
+    }
+
+    fn read(&self) -> Result<Arc<ServerConfig>, TlsError> {
+        let key = read_regular(&self.key, PEM_BYTES_MAX).map_err(wrong(&self.key))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
+        let key = key.map_err(|_| wrong(&self.key)("it holds no private key"))?;
+        let own = CertifiedKey::from_der(certificates(&self.cert)?, key, &default_provider());
+        self.around(Arc::new(SingleCertAndKey::from(own.map_err(wrong(&self.key))?)))
+    }
+
+    /// With this certificate of our own, and the authorities of clients as they are now.
+    fn around(&self, own: Arc<dyn ResolvesServerCert>) -> Result<Arc<ServerConfig>, TlsError> {
+        let provider = Arc::new(default_provider());
+        let mut clients = WebPkiClientVerifier::no_client_auth();
+        if let Some(path) = &self.client_ca {
+            let mut roots = RootCertStore::empty();
+            certificates(path)?
+                .into_iter()
+                .try_for_each(|one| roots.add(one))
+                .map_err(wrong(path))?;
+            let builder =
+                WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+            clients = builder.allow_unauthenticated().build().map_err(wrong(path))?;
+        }
+        let builder =
+            ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let builder = builder.map_err(wrong(&self.cert))?.with_client_cert_verifier(clients);
+        let mut config = builder.with_cert_resolver(own);
+        // a session that is resumed shows no certificate, and would outlast its end
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        Ok(Arc::new(config))
+    }
+}

@@ -1,0 +1,148 @@
+//! Lists every request that an agent answers.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use serde_json::Value as Json;
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    catalogue::{catalogue, registry},
+    deadline::{self, Deadline},
+    route::{Act, Before, Probe},
+};
+use crate::{
+    etcd::{
+        actions::HashSnapshot,
+        built::ReadBuilt,
+        claims::AboutClaim,
+        preflight::{Examine, hosts::ReadTools},
+        probe::peer_connectivity::LookAround,
+        snapshot::backups::NewestBackup,
+    },
+    host::{
+        node::look::LookAtHost,
+        questions::{IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
+        remote::{Limits, Question, briefing::Known, features, frame::Ask},
+        storage::cleanup::Clean,
+    },
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// Calls a macro with every request type.
+macro_rules! with_requests {
+    ($then:ident) => {
+        $then!(
+            ReadData,
+            ReadRevisions,
+            ReadProcess,
+            LookCloser,
+            LookAround,
+            IsMasked,
+            LookAtHost,
+            ReadFree,
+            AboutClaim,
+            ReadBuilt,
+            ReadTools,
+            HashSnapshot,
+            NewestBackup,
+            Examine,
+            Clean,
+            Before,
+            Act,
+            Probe
+        )
+    };
+}
+
+/// The features that this program advertises as an agent.
+pub(crate) fn supported() -> BTreeSet<String> {
+    macro_rules! names {
+        ($($request:ty),+) => { [$(<$request>::NAME.to_owned()),+] };
+    }
+    let catalogue = catalogue();
+    let is_on_host =
+        |name: &str| registry().get(name).is_some_and(super::action::Action::is_on_host);
+    let actions = catalogue.values().filter(|spec| is_on_host(spec.name));
+    actions.flat_map(features::of_action).chain(with_requests!(names)).collect()
+}
+
+/// Answers a question on the host that it is about. What acts has ended with all that it started when the
+/// answer comes, also when it is cancelled.
+pub async fn answer(
+    known: &Known,
+    limits: Option<&Limits>,
+    ask: Ask,
+    cancelled: CancellationToken,
+) -> Result<Json, Failure> {
+    macro_rules! answer {
+        ($($question:ty),+) => {
+            match ask.question.as_str() {
+                $(<$question>::NAME => reply::<$question>(known, limits, ask.with, ask.limit, cancelled).await,)+
+                other => {
+                    let message = format!("this quorate cannot be asked for {other:?}");
+                    Err(Failure::new(ErrorKind::Invalid, message))
+                }
+            }
+        };
+    }
+    with_requests!(answer)
+}
+
+async fn reply<Q: Question>(
+    known: &Known,
+    limits: Option<&Limits>,
+    with: Json,
+    limit: Duration,
+    cancelled: CancellationToken,
+) -> Result<Json, Failure> {
+    let garbled = |error: serde_json::Error| {
+        Failure::new(ErrorKind::Invalid, format!("{} is not understood: {error}", Q::NAME))
+    };
+    let question: Q = serde_json::from_value(with).map_err(garbled)?;
+    let narrowed = limits.map(|limits| within(limits, &known.cluster, &question)).transpose()?;
+    let cluster = narrowed.as_ref().unwrap_or(&known.cluster);
+    let deadline = Deadline::after(limit).or_when(cancelled);
+    let work = question.answer(cluster, limit);
+    let answer = if Q::ACTS {
+        deadline::whole(&deadline, work).await
+    } else {
+        tokio::select! {
+            answer = work => answer,
+            cut_off = deadline.reached() => Err(cut_off),
+        }
+    };
+    serde_json::to_value(answer?).map_err(garbled)
+}
+
+/// The entry as far as the host's keeper lets a question see it.
+fn within<Q: Question>(
+    limits: &Limits,
+    cluster: &Cluster,
+    question: &Q,
+) -> Result<Cluster, Failure> {
+    if let Some(services) = question.services() {
+        let named =
+            services.iter().filter_map(|(host, name)| cluster.hosts.get(host)?.services.get(name));
+        named.into_iter().try_for_each(|service| limits.service(service))?;
+    } else {
+        limits.allow(cluster, &question.members())?;
+        question.programs().iter().try_for_each(|program| limits.program(program))?;
+        question.settings().iter().try_for_each(|name| limits.setting(name))?;
+    }
+    Ok(limits.narrowed(cluster))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_keeps_the_features_of_version_0_1_0() {
+        let (old, now) = (features::baseline(), supported());
+        assert!(old.contains("etcd.restore:by=force"), "{now:?}");
+        assert_eq!(old.difference(&now).collect::<Vec<_>>(), [] as [&String; 0]);
+    }
+}

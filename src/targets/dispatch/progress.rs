@@ -1,0 +1,65 @@
+//! Reports the progress of a long copy, in bytes.
+//!
+//! For people only, who must tell a slow disk from one that hangs: nothing is decided by it, and no limit moves.
+
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+/// How often it is told; most calls are over before that.
+pub(crate) const EVERY: Duration = Duration::from_secs(3);
+
+tokio::task_local! {
+    static OF_CALL: Progress;
+}
+
+/// The count of one call.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Progress(Arc<AtomicU64>);
+
+impl Progress {
+    /// That of the call which is at work here; outside of one nobody hears of it.
+    pub(crate) fn current() -> Self {
+        OF_CALL.try_with(Clone::clone).unwrap_or_default()
+    }
+
+    pub(crate) fn add(&self, bytes: u64) {
+        self.0.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// As an agent has counted.
+    pub(crate) fn set(&self, bytes: u64) {
+        self.0.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Counts what another thread does for the call.
+    pub(crate) fn within<T>(self, work: impl FnOnce() -> T) -> T {
+        OF_CALL.sync_scope(self, work)
+    }
+
+    async fn report(&self, report: impl Fn(u64)) -> Infallible {
+        let mut told = 0;
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let bytes = self.0.load(Ordering::Relaxed);
+            if std::mem::replace(&mut told, bytes) != bytes {
+                report(bytes);
+            }
+        }
+    }
+}
+
+/// Does the work, and tells from time to time how far it is, where that is news.
+pub async fn told<T>(work: impl Future<Output = T>, report: impl Fn(u64)) -> T {
+    let progress = Progress::default();
+    tokio::select! {
+        biased;
+        done = OF_CALL.scope(progress.clone(), work) => done,
+        never = progress.report(report) => match never {},
+    }
+}

@@ -1,0 +1,400 @@
+//! Routes a call to the member's host, locally or through its agent. Other calls run in this process.
+//!
+//! A connection that ends while a host acts says nothing about what came of it. Then reality is asked, over
+//! a new one, and nothing is done twice by chance.
+
+use std::{
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    action::{Action, On},
+    catalogue::registry,
+    deadline::{self, Deadline, UnderWay},
+};
+use crate::{
+    etcd::client::auth::{Given, Tokens},
+    host::{
+        remote::{self, Question, Unanswered, ask, connect, elsewhere, send},
+        storage::lock,
+    },
+    kubernetes::statefulset::volume,
+};
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    inventory::Cluster,
+    rules::{
+        action::{Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::{Value, stored::exact},
+    },
+};
+
+/// How long a reading before or after an act may take on another host: its command's own limit, and time
+/// to get there.
+const ASKS: Duration = Duration::from_secs(20);
+/// Between two tries to reach a host again.
+const AGAIN: Duration = Duration::from_secs(1);
+/// For how long a host that is out of reach is tried again before a call is given up: its sshd is restarted, or
+/// a cable is plugged in again. Whoever gave up at once would leave a member stopped, or take a whole repair
+/// back. With the last try this is within the limit that a reading has.
+const BLIP: Duration = Duration::from_secs(20);
+/// How long before its deadline the search for what came of an act is given up: the answer has to come from
+/// whoever knows why.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// The action of a call; none of this name is a plan of another version of quorate.
+pub(crate) fn action(call: &Call) -> Result<&'static dyn Action, Failure> {
+    registry()
+        .get(&call.action)
+        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("no action {}", call.action)))
+}
+
+/// Fails for a call that the server carries out itself: no limit of a host's keeper is about those.
+fn must_be_for_hosts(call: &Call) -> Result<(), Failure> {
+    if action(call)?.is_on_host() {
+        return Ok(());
+    }
+    Err(Failure::new(ErrorKind::Denied, format!("{} is not done by an agent", call.action)))
+}
+
+/// The member that a call is about.
+fn about(call: &Call) -> Vec<MemberName> {
+    call.text("member").map(MemberName::from).into_iter().collect()
+}
+
+/// The service beside members that it is about. Its row says whether there is one: whoever sends a call may add
+/// any argument, and what is about a service is not held to the limits of members and programs.
+fn services(call: &Call) -> Option<Vec<(HostName, String)>> {
+    action(call).ok()?.spec().args.iter().find(|arg| arg.name == "service")?;
+    let (host, service) = (call.text("host")?, call.text("service")?);
+    Some(vec![(HostName::from(host), service.to_owned())])
+}
+
+/// The programs that it names.
+fn programs(call: &Call) -> Vec<PathBuf> {
+    action(call).map(|action| action.programs(call)).unwrap_or_default()
+}
+
+/// The agent features that it uses.
+fn features(call: &Call) -> Vec<String> {
+    action(call).map(|action| remote::features::of_call(action.spec(), call)).unwrap_or_default()
+}
+
+/// What stands there before the call.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Before(Call, Vec<Given>);
+
+impl Question for Before {
+    const NAME: &'static str = "before";
+    type Answer = Stored;
+
+    fn members(&self) -> Vec<MemberName> {
+        about(&self.0)
+    }
+
+    fn services(&self) -> Option<Vec<(HostName, String)>> {
+        services(&self.0)
+    }
+
+    fn programs(&self) -> Vec<PathBuf> {
+        programs(&self.0)
+    }
+
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
+    }
+
+    async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Stored, Failure> {
+        must_be_for_hosts(&self.0)?;
+        let on = On { cluster, call: &self.0 };
+        Tokens::of(self.1).with(async { action(on.call)?.before(on).await.map(Stored) }).await
+    }
+}
+
+/// A value that comes back as it was.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Stored(#[serde(with = "exact")] Value);
+
+/// Do it, on what was read before.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Act(Call, Stored, Vec<Given>);
+
+impl Act {
+    pub(crate) fn of(call: Call, before: Value, known: Vec<Given>) -> Self {
+        Self(call, Stored(before), known)
+    }
+}
+
+impl Question for Act {
+    const NAME: &'static str = "act";
+    const ACTS: bool = true;
+    type Answer = Done;
+
+    fn members(&self) -> Vec<MemberName> {
+        about(&self.0)
+    }
+
+    fn services(&self) -> Option<Vec<(HostName, String)>> {
+        services(&self.0)
+    }
+
+    fn programs(&self) -> Vec<PathBuf> {
+        programs(&self.0)
+    }
+
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
+    }
+
+    fn settings(&self) -> Vec<String> {
+        action(&self.0).map(|action| action.settings(&self.0)).unwrap_or_default()
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Done, Failure> {
+        let Self(call, before, known) = self;
+        must_be_for_hosts(&call)?;
+        Tokens::of(known).with(act_here(cluster, &call, &before.0, limit)).await
+    }
+}
+
+/// Did an earlier one take effect?
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Probe(Call, Stored, Vec<Given>);
+
+impl Question for Probe {
+    const NAME: &'static str = "probe";
+    const ACTS: bool = true;
+    type Answer = Probed;
+
+    fn members(&self) -> Vec<MemberName> {
+        about(&self.0)
+    }
+
+    fn services(&self) -> Option<Vec<(HostName, String)>> {
+        services(&self.0)
+    }
+
+    fn programs(&self) -> Vec<PathBuf> {
+        programs(&self.0)
+    }
+
+    fn features(&self) -> Vec<String> {
+        features(&self.0)
+    }
+
+    async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Probed, Failure> {
+        let Self(call, before, known) = self;
+        must_be_for_hosts(&call)?;
+        Tokens::of(known).with(probe_here(cluster, &call, &before.0)).await
+    }
+}
+
+/// Holds the lock of what is changed on its host.
+async fn lock(on: On<'_>, action: &dyn Action, patience: Duration) -> Result<(), Failure> {
+    if let Some(path) = action.lock(on)? {
+        deadline::hold(lock::take(&path, patience).await?);
+    }
+    Ok(())
+}
+
+async fn act_here(
+    cluster: &Cluster,
+    call: &Call,
+    before: &Value,
+    limit: Duration,
+) -> Result<Done, Failure> {
+    let (on, action) = (On { cluster, call }, action(call)?);
+    lock(on, action, limit.min(lock::PATIENCE)).await?;
+    action.act(on, before).await
+}
+
+async fn probe_here(cluster: &Cluster, call: &Call, before: &Value) -> Result<Probed, Failure> {
+    let (on, action) = (On { cluster, call }, action(call)?);
+    // What is still at work may yet take effect: only then is there something to find.
+    lock(on, action, lock::PATIENCE).await?;
+    action.probe(on, before).await
+}
+
+/// The host that a call is about, where it is another machine.
+fn far(on: On<'_>) -> Result<Option<&HostName>, Failure> {
+    if !action(on.call)?.is_on_host() {
+        return Ok(None);
+    }
+    let host = on.host()?;
+    Ok(elsewhere(on.cluster, host).map(|_| host))
+}
+
+/// Makes the way to a pod's volume again: the pod on it may have been evicted, or the volume was not there when it was
+/// opened. What the call comes to where there is still none.
+async fn reopen(on: On<'_>) -> Result<Option<Done>, Failure> {
+    let action = action(on.call)?;
+    // what only reads is also asked by a plan, which makes nothing
+    if on.cluster.hosting.is_none()
+        || action.spec().changes == Changes::Nothing
+        || Box::pin(volume::open(on)).await?
+    {
+        return Ok(None);
+    }
+    let message = format!("{} has no volume: look at its claim", on.member()?.name);
+    let none = || Failure::new(ErrorKind::NotFound, message).before_any_change();
+    action.without_volume().map(Some).ok_or_else(none)
+}
+
+/// What stands there now.
+pub(crate) async fn before(cluster: &Cluster, call: &Call) -> Result<Value, Failure> {
+    let on = On { cluster, call };
+    let Some(host) = far(on)? else { return action(call)?.before(on).await };
+    if reopen(on).await?.is_some() {
+        return Ok(Value::Null);
+    }
+    let began = Instant::now();
+    loop {
+        let question = Before(call.clone(), Given::known(cluster));
+        match remote::reach(cluster, host, question, ASKS).await {
+            Err(Unanswered::Unasked(why)) if why.may_pass() && began.elapsed() < BLIP => {
+                sleep(AGAIN).await;
+            }
+            answer => return answer.map(|stored| stored.0).map_err(Unanswered::into_failure),
+        }
+    }
+}
+
+/// Connects to the host where it acts, if that is another one; whoever acts tells what is in the way.
+pub(crate) async fn reach(cluster: &Cluster, call: &Call) {
+    if let Ok(Some(host)) = far(On { cluster, call }) {
+        connect(cluster, host).await;
+    }
+}
+
+/// Does it.
+pub(crate) async fn act(
+    cluster: &Cluster,
+    call: &Call,
+    before: &Value,
+    deadline: &Deadline,
+) -> Result<Done, Failure> {
+    let on = On { cluster, call };
+    let Some(host) = far(on)? else {
+        return act_here(cluster, call, before, deadline.left()).await;
+    };
+    if let Some(done) = reopen(on).await? {
+        return Ok(done);
+    }
+    let (_, on_resume) = action(call)?.spec().effect(|name| call.text(name));
+    let may_repeat = on_resume == OnResume::Rerun;
+    // what lost connections left behind: over only once that is known
+    let mut lost = Vec::new();
+    let result = loop {
+        let question = Act::of(call.clone(), before.clone(), Given::known(cluster));
+        match send_in_time(cluster, host, &question, deadline).await {
+            Err(Unanswered::Lost(why, under_way)) => {
+                lost.push(under_way);
+                if !may_repeat {
+                    break found_out(on, host, before, deadline, why).await;
+                }
+            }
+            Err(Unanswered::Unasked(_)) if !lost.is_empty() && deadline.left() > AGAIN + MARGIN => {
+            }
+            // no time ran out on the host: it is away, and a run that has no way back waits for it
+            Err(Unanswered::Unasked(why)) if why.may_pass() => {
+                break Err(Failure { kind: ErrorKind::Unavailable, ..why });
+            }
+            answer => break answer.map_err(Unanswered::into_failure),
+        }
+        // The agent that did it may be at work still: the next one waits for the member's lock.
+        sleep(AGAIN).await;
+    };
+    lost.into_iter().for_each(UnderWay::settle);
+    result
+}
+
+/// Sends an act. A way there that is not open shortly before the deadline is told as that, not cut off by it.
+async fn send_in_time(
+    cluster: &Cluster,
+    host: &HostName,
+    act: &Act,
+    deadline: &Deadline,
+) -> Result<Done, Unanswered> {
+    let left = deadline.left();
+    if timeout(left.saturating_sub(MARGIN).max(left / 2), connect(cluster, host)).await.is_err() {
+        let message = format!("{host} cannot be asked: no connection was made in time");
+        return Err(Unanswered::Unasked(Failure::new(ErrorKind::Unavailable, message)));
+    }
+    send(cluster, host, act, deadline.left()).await
+}
+
+/// Asks whether it took effect.
+pub(crate) async fn probe(
+    cluster: &Cluster,
+    call: &Call,
+    before: &Value,
+) -> Result<Probed, Failure> {
+    let Some(host) = far(On { cluster, call })? else {
+        return probe_here(cluster, call, before).await;
+    };
+    if let Some(done) = reopen(On { cluster, call }).await? {
+        return Ok(Probed::Done(done));
+    }
+    let question = Probe(call.clone(), Stored(before.clone()), Given::known(cluster));
+    ask(cluster, host, question, lock::PATIENCE + ASKS).await
+}
+
+/// What became of an act that is never repeated blindly, and whose answer was lost: its host is asked as
+/// soon as it can be reached.
+async fn found_out(
+    on: On<'_>,
+    host: &HostName,
+    before: &Value,
+    deadline: &Deadline,
+    lost: Failure,
+) -> Result<Done, Failure> {
+    let (name, mut why, mut was_lost) = (&on.call.action, lost.message, false);
+    while deadline.left() > AGAIN + MARGIN {
+        let question = Probe(on.call.clone(), Stored(before.clone()), Given::known(on.cluster));
+        let left = deadline.left().saturating_sub(MARGIN);
+        let Ok(answer) = timeout(left, send(on.cluster, host, &question, left)).await else {
+            break;
+        };
+        match answer {
+            Ok(Probed::Done(done)) => return Ok(done),
+            Ok(Probed::NotDone { finding }) => {
+                let message = format!("{why}. {name} took no effect: {finding}");
+                let failure = Failure::new(ErrorKind::Unavailable, message);
+                return Err(Failure { was_lost: true, ..failure });
+            }
+            Ok(Probed::Unknown(finding)) => {
+                (why, was_lost) = (format!("{why}. {finding}"), true);
+                break;
+            }
+            Err(unanswered) => why = unanswered.into_failure().message,
+        }
+        sleep(AGAIN).await;
+    }
+    let message = format!("{why}. Whether {name} took effect there is not known");
+    Err(Failure { still_running: true, was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::mk_call;
+    use quorate_domain::inventory::{Transport, sample};
+
+    /// A timeout would say that it was at work there for too long, and no run waits for its host then.
+    /// Rows: A2, E22.
+    #[tokio::test]
+    async fn an_act_that_never_reached_its_host_has_not_timed_out() {
+        let script = "echo 'ssh: connect to host h port 22: No route to host' >&2; exit 255";
+        let mut cluster = sample::cluster(["m1"]);
+        for host in cluster.hosts.values_mut() {
+            host.transport = Transport::Agent(["/bin/sh", "-c", script].map(str::to_owned).into());
+        }
+        let call = mk_call("host.service.stop", &[("member", Value::str("m1"))]);
+        let failure = act(&cluster, &call, &Value::Null, &Deadline::after(ASKS)).await.unwrap_err();
+        assert_eq!(failure.kind, ErrorKind::Unavailable, "{failure}");
+    }
+}

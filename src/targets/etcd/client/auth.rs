@@ -1,0 +1,322 @@
+//! Authenticates as an etcd user and caches its tokens.
+//!
+//! A login goes through raft: without a leader it times out, right password or not. So what a member
+//! gave while there was one is kept and used at every look, since etcd counts a token's life (300 s)
+//! from its last use on that very member; its restart ends it. Tokens live in memory only and leave
+//! this module in the header of a call alone: no journal, log or `Debug` has one.
+//!
+//! A user that is known by the common name of our certificate needs nothing of this.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    future::Future,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use etcd_client::{Channel, Client, Error, GetOptions};
+use hyper::{Request, header::HeaderValue};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use tonic::body::Body;
+use tower::{BoxError, ServiceExt as _, util::BoxCloneSyncService};
+
+use crate::net::tls_files;
+use quorate_domain::inventory::{Auth, Cluster, Etcd};
+
+/// The header that etcd reads a token from.
+const TOKEN: &str = "token";
+
+/// Age from which on a token that names its own end is replaced while that can be done: etcd makes
+/// them for five minutes, however often they are used.
+const WORN: Duration = Duration::from_mins(1);
+
+/// Seconds before its end from which on no call is begun with a token.
+const LAST_SECONDS: i64 = 2;
+
+/// How long a read of a member's own store may take until its token counts as forgotten.
+const AT_ONCE: Duration = Duration::from_secs(1);
+
+/// What a member says of a token that counts no more, or that was never given.
+const FORGOTTEN: &[&str] =
+    &["invalid auth token", "revision of auth store is old", "user name is empty"];
+
+/// Whose token it is: a member's client URL, and the user.
+type Owner = (String, String);
+
+/// What members gave for a password, of all clusters that share this.
+#[derive(Clone, Default)]
+pub(crate) struct Tokens(Arc<Mutex<BTreeMap<Owner, Token>>>);
+
+#[derive(Clone)]
+struct Token {
+    header: HeaderValue,
+    since: Instant,
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Tokens").finish_non_exhaustive()
+    }
+}
+
+tokio::task_local! {
+    /// Any call deep inside a look or an action may need them, as it may need the effect's lock.
+    static KNOWN: Tokens;
+}
+
+impl Tokens {
+    /// Does the work with these tokens at hand.
+    pub(crate) fn with<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        KNOWN.scope(self.clone(), work)
+    }
+
+    /// Forgets what the member at this URL gave: its restart ended that.
+    pub(crate) fn forget(&self, url: &str) {
+        self.lock().retain(|(of, _), _| of != url);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Owner, Token>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A token on its way to the agent of a host, which asks the same member as the same user.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Given {
+    owner: Owner,
+    token: String,
+}
+
+impl fmt::Debug for Given {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Given").finish_non_exhaustive()
+    }
+}
+
+impl Given {
+    /// Those at hand that members of this cluster gave.
+    pub(crate) fn known(cluster: &Cluster) -> Vec<Self> {
+        let mut all = KNOWN.try_with(|tokens| tokens.lock().clone()).unwrap_or_default();
+        all.retain(|(url, _), _| cluster.etcd.members.iter().any(|member| member.client == *url));
+        let texts = all.into_iter().filter_map(|(owner, token)| {
+            Some(Self { owner, token: token.header.to_str().ok()?.to_owned() })
+        });
+        texts.collect()
+    }
+}
+
+impl Tokens {
+    /// Those that were sent along.
+    pub(crate) fn of(given: Vec<Given>) -> Self {
+        let all = given.into_iter().filter_map(|Given { owner, token }| {
+            let mut header = HeaderValue::from_str(&token).ok()?;
+            header.set_sensitive(true);
+            Some((owner, Token { header, since: Instant::now() }))
+        });
+        Self(Arc::new(Mutex::new(all.collect())))
+    }
+}
+
+impl Token {
+    /// Whether it names its own end (a JWT has three parts, etcd's simple tokens have two) and is no
+    /// longer young.
+    fn is_worn(&self) -> bool {
+        let parts = self.header.as_bytes().split(|byte| *byte == b'.').count();
+        parts == 3 && self.since.elapsed() > WORN
+    }
+
+    /// Whether the end that it names is near, by our clock.
+    fn is_ending(&self) -> bool {
+        let end = || {
+            let claims =
+                URL_SAFE_NO_PAD.decode(self.header.to_str().ok()?.split('.').nth(1)?).ok()?;
+            serde_json::from_slice::<serde_json::Value>(&claims).ok()?.get("exp")?.as_i64()
+        };
+        end().is_some_and(|end| end <= jiff::Timestamp::now().as_second() + LAST_SECONDS)
+    }
+}
+
+/// The user of one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct User {
+    auth: Auth,
+    owner: Owner,
+    tokens: Tokens,
+    badge: Badge,
+}
+
+impl User {
+    /// Who asks the member at this URL, with the token that it gave before.
+    pub(crate) fn of(etcd: &Etcd, url: &str) -> Option<Self> {
+        let auth = etcd.auth.clone()?;
+        let owner = (url.to_owned(), auth.username.clone());
+        let tokens = KNOWN.try_with(Clone::clone).unwrap_or_default();
+        let user = Self { auth, owner, tokens, badge: Badge::default() };
+        user.badge.show(user.token().map(|token| token.header));
+        Some(user)
+    }
+
+    /// What shows the token to the member.
+    pub(crate) fn badge(&self) -> Badge {
+        self.badge.clone()
+    }
+
+    /// The password, as its file has it now.
+    pub(crate) async fn password(&self) -> Result<String, String> {
+        let text = tls_files::read(&self.auth.password_file).await?;
+        Ok(String::from_utf8_lossy(&text).trim_end_matches(['\r', '\n']).to_owned())
+    }
+
+    /// A channel that gets a new token before the one it shows ends: a step may last longer than a token.
+    pub(crate) fn renewing(self, channel: tonic::transport::Channel) -> Channel {
+        Channel::Custom(BoxCloneSyncService::new(tower::service_fn(
+            move |request: Request<Body>| {
+                let (user, channel) = (self.clone(), channel.clone());
+                async move {
+                    let is_login = request.uri().path().ends_with("/Authenticate");
+                    if !is_login && user.token().is_some_and(|token| token.is_ending()) {
+                        // without a new one the call itself tells what is wrong
+                        Box::pin(user.renew(channel.clone())).await;
+                    }
+                    // another connection may have renewed it
+                    if let Some(token) = user.token() {
+                        user.badge.show(Some(token.header));
+                    }
+                    channel.oneshot(user.badge.put_on(request)).await.map_err(BoxError::from)
+                }
+            },
+        )))
+    }
+
+    async fn renew(&self, channel: tonic::transport::Channel) -> Option<()> {
+        let mut client = Client::from_channel(Badge::default().over(channel), None).await.ok()?;
+        self.log_in(&mut client, self.password().await.ok()?).await.ok()
+    }
+
+    fn token(&self) -> Option<Token> {
+        self.tokens.lock().get(&self.owner).cloned()
+    }
+
+    /// Uses the token, which alone keeps it alive, and tells whether the member still knows it. A read
+    /// of the member's own store needs no leader.
+    pub(crate) async fn is_known(&self, client: &mut Client) -> Result<bool, Error> {
+        if self.token().is_none() {
+            return Ok(false);
+        }
+        let options = GetOptions::new().with_serializable().with_count_only();
+        match timeout(AT_ONCE, client.get("\0", Some(options))).await {
+            Ok(Ok(_)) => Ok(true),
+            // Who may not read this key is known all the same.
+            Ok(Err(error)) if says(&error, &["permission denied"]) => Ok(true),
+            Ok(Err(error)) if says(&error, FORGOTTEN) => Ok(false),
+            Ok(Err(error)) => Err(error),
+            // A token names a raft index, and a cluster that was restored waits until it gets there.
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Whether the token is about to end however often it is used.
+    pub(crate) fn is_worn(&self) -> bool {
+        self.token().is_some_and(|token| token.is_worn())
+    }
+
+    /// Gets a new token for the password, through raft. A member that asks nobody for a user gives
+    /// none, and needs none.
+    pub(crate) async fn log_in(&self, client: &mut Client, password: String) -> Result<(), Error> {
+        let mut auth = client.auth_client();
+        let answer = match auth.authenticate(self.auth.username.clone(), password).await {
+            Err(error) if says(&error, &["authentication is not enabled"]) => return Ok(()),
+            answer => answer?,
+        };
+        let mut header = HeaderValue::from_str(answer.token())
+            .map_err(|_| Error::InvalidArgs("it gave a token that is not a header".into()))?;
+        header.set_sensitive(true);
+        self.badge.show(Some(header.clone()));
+        self.tokens.lock().insert(self.owner.clone(), Token { header, since: Instant::now() });
+        Ok(())
+    }
+}
+
+fn says(error: &Error, texts: &[&str]) -> bool {
+    match error {
+        Error::GRpcStatus(status) => texts.iter().any(|text| status.message().contains(text)),
+        _ => false,
+    }
+}
+
+/// Shows a member the token of a connection, with every call.
+///
+/// The client library signs in by password alone and takes a token from nobody: so the header is set
+/// in the channel below it.
+#[derive(Clone, Default)]
+pub(crate) struct Badge(Arc<Mutex<Option<HeaderValue>>>);
+
+impl Badge {
+    /// A channel whose every call shows the token.
+    pub(crate) fn over(self, channel: tonic::transport::Channel) -> Channel {
+        let shown = channel
+            .map_err(|error| Box::new(error) as BoxError)
+            .map_request(move |request| self.put_on(request));
+        Channel::Custom(BoxCloneSyncService::new(shown))
+    }
+
+    fn show(&self, token: Option<HeaderValue>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = token;
+    }
+
+    fn put_on(&self, mut request: Request<Body>) -> Request<Body> {
+        let token = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some(token) = token {
+            request.headers_mut().insert(TOKEN, token);
+        }
+        request
+    }
+}
+
+impl fmt::Debug for Badge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Badge").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+
+    /// Rows: E16.
+    #[tokio::test]
+    async fn a_token_is_held_per_member_and_shown_to_nobody_else() {
+        let mut etcd = mk_cluster(Path::new("/x"), &[1, 2, 3], no_tools()).etcd;
+        assert!(User::of(&etcd, "http://a").is_none(), "no user is configured");
+        etcd.auth = Some(Auth { username: "root".into(), password_file: "/x/password".into() });
+        let tokens = Tokens::default();
+        let secret = HeaderValue::from_static("secret.77");
+        let owner = ("http://a".to_owned(), "root".to_owned());
+        tokens.lock().insert(owner, Token { header: secret.clone(), since: Instant::now() });
+        let shown = async |url: &str| {
+            let user = tokens.with(async { User::of(&etcd, url).unwrap() }).await;
+            assert!(!format!("{user:?}").contains("secret"), "{user:?}");
+            user.badge().put_on(Request::new(Body::empty())).headers().get(TOKEN).cloned()
+        };
+        assert_eq!(shown("http://a").await, Some(secret));
+        assert_eq!(shown("http://b").await, None);
+        tokens.forget("http://a");
+        assert_eq!(shown("http://a").await, None, "its restart ended it");
+    }
+
+    #[test]
+    fn only_a_token_that_names_its_own_end_wears_out() {
+        let old = Instant::now().checked_sub(WORN * 2).unwrap();
+        let is_worn =
+            |text, since| Token { header: HeaderValue::from_static(text), since }.is_worn();
+        assert!(is_worn("header.claims.signature", old));
+        assert!(!is_worn("header.claims.signature", Instant::now()));
+        assert!(!is_worn("SssTTwjSZeEREDAe.2", old));
+    }
+}

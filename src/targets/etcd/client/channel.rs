@@ -1,0 +1,98 @@
+//! Opens TLS connections to a member's API.
+//!
+//! The client library would parse our certificate and its key anew for each of them, and keep room for 256
+//! sessions that nobody resumes: 130 kB for every member that does not answer yet.
+
+use std::{io, sync::Arc, time::Duration};
+
+use hyper_util::rt::TokioIo;
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
+use tonic::{
+    codegen::http::Uri,
+    transport::{Channel, Endpoint},
+};
+use tower::ServiceExt as _;
+
+use crate::{
+    kubernetes::forward::Port,
+    net::{
+        dns,
+        http::host,
+        tls_files::{self, TlsFiles},
+    },
+};
+use quorate_domain::inventory::Tls;
+
+/// What gRPC is spoken over.
+const HTTP2: &[u8] = b"h2";
+
+/// A connection to an `https://` address; it is made with the first call. The error is about what is ours.
+pub(super) async fn secure(
+    files: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<Channel, String> {
+    let name = ServerName::try_from(host(url).to_owned());
+    let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
+    let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+    let connector = TlsConnector::from(Arc::new(config(files).await?));
+    let mut http = dns::connector();
+    http.set_connect_timeout(Some(limit));
+    let wanted = origin.clone();
+    let connect = tower::service_fn(move |_: Uri| {
+        let (connector, name) = (connector.clone(), name.clone());
+        let connected = http.clone().oneshot(wanted.clone());
+        async move {
+            let stream = connected.await.map_err(io::Error::other)?.into_inner();
+            let stream = connector.connect(name, stream).await?;
+            if stream.get_ref().1.alpn_protocol() != Some(HTTP2) {
+                return Err(io::Error::other(
+                    "it speaks TLS, but not HTTP/2: this is not a client port of etcd",
+                ));
+            }
+            Ok(TokioIo::new(stream))
+        }
+    });
+    // The library takes no https:// that it does not secure itself; the member hears the true address.
+    let endpoint = Endpoint::from_static("http://member").origin(origin).connect_timeout(limit);
+    Ok(endpoint.connect_with_connector_lazy(connect))
+}
+
+/// The same into a pod, at either kind of address.
+pub(super) async fn forwarded(
+    port: Port,
+    files: Option<&Tls>,
+    url: &str,
+    limit: Duration,
+) -> Result<Channel, String> {
+    let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
+    let name = ServerName::try_from(host(url).to_owned());
+    let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
+    let is_secure = url.starts_with("https://");
+    let config = if is_secure { Some(Arc::new(config(files).await?)) } else { None };
+    let connect = tower::service_fn(move |_: Uri| {
+        let (port, config, name) = (port.clone(), config.clone(), name.clone());
+        async move {
+            let stream = port.open().await?;
+            Ok::<_, io::Error>(TokioIo::new(match config {
+                Some(config) => {
+                    Either::Left(TlsConnector::from(config).connect(name, stream).await?)
+                }
+                None => Either::Right(stream),
+            }))
+        }
+    });
+    let endpoint = Endpoint::from_static("http://member").origin(origin).connect_timeout(limit);
+    Ok(endpoint.connect_with_connector_lazy(connect))
+}
+
+async fn config(files: Option<&Tls>) -> Result<ClientConfig, String> {
+    let mut config = match files {
+        Some(files) => TlsFiles::of(files).await?.config.clone()?,
+        None => tls_files::config(None, None)?,
+    };
+    config.alpn_protocols = vec![HTTP2.to_vec()];
+    Ok(config)
+}

@@ -1,0 +1,95 @@
+//! Chooses the member that gets quorum reads and changes: one of the cluster that this run built, or else of the only
+//! cluster that answers.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+
+use super::{
+    Api, RAFT,
+    member_names::{Ids, Names},
+};
+use crate::etcd::{built::built, probe::status};
+use quorate_domain::{
+    base::id::{EtcdId, MemberName},
+    etcd::probe::evidence::{ListedMember, Status},
+    inventory::{Cluster, Member},
+    rules::action::{Call, ErrorKind, Failure},
+};
+
+/// A member that can put a change to raft.
+pub(crate) struct ChosenEndpoint {
+    pub(crate) api: Api,
+    pub(crate) status: Status,
+    pub(crate) name: String,
+    /// Whom of the inventory its list names.
+    pub(crate) names: Names,
+}
+
+/// Whom to ask: the leader, else a voter that names one.
+pub(crate) async fn voice(cluster: &Cluster, call: &Call) -> Result<ChosenEndpoint, Failure> {
+    let built = built(cluster, call).await?;
+    let mut heard = Vec::new();
+    let (member, status) = speaker(cluster, built, &mut heard).await?;
+    let what = format!("asking {}", member.name);
+    let api = Api::connect(&cluster.etcd, &member.client, true, RAFT)
+        .await
+        .map_err(|trouble| trouble.failure(&what))?;
+    // One that answers in another cluster, like the old one, has another id in this one, or none yet.
+    let own = heard.into_iter().filter(|(_, heard)| heard.cluster_id == status.cluster_id);
+    let ids: Ids = own.map(|(name, heard)| (heard.member_id, name)).collect();
+    let names = Names::new(cluster, ids);
+    Ok(ChosenEndpoint { api, status, name: member.name.to_string(), names })
+}
+
+/// Who speaks; `heard` gets everybody who answered meanwhile.
+async fn speaker<'c>(
+    cluster: &'c Cluster,
+    built: Option<EtcdId>,
+    heard: &mut Vec<(MemberName, Status)>,
+) -> Result<(&'c Member, Status), Failure> {
+    let mut asked: FuturesUnordered<_> = cluster
+        .etcd
+        .members
+        .iter()
+        .map(async |member| (member, status(cluster, &member.client, cluster.probe_timeout).await))
+        .collect();
+    let mut speakers: Vec<(&Member, Status)> = Vec::new();
+    while let Some((member, status)) = asked.next().await {
+        let Ok(status) = status else { continue };
+        heard.push((member.name.clone(), status.clone()));
+        let meant = built.is_none_or(|id| id == status.cluster_id);
+        if !meant || status.learner || status.leader.is_none() {
+            continue;
+        }
+        // A silent member delays nobody where it is known which cluster is meant.
+        if built.is_some() && status.leader == Some(status.member_id) {
+            return Ok((member, status));
+        }
+        speakers.push((member, status));
+    }
+    let clusters: BTreeSet<EtcdId> = speakers.iter().map(|(_, status)| status.cluster_id).collect();
+    if clusters.len() > 1 {
+        let ids: Vec<String> = clusters.iter().map(ToString::to_string).collect();
+        let message = format!(
+            "members of two clusters name leaders ({}): stop the wrong one",
+            ids.join(", ")
+        );
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    speakers.sort_by_key(|(_, status)| status.leader != Some(status.member_id));
+    speakers.into_iter().next().ok_or_else(|| {
+        Failure::new(ErrorKind::Unavailable, "no member that is meant names a leader")
+    })
+}
+
+impl ChosenEndpoint {
+    /// The members as raft agreed on them; `names` knows them from then on.
+    pub(crate) async fn members(&mut self) -> Result<Vec<ListedMember>, Failure> {
+        let what = format!("reading the member list of {}", self.name);
+        let members = self.api.linearizable_members().await;
+        let members = members.map_err(|trouble| trouble.failure(&what))?;
+        self.names.resolve(&members).await;
+        Ok(members)
+    }
+}

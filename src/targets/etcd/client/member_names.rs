@@ -1,0 +1,153 @@
+//! Matches the entries of etcd's member list to the inventory.
+//!
+//! Who answers on a member's own port under an id is that member, whatever its peer URL is spelled
+//! like. For one that does not answer the peer URLs tell, made equal first: case, brackets, a slash at
+//! the end, the scheme's own port, and at last the addresses that its name resolves to. That the
+//! inventory spells it otherwise is told elsewhere (`domain::etcd::warnings`).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
+
+use futures::future::join_all;
+
+use quorate_domain::{
+    base::id::{EtcdId, MemberName},
+    etcd::probe::evidence::ListedMember,
+    inventory::Cluster,
+};
+
+/// Limit of one question to the resolver: a look has to come to its end without it.
+const RESOLVE: Duration = Duration::from_secs(1);
+
+/// Who answered on whose port.
+pub(crate) type Ids = BTreeMap<EtcdId, MemberName>;
+
+/// Knows the members of the inventory in a member list.
+#[derive(Clone, Debug)]
+pub(crate) struct Names {
+    ids: Ids,
+    /// Peer URLs of the inventory.
+    peers: Vec<(MemberName, String)>,
+}
+
+impl Names {
+    /// By who answered, else by URL.
+    pub(crate) fn new(cluster: &Cluster, ids: Ids) -> Self {
+        let peers = cluster.etcd.members.iter();
+        let peers = peers.map(|member| (member.name.clone(), member.peer.clone())).collect();
+        Self { ids, peers }
+    }
+
+    /// Knows a member at further peer URLs, too.
+    pub(crate) fn add(&mut self, name: &MemberName, urls: &[&str]) {
+        self.peers.extend(urls.iter().map(|url| (name.clone(), (*url).to_owned())));
+    }
+
+    /// The inventory's name of a listed member; its first peer URL where the inventory has none.
+    pub(crate) fn of(&self, listed: &ListedMember) -> MemberName {
+        let first = || listed.peer_urls.first().map_or("?", |url| url.trim_end_matches('/')).into();
+        self.known(listed).cloned().unwrap_or_else(first)
+    }
+
+    fn known(&self, listed: &ListedMember) -> Option<&MemberName> {
+        let places: Vec<_> = listed.peer_urls.iter().filter_map(|url| place(url)).collect();
+        let is_at = |(_, peer): &&(MemberName, String)| {
+            place(peer).is_some_and(|place| places.contains(&place))
+        };
+        self.ids.get(&listed.id).or_else(|| self.free().find(is_at).map(|(name, _)| name))
+    }
+
+    /// Members of the inventory that no id is known of.
+    fn free(&self) -> impl Iterator<Item = &(MemberName, String)> {
+        self.peers.iter().filter(|(name, _)| !self.ids.values().any(|known| known == name))
+    }
+
+    /// Asks the resolver about those whose URLs tell nothing as they are written.
+    pub(crate) async fn resolve(&mut self, list: &[ListedMember]) {
+        let strangers: Vec<_> = list.iter().filter(|one| self.known(one).is_none()).collect();
+        let taken: Vec<_> = list.iter().filter_map(|one| self.known(one).cloned()).collect();
+        let free: Vec<_> = self.free().filter(|(name, _)| !taken.contains(name)).collect();
+        if strangers.is_empty() || free.is_empty() {
+            return;
+        }
+        let free = join_all(free.into_iter().map(async |(name, peer)| (name, at([peer]).await)));
+        let found =
+            join_all(strangers.into_iter().map(async |one| (one.id, at(&one.peer_urls).await)));
+        let (free, found) = futures::join!(free, found);
+        let matched = found.iter().filter_map(|(id, own)| {
+            let (name, _) = free.iter().find(|(_, other)| !own.is_disjoint(other))?;
+            Some((*id, (*name).clone()))
+        });
+        let matched: Vec<_> = matched.collect();
+        self.ids.extend(matched);
+    }
+}
+
+/// Host and port of a URL, written in the one way.
+fn place(url: &str) -> Option<(String, u16)> {
+    let url = reqwest::Url::parse(url).ok()?;
+    Some((url.host_str()?.to_ascii_lowercase(), url.port_or_known_default()?))
+}
+
+/// The addresses that URLs lead to.
+async fn at(urls: impl IntoIterator<Item = &String>) -> BTreeSet<SocketAddr> {
+    let places = urls.into_iter().filter_map(|url| place(url)).map(async |(host, port)| {
+        let asked = tokio::time::timeout(RESOLVE, crate::net::dns::resolve((&host, port))).await;
+        asked.ok().and_then(Result::ok).map(Iterator::collect::<Vec<_>>).unwrap_or_default()
+    });
+    join_all(places).await.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+
+    fn listed(id: u64, name: &str, url: &str) -> ListedMember {
+        ListedMember {
+            id: EtcdId(id),
+            name: name.into(),
+            peer_urls: vec![url.into()],
+            client_urls: Vec::new(),
+            learner: true,
+        }
+    }
+
+    #[test]
+    fn members_are_known_by_who_answers_then_by_peer_url_and_never_by_their_own_name() {
+        let cluster = mk_cluster(std::path::Path::new("/x"), &[1, 2, 3, 4, 5, 6], no_tools());
+        let names = Names::new(&cluster, Ids::new());
+        let strange = "http://10.9.9.9:2";
+        for (name, url, expected) in [
+            ("m1", "http://127.0.0.1:5", "m2"),
+            ("", "http://127.0.0.1:2/", "m1"),
+            ("", "HTTPS://127.0.0.1:2", "m1"),
+            ("m1", strange, strange),
+        ] {
+            assert_eq!(names.of(&listed(1, name, url)).as_str(), expected, "{url}");
+        }
+        let names = Names::new(&cluster, Ids::from([(EtcdId(7), "m2".into())]));
+        assert_eq!(names.of(&listed(7, "", strange)).as_str(), "m2");
+        assert_eq!(names.of(&listed(8, "", "http://127.0.0.1:5")).as_str(), "http://127.0.0.1:5");
+    }
+
+    #[tokio::test]
+    async fn names_and_the_addresses_that_they_resolve_to_are_one_place() {
+        let mut cluster = mk_cluster(std::path::Path::new("/x"), &[1, 2, 3, 4, 5, 6], no_tools());
+        for (written, listed_as) in [
+            ("http://localhost:5", "http://127.0.0.1:5"),
+            ("http://127.0.0.1:5", "http://LOCALHOST:5/"),
+            ("http://[::1]:5", "http://[0:0:0:0:0:0:0:1]:5"),
+        ] {
+            cluster.etcd.members[1].peer = written.into();
+            let list = [listed(1, "", "http://127.0.0.1:2"), listed(2, "", listed_as)];
+            let mut names = Names::new(&cluster, Ids::new());
+            names.resolve(&list).await;
+            assert_eq!(names.of(&list[1]).as_str(), "m2", "{written}");
+            assert_eq!(names.of(&list[0]).as_str(), "m1");
+        }
+    }
+}

@@ -1,0 +1,410 @@
+//! Connects to one member's API and classifies its errors.
+//!
+//! A connection is made for one question or one action and then dropped, so that renewed certificates
+//! and passwords count. `connect` of the client library is
+//! lazy: nothing was reached until a call answered. Every call here has a limit.
+
+pub(crate) mod auth;
+mod channel;
+pub(super) mod endpoint_choice;
+pub(super) mod member_names;
+
+use std::{future::Future, time::Duration};
+
+use etcd_client::{Client, GetOptions, Member as ApiMember};
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use tonic::transport::Endpoint;
+
+use self::auth::User;
+use super::snapshot::scratch_tls;
+use crate::{
+    kubernetes::forward,
+    net::{
+        dns,
+        http::{LATE, tls_error},
+    },
+};
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::probe::{
+        evidence::{ListedMember, Status},
+        reading::Cause,
+    },
+    inventory::Etcd,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// Limit of a call that waits on raft: etcd itself gives up after 7 s.
+pub(crate) const RAFT: Duration = Duration::from_secs(9);
+
+/// Bytes of a database that are hashed in a second at the very least: a warm one takes 1.0 to 1.6 s
+/// for a gigabyte, a cold one as long as its disk needs.
+const HASHED: u64 = 32 * 1024 * 1024;
+
+/// A call that did not succeed, as a reading and as a failure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Trouble {
+    pub(crate) cause: Cause,
+    pub(crate) kind: ErrorKind,
+    pub(crate) detail: String,
+}
+
+impl Trouble {
+    /// The failure of what was being done, on what.
+    pub(crate) fn failure(&self, what: &str) -> Failure {
+        Failure::new(self.kind, format!("{what}: {}", self.detail))
+    }
+
+    fn new(cause: Cause, kind: ErrorKind, detail: impl Into<String>) -> Self {
+        Self { cause, kind, detail: detail.into() }
+    }
+}
+
+impl From<etcd_client::Error> for Trouble {
+    fn from(error: etcd_client::Error) -> Self {
+        let (code, detail) = match &error {
+            etcd_client::Error::GRpcStatus(status) => {
+                let mut detail = status.message().to_owned();
+                let mut source = std::error::Error::source(status);
+                while let Some(inner) = source {
+                    detail = format!("{detail}: {inner}");
+                    source = inner.source();
+                }
+                (status.code() as i32, detail)
+            }
+            etcd_client::Error::TransportError(inner) => {
+                let mut detail = inner.to_string();
+                let mut source = std::error::Error::source(inner);
+                while let Some(inner) = source {
+                    detail = format!("{detail}: {inner}");
+                    source = inner.source();
+                }
+                (UNAVAILABLE, detail)
+            }
+            other => (UNKNOWN, other.to_string()),
+        };
+        let (cause, kind) = match tls_error(&error) {
+            Some(_) => (Cause::Tls, ErrorKind::Denied),
+            None => classify(code, &detail),
+        };
+        Self::new(cause, kind, detail)
+    }
+}
+
+const CANCELLED: i32 = 1;
+const UNKNOWN: i32 = 2;
+const DEADLINE_EXCEEDED: i32 = 4;
+const NOT_FOUND: i32 = 5;
+const PERMISSION_DENIED: i32 = 7;
+const OUT_OF_RANGE: i32 = 11;
+const UNIMPLEMENTED: i32 = 12;
+const UNAVAILABLE: i32 = 14;
+const UNAUTHENTICATED: i32 = 16;
+
+/// What a gRPC code with this message means: etcd's own sentences first, then the transport's,
+/// then the code. A message is matched by its stable middle, never as a whole.
+pub(crate) fn classify(code: i32, message: &str) -> (Cause, ErrorKind) {
+    let sentences = [
+        (forward::UNASKED, Cause::Blind, ErrorKind::Unavailable),
+        ("learner member which is in sync with leader", Cause::Conflicting, ErrorKind::NotInSync),
+        ("too many learner members", Cause::Conflicting, ErrorKind::TooManyLearners),
+        ("unhealthy cluster", Cause::Conflicting, ErrorKind::UnhealthyCluster),
+        ("not enough started members", Cause::Conflicting, ErrorKind::UnhealthyCluster),
+        ("member not found", Cause::Vanished, ErrorKind::NotFound),
+        (NOT_LEARNER, Cause::Conflicting, ErrorKind::Conflict),
+        ("Peer URLs already exists", Cause::Conflicting, ErrorKind::Conflict),
+        ("member ID already exist", Cause::Conflicting, ErrorKind::Conflict),
+        (NOT_FOR_LEARNERS, Cause::Unsupported, ErrorKind::Unavailable),
+        ("required revision", Cause::Vanished, ErrorKind::Moved),
+        ("no leader", Cause::Timeout, ErrorKind::Unavailable),
+        ("leader changed", Cause::Timeout, ErrorKind::Unavailable),
+        ("not capable", Cause::Unsupported, ErrorKind::Unavailable),
+        ("request timed out", Cause::Timeout, ErrorKind::Timeout),
+        ("deadline has elapsed", Cause::Timeout, ErrorKind::Timeout),
+        ("authentication", Cause::Auth, ErrorKind::Denied),
+        ("auth token", Cause::Auth, ErrorKind::Denied),
+        ("user name is empty", Cause::Auth, ErrorKind::Denied),
+        ("user not found", Cause::Auth, ErrorKind::Denied),
+        ("permission denied", Cause::Auth, ErrorKind::Denied),
+        ("certificate", Cause::Tls, ErrorKind::Denied),
+        ("handshake", Cause::Tls, ErrorKind::Denied),
+        ("received corrupt message", Cause::Tls, ErrorKind::Denied),
+        ("fatal alert", Cause::Tls, ErrorKind::Denied),
+        ("refused", Cause::Refused, ErrorKind::Unavailable),
+        ("reset", Cause::Refused, ErrorKind::Unavailable),
+        ("broken pipe", Cause::Refused, ErrorKind::Unavailable),
+        ("connection closed", Cause::Refused, ErrorKind::Unavailable),
+    ];
+    if let Some((_, cause, kind)) = sentences.iter().find(|(part, ..)| message.contains(part)) {
+        return (*cause, *kind);
+    }
+    match code {
+        CANCELLED | DEADLINE_EXCEEDED => (Cause::Timeout, ErrorKind::Timeout),
+        NOT_FOUND => (Cause::Vanished, ErrorKind::NotFound),
+        PERMISSION_DENIED | UNAUTHENTICATED => (Cause::Auth, ErrorKind::Denied),
+        OUT_OF_RANGE => (Cause::Vanished, ErrorKind::Moved),
+        UNIMPLEMENTED => (Cause::Unsupported, ErrorKind::Invalid),
+        UNAVAILABLE => (Cause::Timeout, ErrorKind::Unavailable),
+        _ => (Cause::Refused, ErrorKind::Other),
+    }
+}
+
+/// The part of etcd's answer to a promotion of what is no learner (any more).
+pub(crate) const NOT_LEARNER: &str = "can only promote a learner member";
+
+/// The part of a learner's answer to what only voters do.
+const NOT_FOR_LEARNERS: &str = "rpc not supported for learner";
+
+/// One member's API.
+pub(crate) struct Api {
+    client: Client,
+    limit: Duration,
+    user: Option<User>,
+}
+
+impl Api {
+    /// A connection with client certificates, and with the token that is held for etcd's own user;
+    /// `unix:` and a path where it listens on a socket of this host. `signed_in` makes sure that the
+    /// token counts, for which a leader may be needed: reads that must work without one go without.
+    pub(crate) async fn connect(
+        etcd: &Etcd,
+        url: &str,
+        signed_in: bool,
+        limit: Duration,
+    ) -> Result<Self, Trouble> {
+        let is_copy = url.strip_prefix(scratch_tls::SCHEME).zip(etcd.tls.as_ref());
+        let channel = if let Some((socket, files)) = is_copy {
+            scratch_tls::channel(files, socket, limit).await.map_err(|error| {
+                let detail = format!("our certificate cannot be shown: {error}");
+                Trouble::new(Cause::Tls, ErrorKind::Denied, detail)
+            })?
+        } else if let Some(port) = forward::to(url) {
+            channel::forwarded(port, etcd.tls.as_ref(), url, limit).await.map_err(mislaid)?
+        } else if url.starts_with("https://") {
+            channel::secure(etcd.tls.as_ref(), url, limit).await.map_err(mislaid)?
+        } else {
+            let unusable = |error| Trouble::from(etcd_client::Error::TransportError(error));
+            let endpoint = Endpoint::from_shared(url.to_owned()).map_err(unusable)?;
+            let endpoint = endpoint.connect_timeout(limit);
+            if url.starts_with("http://") {
+                let mut connector = dns::connector();
+                connector.set_connect_timeout(Some(limit));
+                endpoint.connect_with_connector_lazy(connector)
+            } else {
+                endpoint.connect_lazy()
+            }
+        };
+        let user = User::of(etcd, url);
+        let channel = match &user {
+            Some(user) if signed_in => user.clone().renewing(channel),
+            Some(_) | None => user.as_ref().map(User::badge).unwrap_or_default().over(channel),
+        };
+        // never one of the library's own: each of those keeps room for 32 endpoints, 20 kB
+        let client = within(limit, Client::from_channel(channel, None)).await?;
+        let mut api = Self { client, limit, user };
+        if signed_in {
+            api.sign_in().await?;
+        }
+        Ok(api)
+    }
+
+    /// Makes sure that the member knows the user of this connection: by the token that is held, else
+    /// by a new one, which needs a leader.
+    async fn sign_in(&mut self) -> Result<(), Trouble> {
+        let Some(user) = &self.user else { return Ok(()) };
+        if !user.is_worn() && within(self.limit, user.is_known(&mut self.client)).await? {
+            return Ok(());
+        }
+        let password = user.password().await.map_err(mislaid)?;
+        within(self.limit, user.log_in(&mut self.client, password)).await
+    }
+
+    /// What every look does for the time when nobody can log in: it uses the token of a member, which
+    /// alone keeps it alive, and gets another one while there is a leader to give it.
+    pub(crate) async fn stay_known(etcd: &Etcd, url: &str, has_leader: bool, limit: Duration) {
+        let Ok(mut api) = Self::connect(etcd, url, false, limit).await else { return };
+        // What is wrong with a login is told to whoever needs it.
+        if has_leader {
+            api.sign_in().await.ok();
+        } else if let Some(user) = &api.user {
+            within(limit, user.is_known(&mut api.client)).await.ok();
+        }
+    }
+
+    /// `Maintenance.Status`, as the user where the member asks for one (3.6 and newer do).
+    pub(crate) async fn status_as_user(&mut self) -> Result<Status, Trouble> {
+        match self.status().await {
+            Err(trouble) if self.wants_user(&trouble) && self.sign_in().await.is_ok() => {
+                self.status().await
+            }
+            status => status,
+        }
+    }
+
+    /// The same of any member of this cluster. A learner logs nobody in, and knows the tokens that the others give: they
+    /// go through raft.
+    pub(crate) async fn status_among(&mut self, etcd: &Etcd) -> Result<Status, Trouble> {
+        let trouble = match self.status().await {
+            Err(trouble) if self.wants_user(&trouble) => trouble,
+            status => return status,
+        };
+        let signed_in = match self.sign_in().await {
+            Err(refusal) if refusal.detail.contains(NOT_FOR_LEARNERS) => {
+                Box::pin(self.sign_in_elsewhere(etcd)).await
+            }
+            signed_in => signed_in.ok(),
+        };
+        signed_in.ok_or(trouble)?;
+        self.status().await
+    }
+
+    fn wants_user(&self, trouble: &Trouble) -> bool {
+        trouble.cause == Cause::Auth && self.user.is_some()
+    }
+
+    async fn sign_in_elsewhere(&mut self, etcd: &Etcd) -> Option<()> {
+        let (user, limit) = (self.user.as_ref()?, self.limit);
+        let password = user.password().await.ok()?;
+        let logins = etcd.members.iter().map(async |member| {
+            let mut other = Self::connect(etcd, &member.client, false, limit).await?;
+            within(limit, user.log_in(&mut other.client, password.clone())).await
+        });
+        let mut logins: FuturesUnordered<_> = logins.collect();
+        while logins.next().await?.is_err() {}
+        Some(())
+    }
+
+    /// `Maintenance.Status`.
+    pub(crate) async fn status(&mut self) -> Result<Status, Trouble> {
+        let answer = within(self.limit, self.client.status()).await?;
+        let header = answer
+            .header()
+            .map(|header| (header.member_id(), header.cluster_id(), header.revision()));
+        let (member, cluster, revision) = header.unwrap_or_default();
+        Ok(Status {
+            member_id: EtcdId(member),
+            cluster_id: EtcdId(cluster),
+            leader: Some(answer.leader()).filter(|id| *id != 0).map(EtcdId),
+            learner: answer.is_learner(),
+            revision,
+            raft_term: answer.raft_term(),
+            raft_index: answer.raft_index(),
+            applied_index: answer.raft_applied_index(),
+            version: answer.version().into(),
+            db_size: answer.db_size(),
+            errors: answer.errors().to_vec(),
+        })
+    }
+
+    /// The member list as this member has it: it is linearizable only right after a linearizable
+    /// read on the same connection.
+    pub(crate) async fn members(&mut self) -> Result<Vec<ListedMember>, Trouble> {
+        let answer = within(self.limit, self.client.member_list()).await?;
+        Ok(answer.members().iter().map(listed).collect())
+    }
+
+    /// A linearizable read; the revision it was answered at.
+    pub(crate) async fn linearize(&mut self) -> Result<i64, Trouble> {
+        let options = GetOptions::new().with_count_only();
+        let answer = within(self.limit, self.client.get("\0", Some(options))).await?;
+        Ok(answer.header().map_or(0, etcd_client::ResponseHeader::revision))
+    }
+
+    /// A linearizable read and then the member list: the membership that raft agreed on.
+    pub(crate) async fn linearizable_members(&mut self) -> Result<Vec<ListedMember>, Trouble> {
+        self.linearize().await?;
+        self.members().await
+    }
+
+    /// Asks what only a root may ask, as a snapshot does; anybody may where there are no users.
+    pub(crate) async fn may_administer(&mut self) -> Result<(), Trouble> {
+        within(self.limit, self.client.user_list()).await.map(drop)
+    }
+
+    /// The hash of all keys at a revision, and the compacted revision; `status` is this member's.
+    ///
+    /// At the revision of its last compaction etcd answers from memory with what it hashed before it
+    /// removed anything, until it restarts: equal members would differ. What is asked for as "the
+    /// current one" it hashes anew.
+    pub(crate) async fn hash_kv(
+        &mut self,
+        revision: i64,
+        status: &Status,
+    ) -> Result<(i64, i64), Trouble> {
+        let limit = hashing(status.db_size);
+        if status.revision == revision {
+            let answer = within(limit, self.client.hash_kv(0)).await?;
+            if answer.header().is_some_and(|header| header.revision() == revision) {
+                return Ok((answer.hash().into(), answer.compact_version()));
+            }
+        }
+        let answer = within(limit, self.client.hash_kv(revision)).await?;
+        Ok((answer.hash().into(), answer.compact_version()))
+    }
+
+    /// Whether it has applied the log up to this index, and lacks the revision that another member had by then. Asked twice:
+    /// etcd does not take index and revision of a status at one instant. `None`: it is not that far yet.
+    pub(crate) async fn lacks(
+        &mut self,
+        revision: i64,
+        index: u64,
+    ) -> Result<Option<bool>, Trouble> {
+        if self.status_as_user().await?.applied_index < index {
+            return Ok(None);
+        }
+        Ok(Some(self.status_as_user().await?.revision < revision))
+    }
+
+    /// Fails as `moved` where the history before this revision is compacted away; nothing else is a failure.
+    pub(crate) async fn must_have_history_before(&mut self, revision: i64) -> Result<(), Trouble> {
+        let options =
+            GetOptions::new().with_serializable().with_count_only().with_revision(revision - 1);
+        match within(self.limit, self.client.get("\0", Some(options))).await {
+            Err(trouble) if trouble.kind == ErrorKind::Moved => Err(trouble),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// The client itself, for calls that only one action makes; [`within`] bounds them.
+    pub(crate) fn client(&mut self) -> &mut Client {
+        &mut self.client
+    }
+}
+
+/// Limit of a hash of all keys: etcd reads the whole database for it.
+fn hashing(bytes: i64) -> Duration {
+    let read = u64::try_from(bytes).unwrap_or(0) / HASHED;
+    RAFT + Duration::from_secs(read)
+}
+
+/// Bounds a call.
+pub(crate) async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, etcd_client::Error>>,
+) -> Result<T, Trouble> {
+    // Boxed: the client's futures are large, and every action holds several.
+    if let Ok(answer) = tokio::time::timeout(limit, Box::pin(call)).await {
+        return answer.map_err(Trouble::from);
+    }
+    let detail = format!("{LATE} {} ms", limit.as_millis());
+    Err(Trouble::new(Cause::Timeout, ErrorKind::Timeout, detail))
+}
+
+/// One row of a member list.
+pub(crate) fn listed(member: &ApiMember) -> ListedMember {
+    ListedMember {
+        id: EtcdId(member.id()),
+        name: member.name().into(),
+        peer_urls: member.peer_urls().to_vec(),
+        client_urls: member.client_urls().to_vec(),
+        learner: member.is_learner(),
+    }
+}
+
+/// A file of ours that cannot be read says nothing about the member.
+fn mislaid(why: String) -> Trouble {
+    Trouble::new(Cause::Tls, ErrorKind::Denied, why)
+}
+
+#[cfg(test)]
+mod tests;

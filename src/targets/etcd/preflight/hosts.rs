@@ -1,0 +1,117 @@
+//! Checks that each host has the tools for a repair, and that its data can be moved.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Toolset, Toolsets,
+    etcd::snapshot::etcdutl::toolset,
+    host::{
+        remote::{Question, ask, elsewhere},
+        storage::{
+            files::{exists, looked},
+            mounts,
+        },
+    },
+};
+use quorate_domain::{
+    base::id::{HostName, MemberName},
+    inventory::{Cluster, Member, Transport},
+    rules::action::Failure,
+};
+
+/// What is in the way on a host.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Amiss {
+    pub(in crate::etcd) why: String,
+    /// Whether a member's data is there, or may be: then it may be the one that is kept.
+    holds_data: bool,
+}
+
+/// The tools on one host, and whether the data of these members can be moved there.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadTools(Vec<MemberName>);
+
+impl Question for ReadTools {
+    const NAME: &'static str = "tools";
+    /// `Err` says what is in the way: the host answered.
+    type Answer = Result<Toolset, Amiss>;
+
+    fn members(&self) -> Vec<MemberName> {
+        self.0.clone()
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Self::Answer, Failure> {
+        Ok(read(cluster, &self.0, limit).await)
+    }
+}
+
+pub(in crate::etcd) async fn read(
+    cluster: &Cluster,
+    own: &[MemberName],
+    limit: Duration,
+) -> Result<Toolset, Amiss> {
+    let why = match toolset_for(cluster, own, limit).await {
+        Ok(tools) => return Ok(tools),
+        Err(why) => why,
+    };
+    let mut holds_data = false;
+    for member in own.iter().filter_map(|name| cluster.member(name.as_str())) {
+        let data = member.data_dir.join("member");
+        let is_bare = looked(&member.data_dir, limit, move |_| exists(&data)).await == Ok(false);
+        holds_data |= !is_bare;
+    }
+    Err(Amiss { why, holds_data })
+}
+
+async fn toolset_for(
+    cluster: &Cluster,
+    own: &[MemberName],
+    limit: Duration,
+) -> Result<Toolset, String> {
+    let etcd = &cluster.etcd.tools.etcd;
+    let at = etcd.clone();
+    let is_there = looked(etcd, limit, move |_| Ok(at.metadata().is_ok())).await;
+    if !is_there.map_err(|failure| failure.message)? {
+        return Err(format!("etcd is not at {} (etcd.tools.etcd)", etcd.display()));
+    }
+    let tools = toolset(cluster).await.map_err(|failure| failure.message)?;
+    let own: Vec<&Member> = own.iter().filter_map(|name| cluster.member(name.as_str())).collect();
+    let found = mounts::obstacles(cluster, &own, limit).await;
+    if found.is_empty() { Ok(tools) } else { Err(found.join("; ")) }
+}
+
+/// The tools of a repair. A host that cannot be asked is in nobody's way: a repair does without it. Nor is one
+/// that was installed anew and has no etcd yet, as long as another one has all that is needed.
+pub(crate) async fn tools(cluster: &Cluster) -> Result<Toolsets, String> {
+    // this machine is asked once, whatever its names
+    let mut hosts: BTreeMap<Option<&Transport>, (&HostName, Vec<MemberName>)> = BTreeMap::new();
+    for member in &cluster.etcd.members {
+        let way = elsewhere(cluster, &member.host);
+        let (_, members) = hosts.entry(way).or_insert_with(|| (&member.host, Vec::new()));
+        members.push(member.name.clone());
+    }
+    let asked = hosts.into_iter().map(async |(way, (host, members))| {
+        let read = ask(cluster, host, ReadTools(members.clone()), cluster.probe_timeout).await;
+        let on = |amiss: Amiss| match way {
+            Some(_) => Amiss { why: format!("{host}: {}", amiss.why), ..amiss },
+            None => amiss,
+        };
+        read.map(|read| read.map(|tools| tools.of(&members)).map_err(on))
+    });
+    let (mut all, mut wrong, mut silent) = (Toolsets::new(), Vec::new(), Vec::new());
+    for read in join_all(asked).await {
+        match read {
+            Ok(Ok(tools)) => all.extend(tools),
+            Ok(Err(amiss)) => wrong.push(amiss),
+            Err(failure) => silent.push(failure.message),
+        }
+    }
+    wrong.retain(|amiss| amiss.holds_data || all.is_empty());
+    if !wrong.is_empty() {
+        return Err(wrong.into_iter().map(|amiss| amiss.why).collect::<Vec<_>>().join("; "));
+    }
+    if all.is_empty() { Err(silent.join("; ")) } else { Ok(all) }
+}

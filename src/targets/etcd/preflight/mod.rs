@@ -1,0 +1,408 @@
+//! Preflight checks: tries everything that a repair needs while the cluster is healthy.
+
+pub(crate) mod hosts;
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use futures::{
+    StreamExt as _,
+    future::{join, join_all, join4},
+    stream::FuturesUnordered,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    client::{Api, Trouble, auth::Tokens},
+    probe::status,
+};
+use crate::{
+    Toolset,
+    host::{
+        process::{member_flags, netns},
+        remote::{Question, ask, machine, would_connect},
+        service,
+        storage::{
+            claim, data,
+            files::{self, blocking},
+            lock,
+            paths::Paths,
+        },
+    },
+    monitoring::{alertmanager, prometheus},
+    net::http,
+};
+use quorate_domain::{
+    base::{
+        id::{HostName, MemberName, RunId},
+        time::Time,
+    },
+    etcd::{
+        health::{
+            certificate::Certificate,
+            preflight::{Capability, Finding},
+        },
+        probe::evidence::DataState,
+    },
+    inventory::{Cluster, Member, Transport},
+    rules::action::Failure,
+};
+
+/// How far a host's clock may be from ours: what is lost is told as a time, too. etcd warns from there on.
+const SKEW: Duration = Duration::from_secs(1);
+
+/// What a host has of what a repair of these members needs.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Examine {
+    members: Vec<MemberName>,
+    /// On which of them nobody is at work.
+    at_rest: Vec<MemberName>,
+}
+
+/// What it found, and its clock before and after.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Examined {
+    began: Time,
+    now: Time,
+    found: Vec<Finding>,
+    /// Its tools, where nothing is amiss with them.
+    tools: Option<Toolset>,
+    /// What was taken away from members at rest, in words.
+    #[serde(default)]
+    swept: Vec<(MemberName, String)>,
+}
+
+impl Question for Examine {
+    const NAME: &'static str = "examine";
+    type Answer = Examined;
+
+    fn members(&self) -> Vec<MemberName> {
+        self.members.clone()
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Examined, Failure> {
+        let began = now();
+        let members = self.members.iter().filter_map(|name| cluster.member(name.as_str()));
+        let members: Vec<&Member> = members.collect();
+        let (mut found, mut toolset) = (Vec::new(), None);
+        // a host without members is asked for other work, and needs none of etcd's tools
+        if let Some(member) = members.first() {
+            let tools = hosts::read(cluster, &self.members, limit).await;
+            toolset = tools.as_ref().ok().cloned();
+            let copies = if tools.is_ok() { copies().await } else { String::new() };
+            let tools = tools.map(|tools| {
+                format!("etcd {} and etcdutl {}{copies}", tools.etcd.version, tools.etcdutl.version)
+            });
+            let tools = tools.map_err(|amiss| amiss.why);
+            found.push(Finding::new(Capability::Tools, &member.host, tools));
+        }
+        let each = members.iter().map(async |member| {
+            let is_at_rest = self.at_rest.contains(&member.name);
+            let left = if is_at_rest { swept(cluster, member).await } else { None };
+            let told = left.clone().map(|left| (member.name.clone(), left));
+            (about(cluster, member, left, limit).await, told)
+        });
+        let (each, told): (Vec<_>, Vec<_>) = join_all(each).await.into_iter().unzip();
+        found.extend(each.into_iter().flatten());
+        let swept = told.into_iter().flatten().collect();
+        Ok(Examined { began, now: now(), found, tools: toolset, swept })
+    }
+}
+
+/// Where a copy of a silent member would be read, in words that may follow a sentence. Most repairs need none.
+async fn copies() -> String {
+    match netns::can_be().await {
+        Ok(()) => "; copies are read in a network of their own".into(),
+        Err(why) => format!(
+            "; copies get no network of their own ({}), so a silent member is read only while no other one answers: let quorate make network namespaces there",
+            why.message
+        ),
+    }
+}
+
+fn now() -> Time {
+    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+/// Takes away what a run left on a member that takes part in its cluster, and says so. Another quorate may have
+/// begun to repair it a moment ago: its claim stands beside the member's data before it does anything else.
+async fn swept(cluster: &Cluster, member: &Member) -> Option<String> {
+    let places = Paths::new(cluster, member, RunId(uuid::Uuid::nil()));
+    let claim = blocking(move |_| claim::read(&places)).await.ok()?;
+    if claim.is_some_and(|claim| claim.is_in_force()) {
+        return None;
+    }
+    service::sweep(member).await.unwrap_or_else(|failure| Some(failure.message))
+}
+
+async fn runs(member: &Member, left: Option<String>, limit: Duration) -> Result<String, String> {
+    let (process, more) = join(service::status(member, limit), service::fits(member, limit)).await;
+    let (process, more) = (process.map_err(|f| f.message)?, more.map_err(|f| f.message)?);
+    let more = more + &left.map_or_else(String::new, |left| format!("; {left}"));
+    let Some(process) = process else { return Ok(format!("does not run{more}")) };
+    let pid = process.pid;
+    match blocking(move |_| Ok(member_flags::flagged(process).forces)).await {
+        Ok(None) => Ok(format!("runs as process {pid}{more}")),
+        Ok(Some(place)) => Err(format!(
+            "runs with --force-new-cluster ({place}): its next start throws every other member out; take the flag out of there before it is started again"
+        )),
+        Err(failure) => Err(failure.message),
+    }
+}
+
+async fn about(
+    cluster: &Cluster,
+    member: &Member,
+    left: Option<String>,
+    limit: Duration,
+) -> [Finding; 3] {
+    let name = &member.name;
+    let runs = runs(member, left, limit).await;
+    let places = Paths::new(cluster, member, RunId(uuid::Uuid::nil()));
+    let (dir, backups) = (member.data_dir.clone(), cluster.etcd.backups.dir.clone());
+    let factor = cluster.etcd.backups.min_free_factor;
+    let (at, lock) = (dir.clone(), places.lock().to_owned());
+    let looked = files::looked(&dir, limit, move |_| {
+        let state = data::read(&places)?.state;
+        Ok((state, files::size(&at)?))
+    });
+    let looked = looked.await.map_err(|failure| failure.message);
+    let size = looked.as_ref().map_or(0, |(_, size)| *size);
+    let data = looked.and_then(|(state, size)| match state {
+        DataState::Present => Ok(format!("{} holds {}", dir.display(), bytes(size))),
+        DataState::Empty | DataState::Missing => Err(format!(
+            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume. If the member has not joined yet, nothing is to be changed",
+            dir.display()
+        )),
+    });
+    let room = files::looked(&cluster.etcd.backups.dir, limit, move |_| {
+        files::make_dir(&backups)?;
+        files::rehearse(&backups, &dir)?;
+        lock::open(&lock)?;
+        files::free(&backups)
+    });
+    let dir = cluster.etcd.backups.dir.display();
+    let room = room.await.map_err(|failure| failure.message).and_then(|free| {
+        // a whole number of bytes below 2^53 stays one
+        #[expect(clippy::cast_precision_loss, reason = "it is compared with a rough factor")]
+        let enough = free as f64 >= size as f64 * factor;
+        let text = format!("{dir} can be written and has {} free", bytes(free));
+        if enough {
+            return Ok(text);
+        }
+        Err(format!("{text}: {factor} times the data ({}) are needed, make room", bytes(size)))
+    });
+    [
+        Finding::new(Capability::Service, name, runs),
+        Finding::new(Capability::Data, name, data),
+        Finding::new(Capability::Backups, name, room),
+    ]
+}
+
+fn bytes(count: u64) -> String {
+    match count >> 20 {
+        0 => format!("{} KiB", count >> 10),
+        whole @ 1..10_240 => format!("{whole} MiB"),
+        whole => format!("{} GiB", whole >> 10),
+    }
+}
+
+/// Everything, tried now.
+pub(crate) async fn examine(
+    cluster: &Cluster,
+    certificates: &[Certificate],
+    at_rest: &[MemberName],
+) -> Vec<Finding> {
+    // the pods on volumes are there only while a run needs them
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let hosts = hosts.map(|host| on(cluster, host, at_rest));
+    let members = cluster.etcd.members.iter().map(|member| answers(cluster, member));
+    let apis = join(scraped(cluster), alerted(cluster));
+    let all =
+        join4(join_all(hosts), join_all(members), Box::pin(raft(cluster)), Box::pin(apis)).await;
+    let (hosts, members, raft, (prometheus, alertmanager)) = all;
+    let clones = if cluster.hosting.is_none() { clones(cluster) } else { Vec::new() };
+    let due = certificates.iter().filter(|one| one.is_due(now()));
+    let certificates = due.map(|one| {
+        let text = format!("ends at {}: renew it", one.until);
+        Finding::new(Capability::Certificates, &one.whose, Err(text))
+    });
+    let all =
+        hosts.into_iter().flatten().chain(clones).chain(members).chain(raft).chain(certificates);
+    let mut all: Vec<Finding> = all.chain(prometheus).chain(alertmanager).collect();
+    all.sort_by_key(|found| found.what);
+    all
+}
+
+/// Hosts that call themselves by one id. Where they are not one machine, who comes in place of the other is not
+/// noticed; where they are, what is done to one member is done to another one.
+fn clones(cluster: &Cluster) -> Vec<Finding> {
+    let mut first = BTreeMap::new();
+    let mut found = Vec::new();
+    for (host, machine) in
+        cluster.hosts.keys().filter_map(|host| Some((host, machine(cluster, host)?)))
+    {
+        let (other, boot) = *first.entry(machine.id).or_insert((host, machine.boot));
+        if boot != machine.boot {
+            let text = format!(
+                "has the machine id of {other}, as if made from one image: quorate cannot tell them apart. Give \
+                 it its own: rm -f /etc/machine-id /var/lib/dbus/machine-id && systemd-machine-id-setup, then \
+                 reboot it"
+            );
+            found.push(Finding::new(Capability::Host, host, Err(text)));
+        } else if let Some(dir) = shared_dir(cluster, host, other) {
+            let text = format!(
+                "is the machine of {other}, and both keep a member in {}: look where the `address` or `transport` of \
+                 each leads. Containers of one image need machine ids of their own",
+                dir.display()
+            );
+            found.push(Finding::new(Capability::Host, host, Err(text)));
+        }
+    }
+    found
+}
+
+/// A data directory that the inventory names on both of two hosts.
+fn shared_dir<'c>(cluster: &'c Cluster, one: &HostName, other: &HostName) -> Option<&'c Path> {
+    let members = &cluster.etcd.members;
+    let of_one = members.iter().filter(|member| member.host == *one && one != other);
+    let mut dirs = of_one.map(|member| member.data_dir.as_path());
+    dirs.find(|dir| members.iter().any(|member| member.host == *other && member.data_dir == *dir))
+}
+
+async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<Finding> {
+    let own = cluster.etcd.members.iter().filter(|member| member.host == *host);
+    let members: Vec<MemberName> = own.map(|member| member.name.clone()).collect();
+    let at_rest = at_rest.iter().filter(|name| members.contains(name)).cloned().collect();
+    let asked = now();
+    let examined = match ask(cluster, host, Examine { members, at_rest }, cluster.probe_timeout * 2)
+        .await
+    {
+        Ok(examined) => examined,
+        Err(failure) => return vec![Finding::new(Capability::Host, host, Err(failure.message))],
+    };
+    for (member, what) in &examined.swept {
+        tracing::warn!(cluster = %cluster.name, %member, what, "what a run had left was found");
+    }
+    // it began after it was asked, and was done before now
+    let early = asked.since(examined.began).as_millis();
+    let late = examined.now.since(now()).as_millis();
+    let skew = early.max(late);
+    let clock = if skew <= SKEW.as_millis() {
+        Ok("goes as ours".to_owned())
+    } else {
+        Err(format!("is {skew} ms from ours: let both follow one time server"))
+    };
+    let unfit = async { unfit(cluster, host, examined.tools.as_ref()?).await };
+    let (anew, unfit) = join(would_connect(cluster, host), unfit).await;
+    let anew = anew.map_err(|failure| {
+        format!(
+            "answers over the connection that stands, and takes no new one: {}",
+            failure.message
+        )
+    });
+    let host_is = Finding::new(Capability::Host, host, anew.and_then(|()| reached(cluster, host)));
+    let clock = Finding::new(Capability::Clock, host, clock);
+    let mut found = examined.found;
+    if let Some(why) = unfit {
+        found.retain(|one| one.what != Capability::Tools);
+        found.push(Finding::new(Capability::Tools, host, Err(why)));
+    }
+    [host_is, clock].into_iter().chain(found).collect()
+}
+
+/// Why a host's tools must not be started on the data of a member that serves there.
+async fn unfit(cluster: &Cluster, host: &HostName, tools: &Toolset) -> Option<String> {
+    let own = cluster.etcd.members.iter().filter(|member| member.host == *host);
+    let asked = own.map(async |member| {
+        let status = status(cluster, &member.client, cluster.probe_timeout).await.ok()?;
+        tools.fits(&status.version, member.name.as_str()).err()
+    });
+    join_all(asked).await.into_iter().flatten().next()
+}
+
+/// What it is worth that a host answers today.
+fn reached(cluster: &Cluster, name: &HostName) -> Result<String, String> {
+    let host = cluster.hosts.get(name).filter(|host| matches!(host.transport, Transport::Pod(_)));
+    let Some(host) = host else { return Ok("can be reached".to_owned()) };
+    let text = "can be reached by its pod, so only while an API server, its kubelet and its container runtime answer";
+    if host.control_plane || cluster.etcd.members.iter().any(|member| member.host == *name) {
+        return Err(format!(
+            "{text}: neither a lost quorum nor the last API server can be repaired that way. Use `transport: ssh`"
+        ));
+    }
+    Ok(format!("{text}: a kubelet that is dead cannot be started that way"))
+}
+
+async fn answers(cluster: &Cluster, member: &Member) -> Finding {
+    let status = status(cluster, &member.client, cluster.probe_timeout).await;
+    let status = status.map(|status| format!("answers, version {}", status.version));
+    Finding::new(Capability::Client, &member.name, status.map_err(|silence| silence.detail))
+}
+
+/// What the cluster itself says: a linearizable read, and what only a root may ask.
+async fn raft(cluster: &Cluster) -> Vec<Finding> {
+    let mut asked: FuturesUnordered<_> =
+        cluster.etcd.members.iter().map(|member| linearized(cluster, member)).collect();
+    let mut last = "no member is configured".to_owned();
+    while let Some(read) = asked.next().await {
+        let (mut api, revision) = match read {
+            Ok(read) => read,
+            Err(why) => {
+                last = why;
+                continue;
+            }
+        };
+        let may = api.may_administer().await.map(|()| "may do all that a repair does".to_owned());
+        let may =
+            may.map_err(|trouble| format!("{}: give quorate's user the role root", trouble.detail));
+        let read = Ok(format!("answers at revision {revision}"));
+        return vec![
+            Finding::new(Capability::Read, &cluster.name, read),
+            Finding::new(Capability::Rights, &cluster.name, may),
+        ];
+    }
+    vec![Finding::new(Capability::Read, &cluster.name, Err(last))]
+}
+
+/// A linearizable read through one member, with the connection; the error names the member.
+async fn linearized(cluster: &Cluster, member: &Member) -> Result<(Api, i64), String> {
+    let read = async {
+        let mut api =
+            Api::connect(&cluster.etcd, &member.client, true, cluster.probe_timeout).await?;
+        let revision = api.linearize().await?;
+        Ok::<_, Trouble>((api, revision))
+    };
+    // by the password: a token that is held outlives a wrong one, but no rebuild
+    let read = Tokens::default().with(read);
+    read.await.map_err(|trouble| format!("{}: {}", member.name, trouble.detail))
+}
+
+async fn scraped(cluster: &Cluster) -> Option<Finding> {
+    let api = cluster.prometheus.as_ref()?;
+    let up = async {
+        let client = http::client_for(api, cluster.probe_timeout).await?;
+        prometheus::up(&client, api, cluster).await
+    };
+    let found = up.await.map_err(|silence| silence.detail).and_then(|up| {
+        let silent = up.iter().filter_map(|(member, up)| Some((member, up.as_ref().err()?)));
+        let silent: Vec<String> =
+            silent.map(|(member, silence)| format!("{member}: {}", silence.detail)).collect();
+        if silent.is_empty() { Ok("has all members".to_owned()) } else { Err(silent.join("; ")) }
+    });
+    Some(Finding::new(Capability::Prometheus, &api.url, found))
+}
+
+async fn alerted(cluster: &Cluster) -> Vec<Finding> {
+    let Some(api) = &cluster.alertmanager else { return Vec::new() };
+    let each = api.urls().map(async |url| {
+        let found =
+            alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
+        let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
+        Finding::new(Capability::Alertmanager, url, found.map_err(|failure| failure.message))
+    });
+    join_all(each).await
+}

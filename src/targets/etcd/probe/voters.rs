@@ -1,0 +1,181 @@
+//! Reads the voter set with a linearizable read, or reports why that failed.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+
+use crate::etcd::client::{
+    Api, Trouble,
+    member_names::{Ids, Names},
+};
+use quorate_domain::{
+    base::{
+        id::{EtcdId, MemberName},
+        time::Time,
+    },
+    etcd::probe::{
+        evidence::{Members, Status, VoterSet},
+        reading::Cause,
+    },
+    inventory::{Cluster, Member},
+    rules::action::ErrorKind,
+};
+
+/// The time of a look.
+pub(in crate::etcd) type Now<'a> = &'a (dyn Fn() -> Time + Send + Sync);
+
+/// What a look reads of voter sets.
+#[derive(Default)]
+pub(in crate::etcd) struct Read {
+    /// The one of the one cluster that has a leader.
+    pub(in crate::etcd) voters: Option<VoterSet>,
+    /// One for each, where several clusters have a leader: which of them is ours is not for a look
+    /// to say.
+    pub(in crate::etcd) rivals: Vec<VoterSet>,
+    /// Why there is none although members name a leader.
+    pub(in crate::etcd) unread: Option<String>,
+    /// Whether they refuse us: that says what to mend, silence only that it took too long.
+    pub(in crate::etcd) refused: bool,
+}
+
+/// What the first member that names a leader and answers has read, for each cluster.
+pub(in crate::etcd) async fn read(cluster: &Cluster, members: &Members, now: Now<'_>) -> Read {
+    let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
+    let naming: Vec<_> =
+        answers.filter(|(_, status)| status.leader.is_some() && !status.learner).collect();
+    let clusters: BTreeSet<EtcdId> = naming.iter().map(|(_, status)| status.cluster_id).collect();
+    let read =
+        join_all(clusters.iter().map(|id| read_one(cluster, members, &naming, *id, now))).await;
+    let (mut sets, mut unread) = (Vec::new(), None::<Unread>);
+    for one in read {
+        match one {
+            Ok(set) => sets.push(set),
+            Err(why) => unread = Some(why),
+        }
+    }
+    if clusters.len() > 1 {
+        let unread = Some(rivals(&clusters, &naming));
+        return Read { rivals: sets, unread, ..Read::default() };
+    }
+    let refused = unread.as_ref().is_some_and(|unread| unread.refused);
+    let unread = unread.map(|unread| unread.why);
+    Read { voters: sets.pop(), rivals: Vec::new(), unread, refused }
+}
+
+/// Why a cluster with a leader could not be read.
+#[derive(Debug, Default)]
+struct Unread {
+    why: String,
+    refused: bool,
+}
+
+async fn read_one(
+    cluster: &Cluster,
+    members: &Members,
+    naming: &[(&MemberName, &Status)],
+    id: EtcdId,
+    now: Now<'_>,
+) -> Result<VoterSet, Unread> {
+    let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
+    let own = answers.filter(|(_, status)| status.cluster_id == id);
+    let ids: Ids = own.map(|(name, status)| (status.member_id, name.clone())).collect();
+    let mut reads: FuturesUnordered<_> = naming
+        .iter()
+        .filter(|(_, status)| status.cluster_id == id)
+        .filter_map(|(name, status)| Some((cluster.member(name.as_str())?, *status)))
+        .map(async |(member, status)| {
+            (member, linearized(cluster, member, status, ids.clone(), now).await)
+        })
+        .collect();
+    let mut unread = Vec::new();
+    while let Some((member, read)) = reads.next().await {
+        match read {
+            Ok(set) => return Ok(set),
+            Err(trouble) => {
+                let refused = matches!(trouble.cause, Cause::Auth | Cause::Tls);
+                unread.push((&member.name, Unread { why: why(&member.name, &trouble), refused }));
+            }
+        }
+    }
+    // not who happened to be first: other words in the next look would be news
+    let told = unread.into_iter().min_by_key(|(name, unread)| (!unread.refused, *name));
+    Err(told.map(|(_, unread)| unread).unwrap_or_default())
+}
+
+fn why(member: &MemberName, trouble: &Trouble) -> String {
+    let detail = &trouble.detail;
+    if trouble.cause == Cause::Auth {
+        return format!(
+            "{member} refuses to be read ({detail}): etcd asks for a user. Name one that has the role \
+             root in `etcd.auth`, with its password of now (after a restore: that of the backup's time), \
+             or show a client certificate whose CN is one"
+        );
+    }
+    format!("{member}: {detail}")
+}
+
+/// Who leads whom, where two clusters have a leader each.
+fn rivals(clusters: &BTreeSet<EtcdId>, naming: &[(&MemberName, &Status)]) -> String {
+    let one = |id: &EtcdId| {
+        let of = naming.iter().filter(|(_, status)| status.cluster_id == *id);
+        let names: Vec<_> = of.map(|(name, _)| name.as_str()).collect();
+        format!("{id} ({})", names.join(", "))
+    };
+    let all: Vec<_> = clusters.iter().map(one).collect();
+    format!(
+        "members of two clusters have a leader each: {}. Clients may write to both: stop the members \
+         of the wrong one",
+        all.join(" and ")
+    )
+}
+
+async fn linearized(
+    cluster: &Cluster,
+    member: &Member,
+    status: &Status,
+    ids: Ids,
+    now: Now<'_>,
+) -> Result<VoterSet, Trouble> {
+    let mut api = Api::connect(&cluster.etcd, &member.client, true, cluster.probe_timeout).await?;
+    let began = now();
+    let revision = api.linearize().await?;
+    let listed = api.members().await?;
+    // One that began anew under its old id follows the leader of the others, and keeps a list of its own. Asked twice:
+    // a leader may have been removed since.
+    let is_astray =
+        |status: &Status| status.leader.is_some_and(|id| listed.iter().all(|one| one.id != id));
+    if is_astray(status) && is_astray(&api.status().await?) {
+        let detail =
+            "its leader is not in its member list: was it started without its data?".into();
+        return Err(Trouble { cause: Cause::Conflicting, kind: ErrorKind::Conflict, detail });
+    }
+    let mut names = Names::new(cluster, ids);
+    names.resolve(&listed).await;
+    Ok(VoterSet {
+        cluster_id: status.cluster_id,
+        members: Arc::new(listed.into_iter().map(|one| (names.of(&one), one)).collect()),
+        began,
+        revision,
+        index: status.raft_index,
+        term: status.raft_term,
+        from: member.name.clone(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: E16.
+    #[test]
+    fn who_refuses_to_be_read_says_what_to_mend_and_who_is_late_only_that() {
+        let told = |cause, detail: &str| {
+            let trouble = Trouble { cause, kind: ErrorKind::Other, detail: detail.into() };
+            why(&MemberName::from("m1"), &trouble)
+        };
+        let refused = told(Cause::Auth, "user name is empty");
+        assert!(refused.starts_with("m1 refuses to be read (user name is empty): "), "{refused}");
+        assert!(refused.contains("`etcd.auth`"), "{refused}");
+        assert_eq!(told(Cause::Timeout, "no answer within 8 s"), "m1: no answer within 8 s");
+    }
+}

@@ -1,0 +1,242 @@
+//! Stores backups as `<backups.dir>/kept/<cluster>/<member>/<run>.db`, each with a description beside it.
+//!
+//! Only a file with such a note is one of ours. The note is written first and removed last, so none is ever left
+//! that nobody would remove.
+
+use std::{
+    fs::{self, File},
+    io::Read as _,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use sha2::{Digest as _, Sha256};
+
+use crate::host::{
+    questions::named,
+    remote::Question,
+    storage::{
+        copy::hex,
+        files::{entries, exists, free, looked, remove_own, rename, write_atomic},
+    },
+};
+use quorate_domain::{
+    base::{
+        id::{EtcdId, MemberName, RunId},
+        time::Time,
+    },
+    inventory::{Backups, Cluster, Member},
+    rules::action::{ErrorKind, Failure},
+};
+
+/// What a backup holds.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Note {
+    /// The run that made it.
+    pub(crate) run: RunId,
+    /// When it was kept.
+    pub(crate) at: Time,
+    /// What was told of its snapshot.
+    pub(crate) snapshot: Json,
+}
+
+/// The backups of one member.
+#[derive(Clone, Debug)]
+pub(crate) struct Shelf {
+    pub(crate) dir: PathBuf,
+    limits: Backups,
+}
+
+impl Shelf {
+    pub(crate) fn of(cluster: &Cluster, member: &Member) -> Self {
+        let limits = cluster.etcd.backups.clone();
+        let dir = limits.dir.join("kept").join(cluster.name.as_str()).join(member.name.as_str());
+        Self { dir, limits }
+    }
+
+    /// The snapshot that a run kept.
+    pub(crate) fn file(&self, run: RunId) -> PathBuf {
+        self.dir.join(format!("{run}.db"))
+    }
+
+    /// Takes a snapshot in; again, where that was done before.
+    pub(crate) fn put(&self, snapshot: &Path, note: &Note) -> Result<(), Failure> {
+        let file = self.file(note.run);
+        if exists(&file)? {
+            return Ok(());
+        }
+        let text = serde_json::to_string(note).expect("a note is plain data");
+        write_atomic(&file.with_extension("json"), &text)?;
+        rename(snapshot, &file)
+    }
+
+    /// All notes, the newest first: runs are named in the order of their time.
+    pub(crate) fn notes(&self) -> Result<Vec<Note>, Failure> {
+        if !exists(&self.dir)? {
+            return Ok(Vec::new());
+        }
+        let read = |path: &PathBuf| {
+            let note: Note = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
+            (self.file(note.run).with_extension("json") == *path).then_some(note)
+        };
+        let all = entries(&self.dir)?;
+        let notes = all.iter().rev().filter(|path| path.extension().is_some_and(|it| it == "json"));
+        Ok(notes.filter_map(read).collect())
+    }
+
+    /// The runs of which a snapshot is there, and a note that cannot be read.
+    pub(crate) fn torn(&self, notes: &[Note]) -> Vec<RunId> {
+        let all = entries(&self.dir).unwrap_or_default();
+        let own = all.iter().filter(|path| path.extension().is_some_and(|it| it == "json"));
+        let runs = own.filter_map(|path| RunId::parse(path.file_stem()?.to_str()?));
+        runs.filter(|run| self.file(*run).exists() && notes.iter().all(|note| note.run != *run))
+            .collect()
+    }
+
+    /// Removes those beyond the count and the age; whose they were. That of this run stays, and so does the last one before
+    /// each of these rebuilds: it may be the only copy of what that lost.
+    pub(crate) fn thin(
+        &self,
+        own: RunId,
+        rebuilds: &[RunId],
+        now: Time,
+    ) -> Result<Vec<RunId>, Failure> {
+        let (mut stay, mut gone) = (1, Vec::new());
+        for note in self.others(own, rebuilds)? {
+            let is_young = self.limits.max_age.is_none_or(|age| now.since(note.at) <= age);
+            if stay < self.limits.keep && is_young && exists(&self.file(note.run))? {
+                stay += 1;
+            } else {
+                gone.extend(self.remove(note.run)?);
+            }
+        }
+        Ok(gone)
+    }
+
+    /// Removes the oldest ones until so many bytes are free, as a repair needs them; whose they were. The same stay, and
+    /// all where that would not be enough.
+    pub(crate) fn make_room(
+        &self,
+        own: RunId,
+        rebuilds: &[RunId],
+        bytes: u64,
+    ) -> Result<Vec<RunId>, Failure> {
+        let (mut notes, mut gone) = (self.others(own, rebuilds)?, Vec::new());
+        let sizes = notes.iter().filter_map(|note| fs::metadata(self.file(note.run)).ok());
+        if free(&self.dir)? + sizes.map(|file| file.len()).sum::<u64>() < bytes {
+            return Ok(gone);
+        }
+        while free(&self.dir)? < bytes
+            && let Some(note) = notes.pop()
+        {
+            gone.extend(self.remove(note.run)?);
+        }
+        Ok(gone)
+    }
+
+    /// The notes of those that may go, the newest first.
+    fn others(&self, own: RunId, rebuilds: &[RunId]) -> Result<Vec<Note>, Failure> {
+        let mut notes = self.notes()?;
+        let there = || notes.iter().map(|note| note.run).filter(|run| self.file(*run).exists());
+        let before = rebuilds.iter().filter_map(|rebuild| there().find(|run| run < rebuild));
+        let spared: Vec<RunId> = before.chain([own]).collect();
+        notes.retain(|note| !spared.contains(&note.run));
+        Ok(notes)
+    }
+
+    /// The run, where its snapshot was there.
+    fn remove(&self, run: RunId) -> Result<Option<RunId>, Failure> {
+        let was_there = remove_own(&self.file(run))?;
+        remove_own(&self.file(run).with_extension("json"))?;
+        Ok(was_there.then_some(run))
+    }
+
+    /// Whether a backup is what it was when it was kept.
+    pub(crate) fn is_whole(&self, note: &Note, stop: &AtomicBool) -> Result<bool, Failure> {
+        let path = self.file(note.run);
+        let Ok(mut file) = File::open(&path) else { return Ok(false) };
+        let (mut sum, mut chunk) = (Sha256::new(), vec![0; 1 << 20]);
+        while !stop.load(Ordering::Relaxed) {
+            match file.read(&mut chunk) {
+                Ok(0) => return Ok(note.snapshot["sha256"] == hex(&sum.finalize())),
+                Ok(count) => sum.update(&chunk[..count]),
+                Err(_) => return Ok(false), // a bad sector: an older one may be sound
+            }
+        }
+        Err(Failure::new(ErrorKind::Timeout, format!("reading {} was given up", path.display())))
+    }
+}
+
+/// The note of a member's newest backup of this cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct NewestBackup {
+    pub(crate) member: MemberName,
+    pub(crate) cluster_id: EtcdId,
+}
+
+impl Question for NewestBackup {
+    const NAME: &'static str = "backup";
+    type Answer = Option<Note>;
+
+    fn members(&self) -> Vec<MemberName> {
+        vec![self.member.clone()]
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<Option<Note>, Failure> {
+        let kept = Shelf::of(cluster, named(cluster, &self.member)?);
+        let (dir, id) = (kept.dir.clone(), self.cluster_id.to_string());
+        looked(&dir, limit, move |_| {
+            let is_ours =
+                |note: &Note| note.snapshot["cluster_id"] == id && kept.file(note.run).exists();
+            Ok(kept.notes()?.into_iter().find(is_ours))
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+
+    #[test]
+    fn so_many_stay_as_are_young_and_the_last_one_whatever_the_clock_says() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = mk_cluster(dir.path(), &[1, 2, 3], no_tools());
+        cluster.etcd.backups.keep = 3;
+        cluster.etcd.backups.max_age = Some(Duration::from_hours(10));
+        let shelf = Shelf::of(&cluster, &cluster.etcd.members[0]);
+        let run = |number| RunId(uuid::Uuid::from_u128(number));
+        let keep = |number: u128, hour: i64| {
+            let (from, at) = (dir.path().join("snapshot"), Time(hour * 3_600_000));
+            fs::write(&from, "keys").unwrap();
+            shelf.put(&from, &Note { run: run(number), at, snapshot: Json::Null }).unwrap();
+            let rebuilds = if (20..30).contains(&number) { vec![run(19)] } else { Vec::new() };
+            shelf.thin(run(number), &rebuilds, at).unwrap();
+            shelf.notes().unwrap().iter().map(|note| note.run.0.as_u128()).collect::<Vec<_>>()
+        };
+        keep(11, 1);
+        fs::write(shelf.dir.join("by-hand.db"), "somebody's").unwrap();
+        keep(12, 2);
+        keep(13, 3);
+        assert_eq!(keep(14, 4), [14, 13, 12]);
+        assert_eq!(keep(15, 14), [15, 14]);
+        assert_eq!(keep(16, 99), [16]);
+        assert_eq!(keep(1, 0), [16, 1], "the clock was put back");
+        assert_eq!(keep(20, 200), [20, 16], "a loss is open");
+        assert_eq!(keep(30, 201), [30, 20]);
+        assert_eq!(shelf.make_room(run(30), &[], 1).unwrap(), []);
+        let more = free(&shelf.dir).unwrap() + (1 << 38);
+        assert_eq!(shelf.make_room(run(30), &[], more).unwrap(), [], "it would not help");
+        File::create(shelf.file(run(20))).unwrap().set_len(1 << 39).unwrap();
+        assert_eq!(shelf.make_room(run(30), &[run(25)], more).unwrap(), []);
+        assert_eq!(shelf.make_room(run(30), &[], more).unwrap(), [run(20)]);
+        assert!(shelf.dir.join("by-hand.db").exists());
+        assert_eq!(shelf.torn(&shelf.notes().unwrap()), []);
+        fs::write(shelf.file(run(30)).with_extension("json"), "{").unwrap();
+        assert_eq!(shelf.torn(&shelf.notes().unwrap()), [run(30)]);
+    }
+}

@@ -1,0 +1,87 @@
+//! Decides which snapshots stay on a member's host.
+//!
+//! Each attempt at a repair takes new ones. Were all of them kept, a cluster that nobody answers for would
+//! fill its disks, and then no attempt would find room. So an old one goes once newer ones of the same
+//! cluster hold more; one that stands beside a copy of the member's data belongs to a repair that began to
+//! change something, and stays.
+
+use std::{fs, path::Path};
+
+use crate::host::storage::{
+    files::{entries, exists, remove_own, write_atomic},
+    paths::Paths,
+};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
+
+/// Snapshots of one member that stay.
+const KEPT: usize = 3;
+/// Beside a snapshot: what it holds.
+const NOTE: &str = "snapshot.holds";
+
+/// Notes what this run's snapshot holds, and removes those that it makes superfluous.
+pub(in crate::etcd) fn record(
+    places: &Paths,
+    cluster: EtcdId,
+    revision: i64,
+) -> Result<(), Failure> {
+    let own = places.backups();
+    write_atomic(&own.join(NOTE), &format!("{cluster} {revision}\n"))?;
+    let (Some(all), Some(member)) = (own.parent().and_then(Path::parent), own.file_name()) else {
+        return Ok(());
+    };
+    let mut older = Vec::new();
+    for run in entries(all)? {
+        let dir = run.join(member);
+        if dir != own && is_less(&dir, cluster, revision) && !exists(&dir.join("backup"))? {
+            older.push(dir);
+        }
+    }
+    // runs are named in the order of their time
+    for dir in older.iter().rev().skip(KEPT - 1) {
+        remove_own(&dir.join("snapshot.db"))?;
+        remove_own(&dir.join(NOTE))?;
+    }
+    Ok(())
+}
+
+/// Whether the snapshot there is known to hold no more than this.
+fn is_less(dir: &Path, cluster: EtcdId, revision: i64) -> bool {
+    let held = fs::read_to_string(dir.join(NOTE)).unwrap_or_default();
+    let held = held.trim().split_once(' ');
+    held.and_then(|(of, at)| Some((EtcdId::parse(of)?, at.parse::<i64>().ok()?)))
+        .is_some_and(|(of, at)| of == cluster && at <= revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::id::RunId;
+
+    /// Rows: E15.
+    #[test]
+    fn attempts_that_come_to_nothing_do_not_fill_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], no_tools());
+        let run = |number: u128| {
+            let run = RunId(uuid::Uuid::from_u128(number));
+            Paths::new(&cluster, &cluster.etcd.members[0], run)
+        };
+        let take = |number: u128, of: u64, revision: i64| {
+            let places = run(number);
+            fs::create_dir_all(places.backups()).unwrap();
+            fs::write(places.snapshot(), "x").unwrap();
+            record(&places, EtcdId(of), revision).unwrap();
+        };
+        take(1, 7, 100);
+        fs::create_dir(run(1).backups().join("backup")).unwrap();
+        take(2, 7, 900);
+        take(3, 8, 100);
+        for number in 4..10 {
+            take(number, 7, 100);
+        }
+        let left = (1..10).filter(|number| run(*number).snapshot().exists());
+        // changed something; holds more; of another cluster; the newest
+        assert_eq!(left.collect::<Vec<_>>(), [1, 2, 3, 7, 8, 9]);
+    }
+}

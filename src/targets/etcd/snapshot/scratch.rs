@@ -1,0 +1,499 @@
+//! Starts an isolated copy of a member's data in order to read it.
+//!
+//! It has a network of its own, in which there is nobody: its data names the other members, which
+//! would take it for the one it was copied from. It is asked over a socket in its own folder.
+//! The process is found again by its own arguments: nothing has to be remembered over a restart.
+//! It is ours alone and holds a throw-away copy, so it may be ended by force; a member never is.
+
+use std::{
+    fs::File,
+    io::{Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use rustix::process::Signal;
+use serde_json::Value as Json;
+use tokio::net::TcpStream;
+
+use super::scratch_tls;
+use crate::{
+    dispatch::deadline,
+    etcd::client::{Api, RAFT, Trouble},
+    host::{
+        process::{
+            self,
+            child::{self, Bond, Child},
+            command::{BULK, last_line},
+            netns,
+        },
+        storage::{
+            files::{self, blocking, exists},
+            lock,
+            paths::Paths,
+        },
+    },
+    net::http,
+};
+use quorate_domain::{
+    etcd::probe::{
+        evidence::{Process, Status},
+        reading::Cause,
+    },
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// How long it may take to go after SIGTERM.
+const GONE: Duration = Duration::from_secs(10);
+/// Between two looks at one that starts or ends.
+pub(crate) const POLL: Duration = Duration::from_millis(50);
+/// Bytes of a log's end that are searched for why it ended: a panic's trace stands behind it.
+const TAIL: u64 = 64 * 1024;
+/// What it tells others of where it is: nobody listens there.
+const NOBODY: &str = "http://127.0.0.1:1";
+/// Its sockets, in the folder that its data directory stands in. It runs there and is asked by way of
+/// its process: the whole path may be longer than a socket's may be.
+const SOCKETS: [&str; 2] = ["client.sock", "peer.sock"];
+
+/// A directory that is started to be read.
+#[derive(Clone, Debug)]
+pub(crate) struct Copy {
+    pub(crate) name: String,
+    pub(crate) data: PathBuf,
+    pub(crate) wal: Option<PathBuf>,
+    pub(crate) log: PathBuf,
+    /// What its process holds.
+    pub(crate) lock: PathBuf,
+    /// Whether it was a member of a larger cluster and must be told that it is alone.
+    pub(crate) force: bool,
+    /// `--initial-cluster`, where it is one of several whose directories stand side by side.
+    pub(crate) company: Option<String>,
+}
+
+/// A copy that leads itself. It ends with this value.
+pub(crate) struct Started {
+    pub(crate) child: Child,
+    pub(crate) process: Process,
+    pub(crate) endpoint: String,
+    pub(crate) status: Status,
+}
+
+/// Where the others find a copy that has company: a socket of this name, so that no port is open.
+pub(crate) fn peer_url(name: &str) -> String {
+    format!("unix://{name}:2380")
+}
+
+impl Copy {
+    /// The scratch copy of a member.
+    pub(crate) fn of(places: &Paths, name: &str) -> Self {
+        Self {
+            name: name.into(),
+            data: places.copied_data("scratch"),
+            wal: places.copied_wal("scratch"),
+            log: places.backups().join("scratch.log"),
+            lock: places.backups().join("scratch.lock"),
+            force: true,
+            company: None,
+        }
+    }
+
+    fn client_socket(&self) -> String {
+        self.company.as_ref().map_or(SOCKETS[0].to_owned(), |_| format!("{}.sock", self.name))
+    }
+
+    fn data_argument(&self) -> String {
+        format!("--data-dir={}", self.data.display())
+    }
+
+    /// The process that runs on it, and its endpoint.
+    pub(crate) async fn running(&self) -> Option<(Process, String)> {
+        self.processes().await.into_iter().find_map(|process| {
+            // the program that starts it in its place has the same arguments, and is no etcd yet
+            let is_etcd = process.argv.get(1)? != "child";
+            let is_open = !process.argv.iter().any(|word| word == "--client-cert-auth");
+            let scheme = if is_open { "unix:" } else { scratch_tls::SCHEME };
+            let endpoint = format!("{scheme}/proc/{}/cwd/{}", process.pid, self.client_socket());
+            is_etcd.then_some((process, endpoint))
+        })
+    }
+
+    /// Everything that has its directory among its arguments.
+    async fn processes(&self) -> Vec<Process> {
+        let argument = self.data_argument();
+        blocking(move |_| Ok(process::with_argument(&argument))).await.unwrap_or_default()
+    }
+
+    /// Whether there is anything to start.
+    pub(crate) async fn must_be_there(&self) -> Result<(), Failure> {
+        let (data, name) = (self.data.join("member"), self.name.clone());
+        blocking(move |_| {
+            let message = || format!("there is no scratch copy of {name}");
+            exists(&data)?.then_some(()).ok_or_else(|| Failure::new(ErrorKind::NotFound, message()))
+        })
+        .await
+    }
+
+    /// Takes the lock of what it runs on, once an earlier process of it has ended.
+    pub(crate) async fn lock(&self) -> Result<File, Failure> {
+        lock::take(&self.lock, GONE).await
+    }
+
+    /// Starts it and waits until it leads itself. It takes the lock along. Where it asks for a user and
+    /// we have no password it is started once more, so that it knows us by our certificate.
+    pub(crate) async fn start(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+    ) -> Result<(Process, String, Status), Failure> {
+        let Started { child, process, endpoint, status } = self.start_held(cluster, lock).await?;
+        child.leave(); // until it is stopped, or we end
+        Ok((process, endpoint, status))
+    }
+
+    /// The same for as long as somebody waits for it.
+    pub(crate) async fn start_held(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+    ) -> Result<Started, Failure> {
+        let again =
+            lock.try_clone().map_err(|error| files::failure("locking", &self.lock, &error))?;
+        if let Some(started) = self.start_with(cluster, lock, None).await? {
+            return Ok(started);
+        }
+        self.end().await?;
+        let tls_args = cluster.etcd.tls.as_ref().and_then(scratch_tls::args);
+        let started = self.start_with(cluster, again, tls_args).await?;
+        started.ok_or_else(|| {
+            let message =
+                format!("the copy of {} asks for a user, and takes us for none", self.name);
+            Failure::new(ErrorKind::Denied, message)
+        })
+    }
+
+    /// Starts it as a learner of another copy, to be asked as that one is.
+    pub(crate) async fn join(&self, cluster: &Cluster, first: &Started) -> Result<Child, Failure> {
+        let tls =
+            cluster.etcd.tls.as_ref().filter(|_| first.endpoint.starts_with(scratch_tls::SCHEME));
+        self.spawn(cluster, self.lock().await?, tls.and_then(scratch_tls::args), &self.log).await
+    }
+
+    /// Starts its process, which may yet end at once.
+    async fn spawn(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+        tls_args: Option<Vec<String>>,
+        log: &Path,
+    ) -> Result<Child, Failure> {
+        let alone = netns::can_be().await;
+        if let Err(why) = &alone
+            && self.force
+        {
+            self.must_meet_nobody(cluster, why).await?;
+        }
+        let (client, own) = (self.client_socket(), peer_url(&self.name));
+        let (listens, known_as, members) = if let Some(members) = &self.company {
+            (own.clone(), own, members.clone())
+        } else {
+            (format!("unix://{}", SOCKETS[1]), NOBODY.to_owned(), format!("{}={NOBODY}", self.name))
+        };
+        let mut args = vec![
+            format!("--name={}", self.name),
+            self.data_argument(),
+            format!(
+                "--listen-client-urls={}://{client}",
+                if tls_args.is_some() { "unixs" } else { "unix" }
+            ),
+            format!("--advertise-client-urls={NOBODY}"),
+            format!("--listen-peer-urls={listens}"),
+            format!("--initial-advertise-peer-urls={known_as}"),
+            format!("--initial-cluster={members}"),
+            "--logger=zap".into(),
+        ];
+        args.extend(self.wal.as_ref().map(|wal| format!("--wal-dir={}", wal.display())));
+        args.extend(self.force.then(|| "--force-new-cluster".into()));
+        args.extend(self.company.as_ref().map(|_| "--initial-cluster-state=existing".into()));
+        args.extend(tls_args.into_iter().flatten());
+        let etcd = &cluster.etcd.tools.etcd;
+        args.insert(0, etcd.to_string_lossy().into_owned());
+        let start = child::Start {
+            argv: args,
+            bond: Bond::Ours,
+            limit: BULK,
+            logs: Some(empty_log(log.to_owned()).await?),
+            lock: Some(lock),
+            // Options in our own environment must not become the copy's.
+            bare: true,
+            dir: self.data.parent().map(Path::to_owned),
+            alone: alone.is_ok(),
+        };
+        Child::start(start).await.map_err(|error| {
+            let message = format!(
+                "{} cannot be started: {error}. Install it, or correct etcd.tools.etcd",
+                etcd.display()
+            );
+            Failure::new(ErrorKind::Tool, message)
+        })
+    }
+
+    /// `None`: it asks for a user, and nobody but a certificate can say who we are.
+    async fn start_with(
+        &self,
+        cluster: &Cluster,
+        lock: File,
+        tls_args: Option<Vec<String>>,
+    ) -> Result<Option<Started>, Failure> {
+        // what the first start tells of the time before it must stay to be read
+        let path =
+            if tls_args.is_none() { self.log.clone() } else { self.log.with_extension("2.log") };
+        // a user with a password logs in
+        let may_know_us =
+            tls_args.is_none() && cluster.etcd.auth.is_none() && cluster.etcd.tls.is_some();
+        let child = self.spawn(cluster, lock, tls_args, &path).await?;
+        // it reads all of its database first: gigabytes take minutes
+        let left = deadline::left().unwrap_or(BULK);
+        let deadline = Instant::now() + left.saturating_sub((GONE * 2).min(left / 4));
+        loop {
+            if child.has_ended() {
+                return Err(self.failed(&path, ErrorKind::Tool, "ended at once").await);
+            }
+            if let Some((process, endpoint)) = self.running().await {
+                let status = status(cluster, &endpoint).await;
+                if may_know_us && denies(cluster, &endpoint).await {
+                    return Ok(None);
+                }
+                if !may_know_us
+                    && status.as_ref().is_err_and(|trouble| trouble.cause == Cause::Auth)
+                {
+                    self.must_let_us_in(cluster, &endpoint).await?;
+                }
+                if let Some(status) = status.ok().filter(leads) {
+                    return Ok(Some(Started { child, process, endpoint, status }));
+                }
+            }
+            if Instant::now() >= deadline {
+                // before its end, which writes errors of its own to the log
+                let late = self
+                    .failed(
+                        &path,
+                        ErrorKind::Timeout,
+                        "does not answer within this step's `timeout`",
+                    )
+                    .await;
+                self.end().await?;
+                return Err(late);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// From 3.6 on it tells no stranger its status, and no waiting helps against a wrong password.
+    async fn must_let_us_in(&self, cluster: &Cluster, endpoint: &str) -> Result<(), Failure> {
+        let asked =
+            async { Api::connect(&cluster.etcd, endpoint, true, RAFT).await?.status().await };
+        let what = format!("logging in to the copy of {} (see `etcd.auth`)", self.name);
+        let failure = asked.await.err().map(|trouble| trouble.failure(&what));
+        failure.filter(|failure| !failure.may_pass()).map_or(Ok(()), Err)
+    }
+
+    /// Where it cannot be kept from speaking to the other members, none of them may be there.
+    async fn must_meet_nobody(&self, cluster: &Cluster, why: &Failure) -> Result<(), Failure> {
+        for other in cluster.etcd.members.iter().filter(|other| other.name.as_str() != self.name) {
+            let connect = TcpStream::connect(http::authority(&other.peer));
+            if matches!(tokio::time::timeout(cluster.probe_timeout, connect).await, Ok(Ok(_))) {
+                let message = format!(
+                    "a copy of {} would speak to {}, which answers, and cannot be kept from it ({}). Run quorate as root, or where it may make network namespaces",
+                    self.name, other.name, why.message
+                );
+                return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// What became of it, with the last word of its log.
+    pub(crate) async fn failed(&self, log: &Path, kind: ErrorKind, what: &str) -> Failure {
+        let path = log.to_owned();
+        let said = blocking(move |_| Ok(tail(&path).and_then(|log| last_words(&log)))).await;
+        let said = said.ok().flatten();
+        let said = said.map(|said| format!(": {said}")).unwrap_or_default();
+        let log = log.display();
+        Failure::new(kind, format!("the copy of {} {what}{said} (its log: {log})", self.name))
+    }
+
+    /// Ends its process. Whether there was one.
+    pub(crate) async fn end(&self) -> Result<bool, Failure> {
+        let found = self.processes().await;
+        for one in &found {
+            process::signal(one.pid, Signal::TERM)?;
+        }
+        let deadline = Instant::now() + GONE;
+        loop {
+            let left = self.processes().await;
+            if left.is_empty() {
+                return Ok(!found.is_empty());
+            }
+            if Instant::now() >= deadline {
+                for one in &left {
+                    process::signal(one.pid, Signal::KILL)?;
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}
+
+/// A log for the next process, as its output and as its errors.
+async fn empty_log(path: PathBuf) -> Result<[File; 2], Failure> {
+    blocking(move |_| {
+        let made = File::create(&path).and_then(|log| Ok([log.try_clone()?, log]));
+        made.map_err(|error| files::failure("making", &path, &error))
+    })
+    .await
+}
+
+/// The status of a process that leads itself.
+pub(crate) async fn leading(cluster: &Cluster, endpoint: &str) -> Option<Status> {
+    status(cluster, endpoint).await.ok().filter(leads)
+}
+
+fn leads(status: &Status) -> bool {
+    status.leader == Some(status.member_id)
+}
+
+async fn status(cluster: &Cluster, endpoint: &str) -> Result<Status, Trouble> {
+    let mut api = Api::connect(&cluster.etcd, endpoint, false, Duration::from_secs(1)).await?;
+    api.status_as_user().await
+}
+
+/// Whether it asks for a user, and we are none to it.
+async fn denies(cluster: &Cluster, endpoint: &str) -> bool {
+    let limit = Duration::from_secs(1);
+    let Ok(mut api) = Api::connect(&cluster.etcd, endpoint, false, limit).await else {
+        return false;
+    };
+    api.linearize().await.is_err_and(|trouble| trouble.cause == Cause::Auth)
+}
+
+/// Where a member's scratch copy answers. One that ended with an earlier process of ours, which takes
+/// its copies with it, is started again.
+pub(crate) async fn endpoint(
+    cluster: &Cluster,
+    places: &Paths,
+    name: &str,
+) -> Result<String, Failure> {
+    let copy = Copy::of(places, name);
+    if let Some((_, endpoint)) = copy.running().await {
+        return Ok(endpoint);
+    }
+    copy.must_be_there().await?;
+    let (_, endpoint, _) = copy.start(cluster, copy.lock().await?).await?;
+    Ok(endpoint)
+}
+
+/// The end of a log; `None` where it cannot be read.
+fn tail(path: &Path) -> Option<String> {
+    let mut log = File::open(path).ok()?;
+    let length = log.metadata().ok()?.len();
+    log.seek(SeekFrom::Start(length.saturating_sub(TAIL))).ok()?;
+    let mut bytes = Vec::new();
+    log.take(TAIL).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Why etcd ended, by its log: message and error of the last line that is worse than a warning, else
+/// the head of a panic, else the last plain line. No other field of a structured line, and none that
+/// only warns: a slow request is logged with the keys it asks for.
+fn last_words(log: &str) -> Option<String> {
+    let told = log.lines().rev().find_map(|line| {
+        let line: Json = serde_json::from_str(line).ok()?;
+        let field = |name: &str| line.get(name).and_then(Json::as_str);
+        matches!(field("level")?, "error" | "dpanic" | "panic" | "fatal").then_some(())?;
+        let error = field("error").map(|error| format!(": {error}")).unwrap_or_default();
+        Some(field("msg")?.to_owned() + &error)
+    });
+    let plain = || log.lines().rev().map(str::trim).filter(|line| !line.starts_with('{'));
+    let heads = ["panic: ", "fatal error: "];
+    let panic = || plain().find(|line| heads.iter().any(|head| line.starts_with(head)));
+    let said = told
+        .or_else(|| panic().or_else(|| plain().find(|line| !line.is_empty())).map(str::to_owned))?;
+    last_line(&said.replace(['\n', '\r'], " "))
+}
+
+/// What the log says about the time before the start.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct BeforeTheStart {
+    pub(crate) commit_index: Option<i64>,
+    pub(crate) discarded: i64,
+}
+
+/// Reads a log.
+pub(crate) fn before_the_start(log: &str) -> BeforeTheStart {
+    let mut found = BeforeTheStart::default();
+    for line in log.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok()) {
+        let number = |field: &str| line.get(field).and_then(Json::as_i64);
+        match line.get("msg").and_then(Json::as_str) {
+            Some("discarding uncommitted WAL entries") => {
+                found.discarded = number("number-of-discarded-entries").unwrap_or(0);
+                found.commit_index = number("commit-index-from-wal").or(found.commit_index);
+            }
+            Some("forcing restart member") => {
+                let index = number("wal-commit-index").or_else(|| number("commit-index"));
+                found.commit_index = found.commit_index.or(index);
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// The path of a copy that is made only to hash a snapshot.
+pub(crate) fn hashing(dir: &Path, name: &str) -> Copy {
+    Copy {
+        name: name.into(),
+        data: dir.join("data"),
+        wal: None,
+        log: dir.with_extension("log"),
+        lock: dir.with_extension("lock"),
+        force: false,
+        company: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_tells_what_the_forced_start_discarded() {
+        let log = r#"{"level":"info","msg":"discarding uncommitted WAL entries","entry-index":708,"commit-index-from-wal":707,"number-of-discarded-entries":1}
+            not json
+            {"level":"info","msg":"forcing restart member","cluster-id":"a","local-member-id":"b","wal-commit-index":707,"commit-index":709}"#;
+        assert_eq!(before_the_start(log), BeforeTheStart { commit_index: Some(707), discarded: 1 });
+        let log = r#"{"msg":"forcing restart member","commit-index":709}"#;
+        assert_eq!(before_the_start(log), BeforeTheStart { commit_index: Some(709), discarded: 0 });
+    }
+
+    #[test]
+    fn the_log_tells_why_it_ended() {
+        let check = |log: &str, told: Option<&str>| assert_eq!(last_words(log).as_deref(), told);
+        let fatal = r#"{"level":"info","msg":"starting"}
+            {"level":"fatal","caller":"etcdmain/etcd.go:204","msg":"discovery failed","error":"wal: crc mismatch","stacktrace":"go.etcd.io"}
+            goroutine 1 [running]:"#;
+        check(fatal, Some("discovery failed: wal: crc mismatch"));
+        let panic = "{\"level\":\"warn\",\"msg\":\"slow\"}\npanic: freepages: failed to get all\n\ngoroutine 1 [running]:\nmain.main()";
+        check(panic, Some("panic: freepages: failed to get all"));
+        check(
+            "flag provided but not defined: -enable-v2\n\n",
+            Some("flag provided but not defined: -enable-v2"),
+        );
+        check(
+            &format!(r#"{{"level":"panic","msg":"a\nb{}"}}"#, "x".repeat(500)),
+            Some(&format!("a b{}", "x".repeat(297))),
+        );
+        check("\n \n", None);
+        check(r#"{"level":"warn","msg":"slow","request":"key:\"secret\""}"#, None);
+    }
+}

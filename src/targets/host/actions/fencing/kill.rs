@@ -1,0 +1,89 @@
+//! `host.service.kill` kills a member that hangs and cannot be stopped.
+//!
+//! SIGKILL can lose an entry that was acknowledged a moment ago. So it is for a member that a repair does
+//! without, and it gets none while the process goes on by itself.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use crate::{
+    dispatch::action::{Action, Doing, On, member},
+    host::{
+        process,
+        service::{POLL, STATUS, must_be_own, seen, status},
+        storage::files::blocking,
+    },
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::{Type, Value},
+};
+
+/// How long a process may need to go: at once, unless it waits for a disk.
+const GONE: Duration = Duration::from_secs(20);
+
+/// `host.service.kill`.
+#[derive(Debug)]
+pub(in crate::host::actions) struct Kill(ActionSpec);
+
+impl Kill {
+    pub(in crate::host::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![member()],
+            output: Type::record([("spared", Type::Bool)]),
+            undo: Some("host.service.start"),
+            quiesces: true,
+            fences: true,
+            ..ActionSpec::new(
+                "host.service.kill",
+                Changes::Service,
+                OnResume::Rerun,
+                "Ends a member that hangs with SIGKILL; one that goes on by itself is `spared`, and left to host.service.stop.",
+            )
+        })
+    }
+}
+
+impl Action for Kill {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move { Ok(Value::map(seen(status(on.member()?, STATUS).await?.as_ref()))) })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(kill(on))
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let Ok(member) = on.member() else { return Vec::new() };
+        vec![format!("kill -9 <process of {}> [only where it hangs]", member.name)]
+    }
+}
+
+async fn kill(on: On<'_>) -> Result<Done, Failure> {
+    let member = on.member()?;
+    let done =
+        |changed, spared| Done { output: Value::map([("spared", Value::Bool(spared))]), changed };
+    let Some(found) = status(member, STATUS).await? else { return Ok(done(false, false)) };
+    let started = blocking(move |_| Ok(process::ticks(found.pid))).await?;
+    let Some(why) = process::hangs(found.pid).await else { return Ok(done(false, true)) };
+    must_be_own(member, &found).await?;
+    process::signal_that(found.pid, started, Signal::KILL)?;
+    let deadline = Instant::now() + GONE;
+    // Its manager may have started another one at once.
+    while status(member, STATUS).await?.is_some_and(|now| now.pid == found.pid) {
+        if Instant::now() >= deadline {
+            let message = format!(
+                "{} (process {}) is killed and still there ({why}): its last write may still reach its disk. Power its host off",
+                member.name, found.pid
+            );
+            return Err(Failure::new(ErrorKind::Timeout, message));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(done(true, false))
+}

@@ -1,0 +1,210 @@
+//! `host.service.mask` and `host.service.unmask` block and allow starts of a member.
+//!
+//! A mask that a person had put before is none of ours: it stays when ours is taken back. With commands
+//! of the inventory only one of them can tell whether one was there. Where a run has to take away one that
+//! is not ours to write again, as with systemd, it notes that, and masking puts that one back.
+
+use crate::{
+    dispatch::action::{Action, Doing, On, member, optional},
+    host::{
+        actions::data::restored,
+        service::{
+            self, STATUS, Verb,
+            blank::{self, Peer},
+            systemd,
+        },
+        storage::{
+            files::{self, blocking},
+            paths::Paths,
+        },
+    },
+};
+use quorate_domain::{
+    etcd::probe::evidence::DataState,
+    inventory::Service,
+    rules::{
+        action::{ActionSpec, ArgSpec, ArgType, Changes, Done, Failure, OnResume},
+        expr::{Type, Value},
+    },
+};
+
+pub(crate) use crate::host::service::masked;
+
+/// `host.service.mask`, or `unmask`.
+#[derive(Debug)]
+pub(in crate::host::actions) struct Mask(ActionSpec);
+
+impl Mask {
+    pub(in crate::host::actions) fn put() -> Self {
+        let spec = ActionSpec {
+            args: vec![member(), hung()],
+            output: Type::record([("put", Type::Bool), ("blank", Type::Str)]),
+            undo: Some("host.service.unmask"),
+            quiesces: true,
+            fences: true,
+            ..ActionSpec::new(
+                "host.service.mask",
+                Changes::Service,
+                OnResume::Rerun,
+                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show; `unlisted` where its answer does not name this member; `silent` where it still loads; `closed` where none listens.",
+            )
+        };
+        Self(spec)
+    }
+
+    pub(in crate::host::actions) fn take_back() -> Self {
+        let spec = ActionSpec {
+            args: vec![
+                member(),
+                optional(
+                    "whose",
+                    ArgType::Word(&["any", "ours"]),
+                    "any (default), or ours: only this run's block of a unit of systemd, and no mask of a person.",
+                ),
+                optional(
+                    "blank",
+                    ArgType::Word(&[
+                        "any", HEARD[0].0, HEARD[1].0, HEARD[2].0, HEARD[3].0, HEARD[4].0,
+                    ]),
+                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless within 20 s it hears as much again, and more than the silence of one that loads.",
+                ),
+                hung(),
+            ],
+            undo: Some("host.service.mask"),
+            ..ActionSpec::new(
+                "host.service.unmask",
+                Changes::Service,
+                OnResume::Rerun,
+                "Takes a mask back.",
+            )
+        };
+        Self(spec)
+    }
+
+    async fn run(&self, on: On<'_>, before: &Value) -> Result<Done, Failure> {
+        let member = on.member()?;
+        let masked = before.get(MASKED).and_then(Value::as_bool);
+        let wanted = HEARD.into_iter().find(|(word, _)| on.call.text("blank") == Some(word));
+        if let Some((_, peer)) = wanted {
+            Box::pin(blank::await_answer(on, peer)).await?;
+        }
+        let mut was_left = false;
+        let changed = if self.masks() {
+            restored::must_not_run(member, on.places()?).await?;
+            let is_free = masked != Some(true);
+            was_left = service::left_by(member, on.call.run).await?.is_some();
+            (is_free && give_back(on).await?) || service::mask(member, masked, on.call.run).await?
+        } else if on.call.text("whose") == Some("ours") {
+            matches!(&member.service, Service::Systemd(unit) if systemd::unblock_own(unit, on.call.run).await?)
+        } else {
+            lift(on, masked).await?
+        };
+        let put = self.masks().then_some(("put", Value::Bool(changed || was_left)));
+        let heard = match &member.service {
+            Service::Systemd(_) | Service::Command(_) if self.masks() && masked.is_some() => {
+                Box::pin(blank::heard(on)).await
+            }
+            _ => None,
+        };
+        let heard = HEARD.into_iter().find(|(_, peer)| Some(*peer) == heard);
+        let blank = heard.map(|(word, _)| ("blank", Value::str(word)));
+        Ok(Done { output: Value::map(put.into_iter().chain(blank)), changed })
+    }
+
+    fn masks(&self) -> bool {
+        self.0.quiesces
+    }
+}
+
+fn hung() -> ArgSpec {
+    let help = "Members that were seen to hang, and are not waited for. Any other that listens and does not answer still loads.";
+    optional("hung", ArgType::List(Box::new(ArgType::Text)), help)
+}
+
+/// Takes any mask away; whether there was one. `masked` is what was read before.
+pub(in crate::host::actions) async fn lift(
+    on: On<'_>,
+    masked: Option<bool>,
+) -> Result<bool, Failure> {
+    let member = on.member()?;
+    if service::masked_by_hand(member).await? {
+        record_mask(on).await?;
+    }
+    service::unmask(member, masked).await
+}
+
+async fn record_mask(on: On<'_>) -> Result<(), Failure> {
+    let path = on.places()?.mask_kept();
+    blocking(move |_| files::write_atomic(&path, "")).await
+}
+
+/// Has our own mask stand for one that a person put by hand: behind that one no arguments can be given.
+pub(in crate::host::actions) async fn take_over(on: On<'_>) -> Result<(), Failure> {
+    let member = on.member()?;
+    if service::masked_by_hand(member).await? {
+        record_mask(on).await?;
+        service::take_over(member, on.call.run).await?;
+    }
+    Ok(())
+}
+
+/// Puts back what a person had put by hand before this run; whether there was such a mask. One without data
+/// keeps ours, too: whoever unmasks it would start an empty member.
+pub(super) async fn give_back(on: On<'_>) -> Result<bool, Failure> {
+    let places = on.places()?;
+    if !was_noted(&places).await? {
+        return Ok(false);
+    }
+    let data = blocking(move |_| files::state(&places)).await?;
+    let and_ours = (data != DataState::Present).then_some(on.call.run);
+    service::mask_by_hand(on.member()?, and_ours).await.map(|()| true)
+}
+
+/// The same where the member is masked still: it was taken over for its arguments, and nobody started it.
+pub(in crate::host::actions) async fn give_back_unstarted(on: On<'_>) -> Result<(), Failure> {
+    let is_held = was_noted(&on.places()?).await?
+        && masked(&on.member()?.service, STATUS).await? == Some(true);
+    if is_held {
+        give_back(on).await?;
+    }
+    Ok(())
+}
+
+async fn was_noted(places: &Paths) -> Result<bool, Failure> {
+    let path = places.mask_kept();
+    blocking(move |_| files::exists(&path)).await
+}
+
+/// What a member without data gets from another one.
+const HEARD: [(&str, Peer); 5] = [
+    ("answered", Peer::Answers),
+    ("unlisted", Peer::Unlisted),
+    ("refused", Peer::Refuses),
+    ("silent", Peer::Silent),
+    ("closed", Peer::Closed),
+];
+
+/// Under which name the reading has whether it is masked.
+const MASKED: &str = "masked";
+
+impl Action for Mask {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move {
+            let masked = masked(&on.member()?.service, STATUS).await?;
+            Ok(Value::map(masked.map(|masked| (MASKED, Value::Bool(masked)))))
+        })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(self.run(on, before))
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let verb = if self.masks() { Verb::Mask } else { Verb::Unmask };
+        on.member().ok().and_then(|member| service::typed(member, verb)).into_iter().collect()
+    }
+}

@@ -1,0 +1,256 @@
+//! `host.service.stop` stops a member.
+//!
+//! It ends in proof that the process is gone, whatever the stop command said; nothing here sends SIGKILL,
+//! also where clients keep the member from ending (`host::hang_up`).
+//! One that hangs gets no signal at all: it would stay pending for whenever the process goes on.
+
+use std::time::{Duration, Instant};
+
+use crate::{
+    dispatch::action::{Action, Doing, On, member},
+    host::{
+        connections::close,
+        process::{self, stop_marker},
+        service::{
+            self, Found, POLL, STATUS, Says, Verb, found, must_be_unused, says, seen_up, unseen,
+        },
+        storage::paths::Paths,
+    },
+};
+use quorate_domain::{
+    etcd::probe::evidence::Process,
+    inventory::Member,
+    rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Probed},
+        expr::{Type, Value},
+    },
+};
+
+/// How long a process may take to go after its stop command ended.
+const SETTLE: Duration = Duration::from_secs(30);
+
+/// What may have ended a process that was to be stopped.
+pub(in crate::host::actions) const ENDINGS: &[&str] = &["term", "crash", "was_gone"];
+
+/// `host.service.stop`.
+#[derive(Debug)]
+pub(in crate::host::actions) struct Stop(ActionSpec);
+
+impl Stop {
+    pub(in crate::host::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![member()],
+            output: Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDINGS))]),
+            undo: Some("host.service.start"),
+            quiesces: true,
+            fences: true,
+            repeats: true, // who was told to end is told once more
+            timeout: Duration::from_secs(90),
+            ..ActionSpec::new(
+                "host.service.stop",
+                Changes::Service,
+                OnResume::Probe,
+                "Stops the member with SIGTERM, never SIGKILL, closes connections that keep it from ending, and proves that its process is gone.",
+            )
+        })
+    }
+}
+
+impl Action for Stop {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move { Ok(Value::map(seen_up(&found(on.member()?, STATUS).await?))) })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(stop(on))
+    }
+
+    fn probe<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Probed> {
+        Box::pin(stopped_before(on, before, SETTLE))
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let Ok(member) = on.member() else { return Vec::new() };
+        service::typed(member, Verb::Stop).into_iter().collect()
+    }
+}
+
+/// A process that runs has not been stopped, unless it was told to end: then it may yet end, and
+/// whoever takes the stop for disproved would leave the member down.
+pub(in crate::host::actions) async fn stopped_before(
+    on: On<'_>,
+    before: &Value,
+    patience: Duration,
+) -> Result<Probed, Failure> {
+    let (member, places) = (on.member()?, on.places()?);
+    let pid = before.get("pid").and_then(Value::as_int).and_then(|pid| u32::try_from(pid).ok());
+    let ends = still_there(member, &places, patience);
+    let there = match found(member, STATUS).await? {
+        Found::Down => None,
+        Found::Changes => ends.await?,
+        Found::Runs(process) => close::meanwhile(member, process.pid, ends).await?,
+    };
+    if let Some(there) = there {
+        return Ok(there);
+    }
+    must_be_unused(member).await?;
+    let ran = before.get("running").and_then(Value::as_bool).unwrap_or(false);
+    Ok(Probed::Done(stopped(pid, if ran { pid.map_or("crash", |_| "term") } else { "was_gone" })))
+}
+
+/// What is known of a stop while there is a process or may be one; nothing once it is gone for good.
+async fn still_there(
+    member: &Member,
+    places: &Paths,
+    patience: Duration,
+) -> Result<Option<Probed>, Failure> {
+    let deadline = Instant::now() + patience;
+    loop {
+        let process = match found(member, STATUS).await? {
+            Found::Down => return Ok(None),
+            Found::Changes => None,
+            Found::Runs(process) => Some(process),
+        };
+        let name = &member.name;
+        if let Some(process) = &process
+            && !stop_marker::is_told(places, process.pid).await?
+        {
+            return Ok(Some(Probed::not_done(format!("{name} runs as process {}", process.pid))));
+        }
+        if Instant::now() >= deadline {
+            let why = match process {
+                Some(Process { pid, .. }) => format!(
+                    "{name} runs as process {pid}, it was told to end and may still end. Find out what keeps it running{}",
+                    close::kept_by(member, pid).await
+                ),
+                None => format!(
+                    "{name} is about to be started or ended, and stays so. Find out what its service waits for"
+                ),
+            };
+            return Ok(Some(Probed::Unknown(why)));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn stopped(pid: Option<u32>, ended_by: &'static str) -> Done {
+    let pid = pid.map(|pid| ("pid", Value::Int(pid.into())));
+    let output = Value::map([("ended_by", Value::str(ended_by))].into_iter().chain(pid));
+    Done { output, changed: ended_by != "was_gone" }
+}
+
+async fn stop(on: On<'_>) -> Result<Done, Failure> {
+    let (member, places) = (on.member()?, on.places()?);
+    let process = match found(member, STATUS).await? {
+        Found::Down => {
+            must_be_unused(member).await?;
+            return Ok(stopped(None, "was_gone"));
+        }
+        Found::Changes => return kept_down(member).await,
+        Found::Runs(process) => process,
+    };
+    if let Some(why) = process::hangs(process.pid).await {
+        let message = format!(
+            "{} (process {}) hangs: {why}. It is not told to end, for that could not be taken back",
+            member.name, process.pid
+        );
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    // one that is ending lets go of its database before it is gone
+    if !stop_marker::is_told(&places, process.pid).await? {
+        service::must_be_own(member, &process).await?;
+    }
+    let has_crashed = service::has_just_crashed(member, &process).await;
+    let done = close::meanwhile(member, process.pid, end(member, &places, &process)).await?;
+    Ok(if has_crashed { stopped(Some(process.pid), "crash") } else { done })
+}
+
+/// One that crashed and is to be started again, or is being started, is kept from it.
+async fn kept_down(member: &Member) -> Result<Done, Failure> {
+    service::stop(member).await?;
+    let deadline = Instant::now() + SETTLE;
+    while !matches!(found(member, STATUS).await?, Found::Down) {
+        if Instant::now() >= deadline {
+            let message = format!(
+                "{} does not stay down: it was about to be started when it was told to end",
+                member.name
+            );
+            return Err(Failure::new(ErrorKind::Timeout, message));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(stopped(None, "crash"))
+}
+
+/// Tells it to end, and waits until it has.
+async fn end(member: &Member, places: &Paths, process: &Process) -> Result<Done, Failure> {
+    let was_told = stop_marker::is_told(places, process.pid).await?;
+    stop_marker::record(places, service::told_by_stop(member, process.pid).await?).await?;
+    let ran = service::stop(member).await;
+    if let Err(failure) = &ran
+        && failure.kind != ErrorKind::Timeout
+    {
+        // the command was never run, but one before it may have been
+        if !was_told {
+            stop_marker::forget(places).await?;
+        }
+        return Err(failure.clone());
+    }
+    let deadline = Instant::now() + SETTLE;
+    loop {
+        let said = says(member, STATUS).await?;
+        match &said {
+            Says::Nothing => break,
+            // It was seen before it was stopped: now that it is not, it is gone, whatever is printed.
+            Says::Unseen(pid) if *pid == process.pid => break,
+            Says::Changes | Says::Runs(_) | Says::Unseen(_) => {}
+        }
+        if Instant::now() >= deadline {
+            let by = close::kept_by(member, process.pid).await;
+            if let Err(failure) = &ran {
+                let message = format!("{}{by}", failure.message);
+                return Err(Failure { message, ..failure.clone() });
+            }
+            if let Says::Unseen(pid) = said {
+                return Err(unseen(member, "after its stop", pid));
+            }
+            let message = format!(
+                "{} (process {}) still runs after its stop command; it is not killed, for that can lose an acknowledged write. Find out what keeps it{by}",
+                member.name, process.pid
+            );
+            return Err(Failure::new(ErrorKind::Timeout, message));
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    let clean = ran.unwrap_or(false);
+    Ok(stopped(Some(process.pid), if clean { "term" } else { "crash" }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::testing::{act, mk_call, mk_cluster, no_tools};
+
+    /// Its manager knows nothing of it: somebody started it by hand.
+    /// Rows: E2.
+    #[tokio::test]
+    async fn a_member_that_runs_beside_its_service_is_not_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("status"), "").unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], no_tools());
+        let snap = dir.path().join("m1/data/member/snap");
+        fs::create_dir_all(&snap).unwrap();
+        let database = fs::File::create(snap.join("db")).unwrap();
+        database.lock().unwrap();
+        let call = mk_call("host.service.stop", &[("member", Value::str("m1"))]);
+        assert_eq!(act(&cluster, &call).await.unwrap_err().kind, ErrorKind::Conflict);
+        drop(database);
+        assert!(!act(&cluster, &call).await.unwrap().changed);
+    }
+}

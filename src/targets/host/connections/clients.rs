@@ -1,0 +1,163 @@
+//! Lists the clients of a member's client port, without connecting to it.
+//!
+//! After a recovery some of them know more than the store does. An address alone sends nobody anywhere,
+//! so a client on the member's host is named by its process.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    net::{IpAddr, SocketAddr},
+    sync::{Mutex, PoisonError},
+    time::{Duration, Instant},
+};
+
+use super::port::{Row, STANDS, address, descriptors, tables};
+use crate::{host::storage::files::blocking, net::http};
+use quorate_domain::inventory::{Cluster, Host, Member};
+
+/// What our processes are called.
+const OURS: &str = "quorate";
+
+/// Somebody who is connected.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Client {
+    /// A process of the same host, by its name.
+    Here(String, u32),
+    /// Somebody elsewhere, or a process that we may not look at.
+    At(IpAddr),
+}
+
+/// Everybody who is connected to a port of a process, each once.
+pub(crate) fn connected(pid: u32, port: u16) -> BTreeSet<Client> {
+    let own = descriptors(pid);
+    let tables = tables(pid);
+    let at_port = format!(":{port:04X}");
+    let is_at = |row: &Row<'_>| {
+        row.state == STANDS && (row.local.ends_with(&at_port) || row.remote.ends_with(&at_port))
+    };
+    let rows = tables.iter().flat_map(|table| table.lines()).filter_map(Row::read).filter(is_at);
+    let rows: Vec<Connection> = rows.filter_map(|row| Connection::read(&row)).collect();
+    // a connection that nobody has taken yet belongs to no process
+    let is_theirs = |row: &&Connection| {
+        row.local.port() == port && (row.inode == 0 || own.contains_key(&row.inode))
+    };
+    let far: BTreeSet<(SocketAddr, SocketAddr)> =
+        rows.iter().filter(is_theirs).map(|row| (row.remote, row.local)).collect();
+    let near = rows.iter().filter(|row| far.contains(&(row.local, row.remote)));
+    let near: BTreeMap<u64, SocketAddr> = near.map(|row| (row.inode, row.local)).collect();
+    let owners = owners(&near);
+    let named = far.iter().filter_map(|(end, _)| match owners.get(end) {
+        // the member's own gateway, and those that repair it: they keep nothing of what they read
+        Some((name, owner)) if *owner == pid || name == OURS => None,
+        Some((name, owner)) => Some(Client::Here(name.clone(), *owner)),
+        None => Some(Client::At(end.ip())),
+    });
+    named.collect()
+}
+
+/// How long an answer is good for: for it the kernel goes through a table with room for every connection of
+/// the host, and a cluster in trouble is looked at every few seconds.
+const GOOD_FOR: Duration = Duration::from_secs(10);
+
+type Sightings = BTreeMap<(u32, u16), (Instant, BTreeSet<Client>)>;
+
+/// The same as [`connected`], at most [`GOOD_FOR`] old.
+fn lately_connected(pid: u32, port: u16) -> BTreeSet<Client> {
+    static SEEN: Mutex<Sightings> = Mutex::new(BTreeMap::new());
+    let seen = || SEEN.lock().unwrap_or_else(PoisonError::into_inner);
+    seen().retain(|_, (at, _)| at.elapsed() < GOOD_FOR);
+    if let Some((_, clients)) = seen().get(&(pid, port)) {
+        return clients.clone();
+    }
+    let clients = connected(pid, port);
+    seen().insert((pid, port), (Instant::now(), clients.clone()));
+    clients
+}
+
+/// How many are told of one member: whoever has more knows them by their kind.
+const TOLD_MAX: usize = 20;
+
+/// Everybody who is connected to a member, as a person finds them.
+pub(crate) async fn of(cluster: &Cluster, member: &Member, pid: u32) -> Vec<String> {
+    let port = http::port(&member.client).unwrap_or_default();
+    let found = blocking(move |_| Ok(lately_connected(pid, port))).await.unwrap_or_default();
+    let on = |address: &IpAddr| {
+        let is_it = |host: &Host| host.address.as_deref() == Some(&*address.to_string());
+        cluster.hosts.iter().find(|(_, host)| is_it(host)).map(|(name, _)| name)
+    };
+    let mut names: Vec<String> = found
+        .iter()
+        .map(|client| match client {
+            Client::Here(name, pid) => format!("{name} (process {pid}) on {}", member.host),
+            Client::At(address) if address.is_loopback() => format!("a process on {}", member.host),
+            Client::At(address) => match on(address) {
+                Some(host) => format!("{address} ({host})"),
+                None => address.to_string(),
+            },
+        })
+        .collect();
+    if let Some(more) = names.len().checked_sub(TOLD_MAX).filter(|more| *more > 0) {
+        names.truncate(TOLD_MAX);
+        names.push(format!("{more} more of {}", member.name));
+    }
+    names
+}
+
+/// The processes that hold these sockets.
+fn owners(wanted: &BTreeMap<u64, SocketAddr>) -> BTreeMap<SocketAddr, (String, u32)> {
+    let mut found = BTreeMap::new();
+    if wanted.is_empty() {
+        return found;
+    }
+    let Ok(entries) = fs::read_dir("/proc") else { return found };
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    for pid in pids {
+        for end in descriptors(pid).keys().filter_map(|inode| wanted.get(inode)) {
+            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            found.insert(*end, (name.trim().to_owned(), pid));
+        }
+    }
+    found
+}
+
+/// An established connection.
+struct Connection {
+    local: SocketAddr,
+    remote: SocketAddr,
+    inode: u64,
+}
+
+impl Connection {
+    fn read(row: &Row<'_>) -> Option<Self> {
+        Some(Self { local: address(row.local)?, remote: address(row.remote)?, inode: row.inode()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{Read as _, Write as _},
+        net::TcpListener,
+        process::{Command, Stdio},
+    };
+
+    use super::*;
+
+    /// Rows: E17.
+    #[test]
+    fn a_client_on_the_same_host_is_named_by_its_process() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let script = format!("exec 3<>/dev/tcp/127.0.0.1/{port}; echo hello >&3; read -r line <&3");
+        let mut client =
+            Command::new("bash").args(["-c", &script]).stdin(Stdio::null()).spawn().unwrap();
+        let (mut taken, _) = listener.accept().unwrap();
+        taken.read_exact(&mut [0; 6]).unwrap();
+        let own = std::process::id();
+        let seen = connected(own, port);
+        assert_eq!(seen, BTreeSet::from([Client::Here("bash".into(), client.id())]));
+        assert_eq!(connected(own, 1), BTreeSet::new());
+        taken.write_all(b"\n").unwrap();
+        client.wait().unwrap();
+    }
+}

@@ -1,0 +1,148 @@
+//! Closes the connections that keep a member from exiting.
+//!
+//! Measured on etcd 3.5: told to end, it first waits for everybody who has connected and not yet said
+//! what for. That takes two minutes with one that stops in its greeting, and never ends with one that
+//! sends nothing. Its log is not closed until then, so that SIGKILL would lose the mark of what was
+//! acknowledged last. So we hang up for it: the kernel lends us the member's own end of the
+//! connection, and the member ends by itself at once.
+//!
+//! The same holds for what it asks others: it waits without end for the version of a peer whose machine
+//! takes the connection and hangs.
+
+use std::{
+    convert::Infallible,
+    net::{Shutdown, SocketAddr, TcpStream},
+    time::Duration,
+};
+
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+
+use super::port::{Socket, sockets};
+use crate::{
+    host::{process, storage::files::blocking},
+    net::http,
+};
+use quorate_domain::inventory::Member;
+
+/// How long etcd has for its clients: those that it knows get seven seconds from it.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Between two looks at who is still there.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Waits for the end of a process that was told to end, and sees to its clients meanwhile.
+pub(in crate::host) async fn meanwhile<T>(
+    member: &Member,
+    pid: u32,
+    end: impl Future<Output = T> + Send,
+) -> T {
+    tokio::select! {
+        ended = end => ended,
+        never = hang_up(Ports::of(member), pid) => match never {},
+    }
+}
+
+/// Who keeps it, in words that may follow a sentence; empty where nobody does.
+pub(in crate::host) async fn kept_by(member: &Member, pid: u32) -> String {
+    let ports = Ports::of(member);
+    let clients = blocking(move |_| Ok(ports.left(pid))).await.unwrap_or_default();
+    let clients: Vec<String> =
+        clients.into_iter().filter_map(|client| Some(client.peer?.to_string())).collect();
+    if clients.is_empty() {
+        return String::new();
+    }
+    format!(
+        ". Connections that it waits for: {}. End them, or let quorate close their connections (run it as root or with CAP_SYS_PTRACE)",
+        clients.join(", ")
+    )
+}
+
+async fn hang_up(ports: Ports, pid: u32) -> Infallible {
+    let started = blocking(move |_| Ok(process::ticks(pid))).await.ok().flatten();
+    tokio::time::sleep(PATIENCE).await;
+    loop {
+        let ports = ports.clone();
+        // where we may not, `kept_by` tells who it is
+        let close = move |_: &_| {
+            ports.close(pid, started);
+            Ok(())
+        };
+        blocking(close).await.ok();
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// A member's own ends of connections.
+#[derive(Clone, Debug)]
+struct Ports {
+    /// Where its clients connect.
+    client: Option<u16>,
+    /// Which of its connections count; all of them where none are named.
+    only: Option<u16>,
+}
+
+impl Ports {
+    fn of(member: &Member) -> Self {
+        Self { client: http::port(&member.client), only: None }
+    }
+
+    /// The connections that are left. None while it takes more: then it has not begun to end.
+    fn left(&self, pid: u32) -> Vec<Socket> {
+        let mut sockets = sockets(pid);
+        let listens = |socket: &Socket| socket.peer.is_none() && Some(socket.port) == self.client;
+        if sockets.iter().any(listens) {
+            return Vec::new();
+        }
+        let counts = |port| self.only.is_none_or(|only| only == port);
+        sockets.retain(|socket| socket.peer.is_some() && counts(socket.port));
+        sockets
+    }
+
+    /// Closes them, as far as we may. `started` tells the process from a later one of its number.
+    fn close(&self, pid: u32, started: Option<u64>) {
+        let Some(number) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return };
+        let Ok(process) = pidfd_open(number, PidfdFlags::empty()) else { return };
+        if started.is_none() || process::ticks(pid) != started {
+            return;
+        }
+        for client in self.left(pid) {
+            let Ok(lent) = pidfd_getfd(&process, client.fd, PidfdGetfdFlags::empty()) else {
+                continue;
+            };
+            let connection = TcpStream::from(lent);
+            // its number may be another's by now
+            let is_it = |at: SocketAddr| {
+                Some(SocketAddr::new(at.ip().to_canonical(), at.port())) == client.peer
+            };
+            if connection.peer_addr().is_ok_and(is_it) {
+                connection.shutdown(Shutdown::Both).ok();
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::Read as _, net::TcpListener};
+
+    use super::*;
+
+    /// Rows: E3.
+    #[test]
+    fn only_clients_of_what_takes_no_more_are_hung_up_on() {
+        let own = std::process::id();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let at = listener.local_addr().unwrap();
+        let ports = Ports { client: Some(at.port()), only: Some(at.port()) };
+        let mut client = TcpStream::connect(at).unwrap();
+        let (_taken, _) = listener.accept().unwrap();
+        client.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+        ports.close(own, process::ticks(own));
+        assert!(client.read(&mut [0]).is_err(), "it still serves");
+        drop(listener);
+        ports.close(own, Some(1));
+        assert!(client.read(&mut [0]).is_err(), "that was another process");
+        ports.close(own, process::ticks(own));
+        client.set_read_timeout(None).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    }
+}

@@ -1,0 +1,210 @@
+//! Reads a member's sockets, and whether its client port accepts connections.
+//!
+//! It opens no connection. Linux shows for each listening socket how many connections wait there to
+//! be taken: etcd that was restarted without quorum listens and takes none, a member that serves
+//! empties that queue at once. So a cut, a relay or a certificate between us and the port, which all
+//! look like silence from outside, cannot be mistaken for a member that serves nobody.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{BufRead as _, BufReader},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    time::Duration,
+};
+
+use crate::host::storage::files;
+
+/// Looks at the queue, and how far apart: one look may fall between a connection and its taking.
+const LOOKS: u32 = 4;
+const APART: Duration = Duration::from_millis(25);
+
+/// The kernel's tables of TCP sockets.
+const TABLES: [&str; 2] = ["tcp", "tcp6"];
+/// The shortest row of them, in bytes.
+const ROW: usize = 150;
+/// A socket that takes connections, and a connection that stands.
+const LISTENS: &str = "0A";
+pub(super) const STANDS: &str = "01";
+
+/// Whether connections wait at this process's own socket for a port and stay there. False also
+/// where nobody knocks, where that port is not this process's, and where we may not look.
+pub(crate) async fn takes_none(pid: u32, port: u16) -> bool {
+    for look in 0..LOOKS {
+        if look > 0 {
+            tokio::time::sleep(APART).await;
+        }
+        let waiting = files::blocking(move |_| Ok(waiting(pid, port))).await;
+        if !matches!(waiting, Ok(Some(1..))) {
+            return false;
+        }
+    }
+    true
+}
+
+/// How many connections wait at the process's listening sockets of a port; `None`: it has none.
+fn waiting(pid: u32, port: u16) -> Option<u32> {
+    let own = descriptors(pid);
+    let at_port = format!(":{port:04X}");
+    let count = |line: String| {
+        let row = Row::read(&line).filter(|row| row.local.ends_with(&at_port))?;
+        own.get(&row.inode()?)?;
+        u32::from_str_radix(row.queues()?.1, 16).ok()
+    };
+    let rows = TABLES.into_iter().flat_map(|name| listening(pid, name));
+    rows.filter_map(count).reduce(u32::saturating_add)
+}
+
+/// The rows of those that listen. They come first: for the others the kernel goes through a table with
+/// room for every connection of the host. It looks one row ahead, so one row is read at a time.
+fn listening(pid: u32, table: &str) -> Vec<String> {
+    let Ok(file) = File::open(format!("/proc/{pid}/net/{table}")) else { return Vec::new() };
+    let rows = BufReader::with_capacity(ROW, file).lines().skip(1).map_while(Result::ok);
+    let listens = |line: &String| Row::read(line).is_some_and(|row| row.state == LISTENS);
+    rows.take_while(listens).collect()
+}
+
+/// A TCP socket of a process that listens or is connected.
+#[derive(Debug)]
+pub(in crate::host) struct Socket {
+    /// The process's own number for it.
+    pub(in crate::host) fd: i32,
+    /// The port on its side.
+    pub(in crate::host) port: u16,
+    /// Who is connected; nobody where it listens.
+    pub(in crate::host) peer: Option<SocketAddr>,
+}
+
+/// The TCP sockets of a process; none where we may not look.
+pub(in crate::host) fn sockets(pid: u32) -> Vec<Socket> {
+    let own = descriptors(pid);
+    let tables = tables(pid);
+    let rows = tables.iter().flat_map(|table| table.lines()).filter_map(Row::read);
+    // the kernel prints a row again where its table changes between two reads
+    let found = rows.filter_map(|row| socket(&row, &own));
+    let by_fd: BTreeMap<i32, Socket> = found.map(|socket| (socket.fd, socket)).collect();
+    by_fd.into_values().collect()
+}
+
+/// The TCP sockets of the network that a process is in, as the kernel prints them.
+pub(super) fn tables(pid: u32) -> Vec<String> {
+    let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).ok();
+    TABLES.into_iter().filter_map(read).collect()
+}
+
+/// A row of such a table:
+/// `sl local_address rem_address st tx_queue:rx_queue tr:when retrnsmt uid timeout inode …`. A busy host has
+/// many thousands, of which few are asked for: no more is taken apart than tells whether this is one.
+pub(in crate::host) struct Row<'t> {
+    pub(in crate::host) local: &'t str,
+    pub(in crate::host) remote: &'t str,
+    pub(in crate::host) state: &'t str,
+    rest: &'t str,
+}
+
+impl<'t> Row<'t> {
+    pub(in crate::host) fn read(line: &'t str) -> Option<Self> {
+        let mut words = line.trim_start().splitn(5, ' ').skip(1);
+        let mut word = || words.next();
+        Some(Self { local: word()?, remote: word()?, state: word()?, rest: word()? })
+    }
+
+    pub(in crate::host) fn inode(&self) -> Option<u64> {
+        self.rest.split_whitespace().nth(5)?.parse().ok()
+    }
+
+    /// What waits to be sent and to be read; where it listens, how many may wait and how many do.
+    fn queues(&self) -> Option<(&str, &str)> {
+        self.rest.split_whitespace().next()?.split_once(':')
+    }
+}
+
+/// The numbers that a process has for its sockets, by inode.
+pub(super) fn descriptors(pid: u32) -> BTreeMap<u64, i32> {
+    let entries = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    let socket = |entry: fs::DirEntry| {
+        let link = fs::read_link(entry.path()).ok()?;
+        let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()?;
+        Some((inode, entry.file_name().to_str()?.parse().ok()?))
+    };
+    entries.filter_map(socket).collect()
+}
+
+/// A row that is one of these.
+fn socket(row: &Row<'_>, own: &BTreeMap<u64, i32>) -> Option<Socket> {
+    let listens = match row.state {
+        LISTENS => true,
+        STANDS => false,
+        _ => return None,
+    };
+    Some(Socket {
+        fd: *own.get(&row.inode()?)?,
+        port: address(row.local)?.port(),
+        peer: if listens { None } else { Some(address(row.remote)?) },
+    })
+}
+
+/// An address as the kernel prints it: words of 32 bits, each in the machine's own order.
+pub(in crate::host) fn address(text: &str) -> Option<SocketAddr> {
+    let (host, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..host.len()).step_by(8) {
+        let word = u32::from_str_radix(host.get(at..at + 8)?, 16).ok()?;
+        bytes.extend(word.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(four) => IpAddr::from(Ipv4Addr::from(four)),
+        Err(_) => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
+    };
+    Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_that_nobody_takes_are_seen_on_the_host() {
+        let own = std::process::id();
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        assert!(!takes_none(own, port).await, "nobody knocked");
+        let knock = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        assert!(takes_none(own, port).await);
+        drop(knock);
+        assert!(takes_none(own, port).await, "one that gave up waits on");
+        assert!(!takes_none(1, port).await, "the port is another process's");
+        drop(listener.accept().unwrap());
+        assert!(!takes_none(own, port).await);
+    }
+
+    #[test]
+    fn both_families_name_the_same_address() {
+        if cfg!(target_endian = "little") {
+            let local = Some(SocketAddr::from(([127, 0, 0, 1], 2375)));
+            assert_eq!(address("0100007F:0947"), local);
+            assert_eq!(address("0000000000000000FFFF00000100007F:0947"), local);
+        }
+        assert_eq!(address("local_address"), None);
+    }
+
+    #[test]
+    fn a_connection_is_seen_with_who_is_at_its_other_end() {
+        for host in ["127.0.0.1:0", "[::1]:0"] {
+            let Ok(listener) = TcpListener::bind(host) else { continue }; // not every host has IPv6
+            let at = listener.local_addr().unwrap();
+            let client = TcpStream::connect(at).unwrap();
+            let _taken = listener.accept().unwrap();
+            let peers = sockets(std::process::id()).into_iter();
+            let peers: Vec<_> =
+                peers.filter(|one| one.port == at.port()).map(|one| one.peer).collect();
+            assert_eq!(peers.len(), 2, "{peers:?}");
+            assert!(
+                peers.contains(&None) && peers.contains(&client.local_addr().ok()),
+                "{peers:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Finds the kubelet's static pod folder.
+//!
+//! The kubelet takes every file of that folder whose name does not begin with a dot for a manifest, copies and
+//! backups too. So a manifest that is out of use stands beside the folder, never in it, and gets there by a
+//! rename: there is never half a manifest, nor two.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use crate::host::storage::files;
+use quorate_domain::rules::action::{ErrorKind, Failure};
+
+/// How often a kubelet looks for itself where nothing tells it that a manifest went (20 s), and some more.
+pub(in crate::host) const NOTICES: Duration = Duration::from_secs(25);
+
+/// Where a manifest stands while it is out of use, whoever moved it there.
+pub(in crate::host) fn kept(manifest: &Path) -> PathBuf {
+    let above = manifest.parent().and_then(Path::parent).unwrap_or(Path::new("/"));
+    above.join(".quorate").join(manifest.file_name().unwrap_or_default())
+}
+
+/// Fails where another file of the folder defines the same pod: the kubelet would go on by that one.
+pub(in crate::host) fn must_have_no_twin(manifest: &Path) -> Result<(), Failure> {
+    let pod = |file: &Path| {
+        let text = file.is_file().then(|| fs::read(file))?.ok()?;
+        let pod: serde_json::Value = serde_yaml::from_slice(&text).ok()?;
+        Some((pod["metadata"]["name"].as_str()?.to_owned(), pod["metadata"]["namespace"].clone()))
+    };
+    let own: Vec<_> = [manifest, &kept(manifest)].into_iter().filter_map(pod).collect();
+    if own.is_empty() {
+        return Ok(());
+    }
+    let is_read = |file: &PathBuf| {
+        file.file_name().is_some_and(|name| !name.to_string_lossy().starts_with('.'))
+    };
+    let mut all =
+        files::entries(manifest.parent().unwrap_or(manifest))?.into_iter().filter(is_read);
+    all.find(|file| file != manifest && pod(file).is_some_and(|pod| own.contains(&pod))).map_or(Ok(()), |twin| {
+        let message = format!(
+            "{} defines the same pod, and the kubelet takes now one, now the other: move it out of that folder",
+            twin.display()
+        );
+        Err(Failure::new(ErrorKind::Conflict, message))
+    })
+}

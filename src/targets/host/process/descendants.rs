@@ -1,0 +1,62 @@
+//! Finds and ends all descendants of this process, in any session or process group. [`adopt`] keeps orphans among them.
+
+use std::{collections::BTreeMap, fs, io, thread, time::Duration};
+
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
+};
+
+use crate::host::process;
+
+/// What was killed is gone at once, unless it waits for a disk.
+const AGAIN: Duration = Duration::from_millis(5);
+
+/// From now on who loses its parent below us is our child.
+pub(super) fn adopt() -> io::Result<()> {
+    Ok(set_child_subreaper(Some(getpid()))?)
+}
+
+/// Buries those of ours that have ended; how `child` did, if it is among them. A script may wait for one that
+/// it gave away, and whom nobody buries is there still.
+pub(super) fn bury(child: u32) -> Option<WaitStatus> {
+    let mut found = None;
+    while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+        if u32::try_from(pid.as_raw_pid()) == Ok(child) {
+            found = Some(status);
+        }
+    }
+    found
+}
+
+/// Ends everybody below us, and returns when they have ended.
+pub(super) fn end() {
+    loop {
+        bury(0);
+        let left = below(getpid());
+        if left.is_empty() {
+            return;
+        }
+        for pid in left {
+            kill_process(pid, Signal::KILL).ok(); // it may have ended by now
+        }
+        thread::sleep(AGAIN);
+    }
+}
+
+fn below(root: Pid) -> Vec<Pid> {
+    let mut children = BTreeMap::<i32, Vec<i32>>::new();
+    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
+        let pid = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok());
+        let parent = pid.and_then(|pid| process::parent(pid.try_into().ok()?));
+        if let Some((pid, parent)) = pid.zip(parent) {
+            children.entry(parent).or_default().push(pid);
+        }
+    }
+    let (mut found, mut next) = (Vec::new(), vec![root.as_raw_pid()]);
+    while let Some(parent) = next.pop() {
+        let own = children.remove(&parent).unwrap_or_default();
+        found.extend(own.iter().copied().filter_map(Pid::from_raw));
+        next.extend(own);
+    }
+    found
+}

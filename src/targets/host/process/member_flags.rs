@@ -1,0 +1,348 @@
+//! Reads the cluster and TLS flags of a running member.
+//!
+//! etcd is started once with `--force-new-cluster` to leave its peers behind. Where that stays, in a
+//! unit, an environment or a file, the next start does it again: it throws out members that joined
+//! since. Only what the process itself was given is read; it is never changed here.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use crate::host::storage::files;
+use quorate_domain::etcd::probe::evidence::Process;
+
+/// The process with where it is told so, if it is.
+pub(crate) fn flagged(mut process: Process) -> Process {
+    let proc = proc(&process);
+    let own = place(&process.argv, &environment(&proc), |file| read(&proc, file));
+    process.forces = own.or(process.forces); // else what its manager said of its next start
+    process
+}
+
+/// Whether it was told to join a cluster that is there; `None` where it does not look like etcd, but like
+/// whoever runs it.
+pub(crate) fn joins(process: &Process) -> Option<bool> {
+    let proc = proc(process);
+    told_to_join(&process.argv, &environment(&proc), |file| read(&proc, file))
+}
+
+/// What it was given for a setting of TLS between peers, such as `cert-file`.
+pub(crate) fn peer_tls(process: &Process, setting: &str) -> Option<String> {
+    let proc = proc(process);
+    peer_tls_among(&process.argv, &environment(&proc), setting, |file| read_or_own(&proc, file))
+}
+
+/// The same of a start with these.
+pub(in crate::host) fn peer_tls_among(
+    argv: &[String],
+    environment: &[String],
+    setting: &str,
+    read: impl Fn(&str) -> Option<String>,
+) -> Option<String> {
+    if let Some(file) = config_file(argv, environment) {
+        let config: BTreeMap<String, serde_yaml::Value> =
+            serde_yaml::from_str(&read(file)?).ok()?;
+        let said = config.get("peer-transport-security")?.get(setting)?;
+        return said.as_str().map(str::to_owned);
+    }
+    given(argv, environment, &format!("peer-{setting}")).map(str::to_owned)
+}
+
+/// What it was given for a setting: in its configuration file, else as an argument or as a variable.
+pub(in crate::host) fn setting(process: &Process, name: &str) -> Option<String> {
+    let proc = proc(process);
+    setting_among(&process.argv, &environment(&proc), name, |file| read(&proc, file))
+}
+
+/// The same of a start with these.
+pub(in crate::host) fn setting_among(
+    argv: &[String],
+    environment: &[String],
+    name: &str,
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<String> {
+    let Some(file) = config_file(argv, environment) else {
+        return given(argv, environment, name).map(str::to_owned);
+    };
+    let text = read(Path::new(file))?;
+    let parse = |text: &str| serde_yaml::from_str::<serde_yaml::Value>(text).ok();
+    // we refuse a file that has a key twice, as `>>` leaves it; etcd takes the last one
+    let last = || text.lines().rfind(|line| line.starts_with(&format!("{name}:")));
+    let config = parse(&text).or_else(|| parse(last()?))?;
+    let said = config.get(name)?;
+    said.as_str().map(str::to_owned).or_else(|| Some(said.as_i64()?.to_string()))
+}
+
+/// How many bytes of database a start with these would allow; nothing where that cannot be read, or there is no limit.
+pub(in crate::host) fn quota(
+    argv: &[String],
+    environment: &[String],
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<i64> {
+    const KEY: &str = "quota-backend-bytes";
+    const DEFAULT: i64 = 2 << 30;
+    let bytes = match setting_among(argv, environment, KEY, &read) {
+        Some(said) => said.parse().ok()?,
+        None => match config_file(argv, environment) {
+            Some(file) => {
+                let is_named =
+                    |line: &str| line.split('#').next().is_some_and(|it| it.contains(KEY));
+                (!read(Path::new(file))?.lines().any(is_named)).then_some(0)?
+            }
+            None => 0,
+        },
+    };
+    (bytes >= 0).then_some(if bytes == 0 { DEFAULT } else { bytes })
+}
+
+/// [`setting_among`] where there is no configuration file.
+pub(in crate::host) fn given<'a>(
+    argv: &'a [String],
+    environment: &'a [String],
+    name: &str,
+) -> Option<&'a str> {
+    flag(argv, name).or_else(|| variable(environment, &variable_of(name)))
+}
+
+/// The variable by which etcd takes an argument, too.
+pub(in crate::host) fn variable_of(argument: &str) -> String {
+    format!("ETCD_{}", argument.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Where we find a file that it names.
+pub(in crate::host) fn seen_by(process: &Process, file: &Path) -> PathBuf {
+    inside(&proc(process), file)
+}
+
+/// A file that it names, as it sees it.
+pub(crate) fn file(process: &Process, file: &Path) -> Option<String> {
+    read(&proc(process), file)
+}
+
+fn proc(process: &Process) -> PathBuf {
+    PathBuf::from(format!("/proc/{}", process.pid))
+}
+
+fn environment(proc: &Path) -> Vec<String> {
+    let raw = fs::read(proc.join("environ")).unwrap_or_default();
+    let variables = raw.split(|byte| *byte == 0);
+    variables.map(|variable| String::from_utf8_lossy(variable).into_owned()).collect()
+}
+
+/// A file as the process sees it, which may have a root of its own.
+fn inside(proc: &Path, file: &Path) -> PathBuf {
+    match file.strip_prefix("/") {
+        Ok(rest) => proc.join("root").join(rest),
+        Err(_) => proc.join("cwd").join(file),
+    }
+}
+
+fn read(proc: &Path, file: &Path) -> Option<String> {
+    files::read_lossy(&inside(proc, file)).ok()
+}
+
+/// A member that joined runs on with our copy of its configuration, which is gone: all but how it joins is as in its own.
+fn read_or_own(proc: &Path, file: &str) -> Option<String> {
+    read(proc, Path::new(file)).or_else(|| read(proc, Path::new(file.strip_suffix(".quorate")?)))
+}
+
+fn told_to_join(
+    argv: &[String],
+    environment: &[String],
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<bool> {
+    const STATE: &str = "initial-cluster-state";
+    let said = if let Some(file) = config_file(argv, environment) {
+        // unlike a `Value`, this takes a key twice, as etcd does
+        let config: BTreeMap<String, serde_yaml::Value> =
+            serde_yaml::from_str(&read(Path::new(file))?).ok()?;
+        config.get(STATE).and_then(serde_yaml::Value::as_str).map(str::to_owned)
+    } else {
+        given(argv, environment, STATE).map(str::to_owned)
+    };
+    let is_etcd = || Path::new(argv.first()?).file_name().filter(|name| *name == "etcd");
+    match said {
+        Some(said) => Some(said == "existing"),
+        None => is_etcd().map(|_| false),
+    }
+}
+
+/// Where it stands. With a configuration file etcd reads neither other arguments nor variables.
+pub(in crate::host) fn place(
+    argv: &[String],
+    environment: &[String],
+    read: impl Fn(&Path) -> Option<String>,
+) -> Option<String> {
+    if let Some(file) = config_file(argv, environment) {
+        let text = read(Path::new(file))?;
+        let parse = |text: &str| serde_yaml::from_str::<serde_yaml::Value>(text).ok();
+        // we refuse a file that has a key twice, as `>>` leaves it; etcd takes the last one
+        let last = || text.lines().rfind(|line| line.starts_with("force-new-cluster"));
+        let config = parse(&text).or_else(|| parse(last()?))?;
+        let value = config.get("force-new-cluster")?;
+        // etcd reads YAML 1.1, which has more words for it
+        let is_yes = |word: &str| ["y", "yes", "on"].contains(&&*word.to_ascii_lowercase());
+        let is_set = value.as_bool() == Some(true) || value.as_str().is_some_and(is_yes);
+        return is_set.then(|| format!("in its configuration file {file}"));
+    }
+    if flag(argv, "force-new-cluster").is_some_and(is_true) {
+        return Some("in its arguments".into());
+    }
+    let is_set = variable(environment, "ETCD_FORCE_NEW_CLUSTER").is_some_and(is_true);
+    is_set.then(|| "as ETCD_FORCE_NEW_CLUSTER in its environment".into())
+}
+
+pub(in crate::host) fn config_file<'a>(
+    argv: &'a [String],
+    environment: &'a [String],
+) -> Option<&'a str> {
+    flag(argv, "config-file").or_else(|| variable(environment, "ETCD_CONFIG_FILE"))
+}
+
+fn variable<'a>(environment: &'a [String], name: &str) -> Option<&'a str> {
+    environment.iter().find_map(|one| one.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// What a flag is given, as `--flag=value` or `--flag value`; the next flag is no value.
+fn flag<'a>(argv: &'a [String], name: &str) -> Option<&'a str> {
+    let mut words = argv.iter().map(String::as_str).peekable();
+    let mut given = None; // the last one counts
+    while let Some(word) = words.next() {
+        let bare = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+        let Some(rest) = bare.and_then(|word| word.strip_prefix(name)) else { continue };
+        if let Some(value) = rest.strip_prefix('=') {
+            given = Some(value);
+        } else if rest.is_empty() {
+            given = Some(words.next_if(|next| !next.starts_with('-')).unwrap_or("true"));
+        }
+    }
+    given
+}
+
+/// As Go reads a boolean; a word that follows a bare flag is no value of it.
+fn is_true(text: &str) -> bool {
+    !matches!(text, "0" | "f" | "F" | "false" | "FALSE" | "False" | "")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_joined_by_a_copy_has_the_certificates_of_its_own_configuration() {
+        let own = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&own, "a: 1\na: 2\npeer-transport-security: {cert-file: /crt}\n").unwrap();
+        let process = Process {
+            pid: std::process::id(),
+            started_at: None,
+            argv: vec!["etcd".into(), format!("--config-file={}.quorate", own.path().display())],
+            takes_none: false,
+            forces: None,
+            clients: Vec::new(),
+        };
+        assert_eq!(peer_tls(&process, "cert-file").as_deref(), Some("/crt"));
+    }
+
+    #[track_caller]
+    fn check(argv: &str, environment: &str, expect: Option<&str>) {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        let file = |path: &Path| {
+            let is_set = path.ends_with("forced.yaml");
+            Some(format!("name: m1\nforce-new-cluster: {is_set}\n"))
+        };
+        let found = place(&words(argv), &words(environment), file);
+        assert_eq!(found.is_some(), expect.is_some(), "{argv} {environment}: {found:?}");
+        assert!(found.unwrap_or_default().contains(expect.unwrap_or_default()));
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn the_flag_is_found_wherever_it_is_in_force() {
+        check("etcd --name m1", "HOME=/", None);
+        check("etcd --force-new-cluster", "", Some("arguments"));
+        check("etcd -force-new-cluster=true --name m1", "", Some("arguments"));
+        check("etcd --force-new-cluster --name m1", "", Some("arguments"));
+        check("etcd --force-new-cluster=false", "ETCD_NAME=m1", None);
+        check("etcd --force-new-cluster --force-new-cluster=false", "", None);
+        check("etcd", "HOME=/ ETCD_FORCE_NEW_CLUSTER=true", Some("environment"));
+        check("etcd", "ETCD_FORCE_NEW_CLUSTER=false", None);
+        check("etcd --config-file /etc/forced.yaml", "", Some("/etc/forced.yaml"));
+        check("etcd", "ETCD_CONFIG_FILE=forced.yaml", Some("forced.yaml"));
+        // beside a file neither counts
+        let both = "etcd --config-file=/etc/plain.yaml --force-new-cluster";
+        check(both, "ETCD_FORCE_NEW_CLUSTER=true", None);
+    }
+
+    #[test]
+    fn a_file_that_names_no_quota_has_that_of_etcd() {
+        let argv = ["etcd", "--config-file=/etc/etcd.yaml"].map(str::to_owned);
+        for (text, bytes) in [
+            (Some("name: m1\n# quota-backend-bytes: 1\n"), Some(2 << 30)),
+            (Some("quota-backend-bytes: 4096\n"), Some(4096)),
+            (Some("quota-backend-bytes: 8e9\n"), None),
+            (None, None),
+        ] {
+            assert_eq!(quota(&argv, &[], |_| text.map(str::to_owned)), bytes, "{text:?}");
+        }
+    }
+
+    /// Rows: E8.
+    #[test]
+    fn of_a_key_that_a_file_has_twice_the_last_counts() {
+        let argv = ["etcd".to_owned(), "--config-file=etcd.yaml".to_owned()];
+        for (first, last) in [(false, true), (true, false)] {
+            let text = format!("force-new-cluster: {first}\nforce-new-cluster: {last}\n");
+            assert_eq!(place(&argv, &[], |_| Some(text.clone())).is_some(), last);
+        }
+    }
+
+    /// Rows: E7, E19.
+    #[test]
+    fn whoever_is_not_told_to_join_is_known() {
+        let check = |argv: &str, environment: &str, expect| {
+            let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+            let file = |_: &Path| Some("name: m1\ninitial-cluster-state: existing\n".to_owned());
+            assert_eq!(told_to_join(&words(argv), &words(environment), file), expect, "{argv}");
+        };
+        let last =
+            "/bin/etcd --initial-cluster-state=new --name m1 --initial-cluster-state=existing";
+        check(last, "", Some(true));
+        check("/bin/etcd --name m1 --initial-cluster-state new", "", Some(false));
+        check("/bin/etcd --name m1", "", Some(false));
+        check("/bin/etcd", "ETCD_INITIAL_CLUSTER_STATE=existing", Some(true));
+        check("/bin/etcd --config-file=x --initial-cluster-state=new", "", Some(true));
+        check("/bin/bash /opt/run-etcd", "", None);
+    }
+
+    #[test]
+    fn a_process_is_read_with_its_environment() {
+        let mut child = std::process::Command::new("sleep")
+            .arg("60")
+            .env("ETCD_FORCE_NEW_CLUSTER", "true")
+            .spawn()
+            .unwrap();
+        let pid = child.id();
+        let shown = || {
+            let argv = vec!["sleep".into()];
+            flagged(Process {
+                pid,
+                started_at: None,
+                argv,
+                takes_none: false,
+                forces: None,
+                clients: Vec::new(),
+            })
+            .forces
+        };
+        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
+        // until it runs what it was told to, it has our environment
+        while shown().is_none() {
+            assert!(std::time::Instant::now() < deadline);
+            std::thread::yield_now();
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+}

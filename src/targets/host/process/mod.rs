@@ -1,0 +1,398 @@
+//! Finds processes in `/proc`. The submodules start and supervise child processes.
+//!
+//! A zombie is no process: it holds neither files nor ports. One of whose threads still waits for a
+//! disk is: its last write may yet reach it. Signals go to a process whose arguments were just read, or
+//! that is known by its start: a pid is given again.
+
+pub(crate) mod child;
+pub(crate) mod command;
+mod descendants;
+pub(crate) mod member_flags;
+pub(crate) mod netns;
+mod refusal;
+pub(super) mod stop_marker;
+pub mod supervisor;
+
+use std::{
+    fmt, fs,
+    future::Future,
+    sync::OnceLock,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use rustix::{
+    io::Errno,
+    process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal},
+};
+use tokio::time::Instant;
+
+use super::storage::files::blocking;
+use quorate_domain::{
+    base::time::Time,
+    etcd::probe::evidence::Process,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// Clock ticks per second in /proc: fixed at 100 for user space on every Linux architecture.
+const TICKS: u64 = 100;
+
+/// How long a thread may wait for one answer of its disk and not count as hanging.
+const STUCK: Duration = Duration::from_secs(3);
+
+/// What /proc shows of a pid.
+pub(crate) enum Shown {
+    /// A running process.
+    Runs(Process),
+    /// A zombie: it is known to have ended.
+    Ended,
+    /// Nothing: it ended, or it is out of our sight.
+    Nothing,
+}
+
+/// A running process; `None` where there is none of this pid, or only a zombie.
+pub(crate) fn read(pid: u32) -> Option<Process> {
+    match shown(pid) {
+        Shown::Runs(process) => Some(process),
+        Shown::Ended | Shown::Nothing => None,
+    }
+}
+
+/// What /proc shows of a pid.
+pub(crate) fn shown(pid: u32) -> Shown {
+    match stat(pid) {
+        None => Shown::Nothing,
+        Some((state, _)) if is_over(&state) && !has_thread(pid) => Shown::Ended,
+        Some((_, ticks)) => Shown::Runs(Process {
+            pid,
+            started_at: ticks.and_then(started),
+            argv: argv(pid),
+            takes_none: false,
+            forces: None,
+            clients: Vec::new(),
+        }),
+    }
+}
+
+fn is_over(state: &str) -> bool {
+    matches!(state, "Z" | "X" | "x")
+}
+
+/// Whether a thread of a process is left that has not ended.
+fn has_thread(pid: u32) -> bool {
+    threads(pid).any(|thread| thread.is_left())
+}
+
+/// A thread at one moment.
+struct Thread {
+    id: String,
+    state: String,
+    /// How often it gave its processor away by itself: the same number means that it did not go on.
+    switches: String,
+}
+
+impl Thread {
+    /// What its `status` file in /proc says.
+    fn read(id: String, status: &str) -> Self {
+        let field = |name: &str| {
+            let value = status.lines().find_map(|line| line.strip_prefix(name));
+            value.unwrap_or_default().trim().to_owned()
+        };
+        Self { id, state: field("State:"), switches: field("voluntary_ctxt_switches:") }
+    }
+
+    fn is_left(&self) -> bool {
+        self.state.get(..1).is_some_and(|state| !is_over(state))
+    }
+}
+
+fn threads(pid: u32) -> impl Iterator<Item = Thread> {
+    let entries = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| {
+        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        Some(Thread::read(entry.file_name().to_string_lossy().into_owned(), &status))
+    })
+}
+
+/// Why a process does not go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Hang {
+    /// Somebody stopped it.
+    Signal,
+    /// One of its threads waits for a disk and for nothing else.
+    Disk,
+}
+
+impl Hang {
+    /// The word in outputs.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Signal => "signal",
+            Self::Disk => "disk",
+        }
+    }
+}
+
+impl fmt::Display for Hang {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Signal => f.write_str("it is stopped, by SIGSTOP or by a debugger"),
+            Self::Disk => {
+                write!(f, "a thread of it has waited for a disk for {} s", STUCK.as_secs())
+            }
+        }
+    }
+}
+
+/// Why a process does not go on, where it hangs. A signal to such a one stays pending and cannot be taken
+/// back, so this is asked before any is sent.
+pub(crate) async fn hangs(pid: u32) -> Option<Hang> {
+    hangs_by(
+        || async move { blocking(move |_| Ok(threads(pid).collect())).await.unwrap_or_default() },
+    )
+    .await
+}
+
+/// Whether its cgroup is frozen, as by `systemctl freeze`: then its threads only seem to sleep.
+pub(crate) async fn is_frozen(pid: u32) -> bool {
+    let read = move || {
+        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        let group = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
+        let events = |tree| fs::read_to_string(format!("{tree}{group}/cgroup.events")).ok();
+        ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"].into_iter().find_map(events)
+    };
+    let events = blocking(move |_| Ok(read())).await.ok().flatten();
+    events.is_some_and(|events| events.contains("frozen 1"))
+}
+
+async fn hangs_by<T: Future<Output = Vec<Thread>>>(look: impl Fn() -> T) -> Option<Hang> {
+    let all = look().await;
+    if all.iter().any(|thread| thread.state.to_lowercase().starts_with('t')) {
+        return Some(Hang::Signal);
+    }
+    let mut stuck = waiting(all);
+    let began = Instant::now();
+    while !stuck.is_empty() {
+        if began.elapsed() >= STUCK {
+            return Some(Hang::Disk);
+        }
+        tokio::time::sleep(STUCK / 20).await;
+        let now = waiting(look().await);
+        stuck.retain(|thread| now.contains(thread));
+    }
+    None
+}
+
+/// Those that wait for a disk, with how often they went on.
+fn waiting(all: impl IntoIterator<Item = Thread>) -> Vec<(String, String)> {
+    let waiting = all.into_iter().filter(|thread| thread.state.starts_with('D'));
+    waiting.map(|thread| (thread.id, thread.switches)).collect()
+}
+
+/// When a process started, in ticks since boot: together with its pid no other one's.
+pub(crate) fn ticks(pid: u32) -> Option<u64> {
+    stat(pid)?.1
+}
+
+/// For how long a process has run.
+pub(super) fn age(pid: u32) -> Option<Duration> {
+    Some(uptime()?.saturating_sub(Duration::from_millis(ticks(pid)? * 1000 / TICKS)))
+}
+
+/// Who has to bury a process.
+pub(super) fn parent(pid: u32) -> Option<i32> {
+    fields(pid)?.get(1)?.parse().ok()
+}
+
+/// The state of a process, and when it started.
+fn stat(pid: u32) -> Option<(String, Option<u64>)> {
+    let fields = fields(pid)?;
+    let state = fields.first().cloned().unwrap_or_default();
+    Some((state, fields.get(19).and_then(|ticks| ticks.parse().ok())))
+}
+
+/// What the kernel says of a process, from its state on.
+fn fields(pid: u32) -> Option<Vec<String>> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The name in parentheses may itself hold blanks and parentheses.
+    let (_, fields) = stat.rsplit_once(')')?;
+    Some(fields.split_whitespace().map(str::to_owned).collect())
+}
+
+fn argv(pid: u32) -> Vec<String> {
+    let raw = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let words = raw.split(|byte| *byte == 0).filter(|word| !word.is_empty());
+    words.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+}
+
+/// The wall-clock time of a start given in ticks since boot. The time of the boot is measured
+/// once: /proc/uptime has hundredths only, and a process must not seem to start anew at each look.
+fn started(ticks: u64) -> Option<Time> {
+    static BOOT: OnceLock<Option<Time>> = OnceLock::new();
+    let boot = (*BOOT.get_or_init(booted))?;
+    Some(boot.after(Duration::from_millis(ticks * 1000 / TICKS)))
+}
+
+fn uptime() -> Option<Duration> {
+    let uptime = fs::read_to_string("/proc/uptime").ok()?;
+    Duration::try_from_secs_f64(uptime.split_whitespace().next()?.parse().ok()?).ok()
+}
+
+fn booted() -> Option<Time> {
+    let at = SystemTime::now().checked_sub(uptime()?)?;
+    i64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok().map(Time)
+}
+
+/// The processes one of whose arguments is exactly this.
+pub(crate) fn with_argument(argument: &str) -> Vec<Process> {
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(|pid| argv(*pid).iter().any(|word| word == argument)).filter_map(read).collect()
+}
+
+/// The processes of a program, by the name of its file; the oldest first.
+pub(crate) fn of_program(name: &str) -> Vec<Process> {
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let is_it = |pid: &u32| {
+        let program = argv(*pid).into_iter().next();
+        program.is_some_and(|program| program.rsplit('/').next() == Some(name))
+    };
+    let mut found: Vec<Process> = pids.filter(is_it).filter_map(read).collect();
+    found.sort_by_key(|process| (process.started_at, process.pid));
+    found
+}
+
+/// Sends a signal to the process of this pid that started then, and to no later one.
+pub(crate) fn signal_that(pid: u32, ticks: Option<u64>, with: Signal) -> Result<(), Failure> {
+    let number = i32::try_from(pid).ok().and_then(Pid::from_raw);
+    let held = number.map(|pid| pidfd_open(pid, PidfdFlags::empty()));
+    if ticks.is_none() || self::ticks(pid) != ticks {
+        return Ok(()); // it has ended
+    }
+    match held {
+        Some(Ok(process)) => sent(pid, pidfd_send_signal(process, with)),
+        Some(Err(Errno::NOSYS)) => signal(pid, with), // before Linux 5.3
+        Some(Err(_)) | None => Ok(()),
+    }
+}
+
+/// Sends a signal.
+pub(crate) fn signal(pid: u32, signal: Signal) -> Result<(), Failure> {
+    let Some(target) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
+        return Err(Failure::new(ErrorKind::Invalid, format!("{pid} is not a pid")));
+    };
+    sent(pid, kill_process(target, signal))
+}
+
+fn sent(pid: u32, result: rustix::io::Result<()>) -> Result<(), Failure> {
+    match result {
+        Ok(()) | Err(Errno::SRCH) => Ok(()),
+        Err(error) => Err(Failure::new(
+            ErrorKind::Denied,
+            format!("process {pid} takes no signal from us: {error}"),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn now_ms() -> i64 {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        i64::try_from(now.as_millis()).unwrap()
+    }
+
+    #[test]
+    fn a_process_is_read_with_its_start_and_arguments() {
+        // The start is counted in ticks since a boot whose time is known to the second.
+        let before = now_ms() - 2000;
+        let mut child = std::process::Command::new("sleep").arg("1001").spawn().unwrap();
+        let after = now_ms() + 2000;
+        // For a moment after its start the kernel shows no arguments.
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let found = loop {
+            let mut all = with_argument("1001").into_iter();
+            if let Some(found) = all.find(|found| found.pid == child.id()) {
+                break found;
+            }
+            assert!(Instant::now() < deadline);
+        };
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert!((before..=after).contains(&found.started_at.unwrap().0), "{found:?}");
+        assert_eq!(found.argv, ["sleep", "1001"]);
+    }
+
+    #[tokio::test]
+    async fn a_process_that_was_stopped_hangs_and_one_that_sleeps_does_not() {
+        let mut child = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
+        let pid = child.id();
+        assert_eq!(hangs(pid).await, None);
+        signal(pid, Signal::STOP).unwrap();
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while hangs(pid).await.is_none() {
+            assert!(Instant::now() < deadline);
+        }
+        signal(pid, Signal::CONT).unwrap();
+        while hangs(pid).await.is_some() {
+            assert!(Instant::now() < deadline);
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+
+    /// Of each look at /proc what the `status` of a thread says: its state, and how often it went on.
+    async fn hangs_with(looks: impl Fn(u32) -> (&'static str, u32)) -> Option<Hang> {
+        let seen = std::cell::Cell::new(0);
+        hangs_by(async || {
+            let (state, switches) = looks(seen.replace(seen.get() + 1));
+            let status = format!(
+                "Name:\tetcd\nState:\t{state}\nTgid:\t7\nvoluntary_ctxt_switches:\t{switches}\n\
+                 nonvoluntary_ctxt_switches:\t{}\n",
+                seen.get()
+            );
+            vec![
+                Thread::read("7".into(), "State:\tS (sleeping)\n"),
+                Thread::read("9".into(), &status),
+            ]
+        })
+        .await
+    }
+
+    /// Rows: E3, E12.
+    #[tokio::test(start_paused = true)]
+    async fn a_process_hangs_once_a_thread_of_it_waits_for_one_answer_of_its_disk_for_long() {
+        let frozen = hangs_with(|_| ("D (disk sleep)", 41)).await;
+        assert_eq!(frozen, Some(Hang::Disk));
+        assert!(Hang::Disk.to_string().contains("waited for a disk for 3 s"));
+        assert_eq!(hangs_with(|look| ("D (disk sleep)", look)).await, None, "a busy disk");
+        let thawed = |look| (if look < 5 { "D (disk sleep)" } else { "S (sleeping)" }, 41);
+        assert_eq!(hangs_with(thawed).await, None);
+        assert_eq!(hangs_with(|_| ("t (tracing stop)", 1)).await, Some(Hang::Signal));
+    }
+
+    /// Killed while its disk stalls, a process is a zombie that may yet write.
+    /// Rows: E3.
+    #[test]
+    fn a_thread_that_waits_for_a_disk_has_not_ended() {
+        let is_left =
+            |state: &str| Thread::read("9".into(), &format!("State:\t{state}\n")).is_left();
+        assert!(is_left("D (disk sleep)"));
+        assert!(!is_left("Z (zombie)") && !is_left("X (dead)"));
+    }
+
+    #[test]
+    fn a_process_that_ended_is_none() {
+        let mut child = std::process::Command::new("true").spawn().unwrap();
+        let pid = child.id();
+        // Not waited for yet: a zombie at the latest when it is reaped below.
+        let deadline = Instant::now() + Duration::from_secs(10);
+        while read(pid).is_some() {
+            assert!(Instant::now() < deadline);
+            std::thread::yield_now();
+        }
+        child.wait().unwrap();
+        assert!(read(pid).is_none());
+    }
+}

@@ -1,0 +1,40 @@
+//! Isolates a child in a network namespace, so that a copy of a member cannot contact the real peers.
+//!
+//! It is a network namespace without even loopback; what runs there is asked over a socket in its
+//! own folder, which is a matter of files.
+
+use std::{fs, path::PathBuf, time::Duration};
+
+use super::{
+    child::{Bond, Start, bound_by},
+    command::carry_out,
+};
+use quorate_domain::rules::action::{ErrorKind, Failure};
+
+/// Limit of the try.
+const TRY: Duration = Duration::from_secs(10);
+
+/// Whether a child can be given a network of its own; the failure says why not.
+pub(crate) async fn can_be() -> Result<(), Failure> {
+    let Some(program) = bound_by() else {
+        let message = "quorate does not know its own program, which would make a network namespace";
+        return Err(Failure::new(ErrorKind::Other, message));
+    };
+    let start = Start {
+        argv: vec![program.to_string_lossy().into_owned(), "version".into()],
+        bond: Bond::Ours,
+        limit: TRY,
+        logs: None,
+        lock: None,
+        bare: true,
+        dir: None,
+        alone: true,
+    };
+    carry_out(start).await.map(drop)
+}
+
+/// Whether a process has another network than we have; where that cannot be read, it has none.
+pub(crate) fn is(pid: u32) -> bool {
+    let of = |who: String| fs::read_link(PathBuf::from(format!("/proc/{who}/ns/net"))).ok();
+    of(pid.to_string()).zip(of("self".into())).is_some_and(|(its, ours)| its != ours)
+}

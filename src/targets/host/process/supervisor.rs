@@ -1,0 +1,172 @@
+//! `quorate child`: the wrapper that is started in place of a bound child. It is not for manual use.
+//!
+//! Its standard input is the lock of what the child works on.
+
+use std::{
+    io::{self, Write as _},
+    os::unix::process::{CommandExt as _, parent_id},
+    process::{Command, ExitCode},
+    time::Duration,
+};
+
+#[expect(deprecated, reason = "see where it is used")]
+use rustix::thread::unshare;
+use rustix::{
+    fs::{FlockOperation, flock},
+    process::{Signal, set_parent_process_death_signal},
+    thread::{UnshareFlags, set_name},
+};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    child::Bond,
+    descendants,
+    refusal::{MARK, OURS},
+};
+use crate::{
+    dispatch::deadline::{self, Deadline},
+    host::process::command::{cannot_run, run},
+};
+use quorate_domain::rules::action::{ErrorKind, Failure};
+
+/// Becomes the child, which ends with its parent; `alone` in a network of its own.
+pub fn end_with(parent: u32, alone: bool, argv: &[String]) -> ExitCode {
+    let Some((program, words)) = argv.split_first() else { return refuse(&empty()) };
+    // Before the bond, which the kernel takes back where rights change.
+    if alone && let Err(error) = leave_the_network() {
+        let message = format!("no network namespace can be made: {error}");
+        return refuse(&Failure::new(ErrorKind::Denied, message));
+    }
+    if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
+        let message = format!("{program} cannot be bound to quorate: {error}");
+        return refuse(&Failure::new(ErrorKind::Other, message));
+    }
+    if parent_id() != parent {
+        // It ended before it could be told that we end with it.
+        return refuse(&Failure::new(ErrorKind::Other, "quorate has ended"));
+    }
+    let error = Command::new(program).args(words).exec();
+    refuse(&cannot_run(program, &error))
+}
+
+/// What tells [`end_all_with`] to end its child: scripts send other signals to their own group, of which it is.
+pub(super) const END: Signal = Signal::USR1;
+
+/// Stays with the child, and ends it with all that it started, wherever that went, when the parent ends or
+/// says so.
+pub fn end_all_with(parent: u32, argv: &[String]) -> ExitCode {
+    let Some((program, words)) = argv.split_first() else { return refuse(&empty()) };
+    let unbound = |error: io::Error| {
+        let message = format!("{program} cannot be bound to quorate: {error}");
+        Failure::new(ErrorKind::Other, message)
+    };
+    let work = async {
+        let hears = |kind| signal(kind).map_err(unbound);
+        let mut orphaned = hears(SignalKind::terminate())?;
+        let mut told = hears(SignalKind::user_defined1())?;
+        let mut ended = hears(SignalKind::child())?;
+        descendants::adopt().map_err(unbound)?;
+        // whoever kills all that is called quorate leaves somebody to end the script
+        set_name(c"script-keeper").map_err(|error| unbound(error.into()))?;
+        let bound = set_parent_process_death_signal(Some(Signal::TERM));
+        bound.map_err(|error| unbound(error.into()))?;
+        if parent_id() != parent {
+            return Err(Failure::new(ErrorKind::Other, "quorate has ended"));
+        }
+        // It holds the lock, too: where we are killed all the same, nothing is run beside what is left of it.
+        let child = Command::new(program).args(words).spawn();
+        let child = child.map_err(|error| cannot_run(program, &error))?.id();
+        loop {
+            tokio::select! {
+                _ = ended.recv() => if let Some(status) = descendants::bury(child) {
+                    // a daemon that it has left would else hold the lock for ever
+                    flock(io::stdin(), FlockOperation::Unlock).ok();
+                    return Ok(status);
+                },
+                _ = told.recv() => break,
+                // a script may send that to its own group, too
+                _ = orphaned.recv() => if parent_id() != parent {
+                    break;
+                },
+            }
+        }
+        descendants::end();
+        Err(by_signal(argv))
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.map_err(unbound).and_then(|runtime| runtime.block_on(work)) {
+        // as a shell has it
+        Ok(status) => {
+            let code = status.exit_status().or_else(|| Some(128 + status.terminating_signal()?));
+            ExitCode::from(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(OURS))
+        }
+        Err(failure) => refuse(&failure),
+    }
+}
+
+/// Into a network in which there is nobody and nothing, not even loopback. Who is not root may make
+/// one where it may make a user namespace.
+fn leave_the_network() -> io::Result<()> {
+    #[expect(deprecated, reason = "unsafe is only what it does with open files, which stay shared")]
+    let leave = |flags| unshare(flags).map_err(io::Error::from);
+    leave(UnshareFlags::NEWNET)
+        .or_else(|error| leave(UnshareFlags::NEWUSER | UnshareFlags::NEWNET).map_err(|_| error))
+}
+
+/// Stays with the child until it has ended, also when the parent has, and then tells what it said.
+/// SIGTERM ends the child.
+pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = match runtime {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            let message = format!("nothing can be started: {error}");
+            return refuse(&Failure::new(ErrorKind::Other, message));
+        }
+    };
+    let cancelled = CancellationToken::new();
+    let deadline = Deadline::after(limit + deadline::GRACE).or_when(cancelled.clone());
+    let ran = runtime.block_on(async {
+        let mut told = signal(SignalKind::terminate())
+            .map_err(|error| Failure::new(ErrorKind::Other, format!("no signals: {error}")))?;
+        let watch = async {
+            told.recv().await;
+            cancelled.cancel();
+            futures::future::pending::<()>().await;
+        };
+        let work = run(argv, Bond::Kept, limit);
+        tokio::select! {
+            // The lock is ours until the child is reaped, however long that takes.
+            ran = deadline::whole_within(&deadline, Duration::MAX, work) => ran,
+            () = watch => Err(empty()),
+        }
+    });
+    match ran {
+        Ok(ran) => {
+            // Nobody may be there any more to read it.
+            drop(io::stdout().write_all(ran.stdout.as_bytes()));
+            drop(io::stderr().write_all(ran.stderr.as_bytes()));
+            match ran.code.and_then(|code| u8::try_from(code).ok()) {
+                Some(code) => ExitCode::from(code),
+                None => refuse(&by_signal(argv)),
+            }
+        }
+        Err(failure) => refuse(&failure),
+    }
+}
+
+fn by_signal(argv: &[String]) -> Failure {
+    let program = argv.first().map_or("", String::as_str);
+    Failure::new(ErrorKind::Tool, format!("{program} ended by a signal"))
+}
+
+fn empty() -> Failure {
+    Failure::new(ErrorKind::Invalid, "an empty command")
+}
+
+fn refuse(failure: &Failure) -> ExitCode {
+    let told = serde_json::to_string(failure).unwrap_or_default();
+    drop(writeln!(io::stderr(), "{MARK}{told}"));
+    ExitCode::from(OURS)
+}

@@ -1,0 +1,259 @@
+//! Stores a run's claim as `.quorate/claim` in the data directory, where every quorate server finds it.
+//!
+//! Only where data is, or was put aside by a run: a directory whose volume is not mounted gets none.
+
+use std::{
+    fs::{self, File, Metadata},
+    io::{
+        self,
+        ErrorKind::{DirectoryNotEmpty, NotADirectory, NotFound},
+        Read as _,
+    },
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    files::{exists, failure, remove_own, write_atomic},
+    paths::Paths,
+};
+use quorate_domain::{
+    base::id::RunId,
+    etcd::recovery::claim::Claim,
+    rules::action::{ErrorKind, Failure},
+};
+
+fn kept_in(places: &Paths) -> PathBuf {
+    places.data_dir.join(".quorate")
+}
+
+/// Where it stands.
+pub(crate) fn file(places: &Paths) -> PathBuf {
+    kept_in(places).join("claim")
+}
+
+/// The claim that stands there; what cannot be understood is none, for nobody could end it.
+pub(crate) fn read(places: &Paths) -> Result<Option<Claim>, Failure> {
+    read_file(&file(places))
+}
+
+fn read_file(path: &Path) -> Result<Option<Claim>, Failure> {
+    let read = || {
+        let mut file = File::open(path)?;
+        let (written, mut text) = (file.metadata()?.modified()?, String::new());
+        file.read_to_string(&mut text)?;
+        Ok::<_, io::Error>((text, written.elapsed().unwrap_or_default()))
+    };
+    match read() {
+        Ok((text, silent)) => {
+            Ok(serde_json::from_str(&text).ok().map(|claim| Claim { silent, ..claim }))
+        }
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        Err(error) => Err(failure("reading", path, &error)),
+    }
+}
+
+/// Does one thing to the claim while nobody else does; `None` where the directory went meanwhile: whoever
+/// gives the last claim back takes it along.
+fn alone<T>(
+    dir: &Path,
+    work: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<Option<T>, Failure> {
+    let lock = match File::open(dir) {
+        Ok(lock) => lock,
+        Err(error) if error.kind() == NotFound => return Ok(None),
+        Err(error) => return Err(failure("opening", dir, &error)),
+    };
+    lock.lock().map_err(|error| failure("locking", dir, &error))?; // held for one small write
+    let inode = |found: io::Result<Metadata>| found.map(|found| (found.dev(), found.ino())).ok();
+    if inode(fs::metadata(dir)) != inode(lock.metadata()) {
+        return Ok(None);
+    }
+    work(&dir.join("claim")).map(Some)
+}
+
+/// How a claim was taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Taken {
+    /// It stands there now, and did not before.
+    Anew,
+    /// It stood there.
+    Before,
+    /// There is no data that it could stand beside.
+    Nowhere,
+}
+
+/// Claims the member, unless another run has.
+pub(crate) fn take(places: &Paths, claim: &Claim) -> Result<Taken, Failure> {
+    let dir = kept_in(places);
+    loop {
+        if !exists(&dir)? {
+            if !exists(&places.data_dir.join("member"))? {
+                return Ok(Taken::Nowhere);
+            }
+            super::files::make_dir(&dir)?;
+        }
+        if let Some(taken) = alone(&dir, |path| put(path, claim))? {
+            return Ok(taken);
+        }
+    }
+}
+
+fn put(path: &Path, claim: &Claim) -> Result<Taken, Failure> {
+    let found = read_file(path)?;
+    let (claim, taken) = match found {
+        Some(found) if found.run == claim.run => {
+            (Claim { since: found.since, ..claim.clone() }, Taken::Before)
+        }
+        Some(found) if found.is_in_force() => return Err(taken_by(&found)),
+        Some(_) | None => (claim.clone(), Taken::Anew),
+    };
+    let text = serde_json::to_string(&claim).unwrap_or_default();
+    write_atomic(path, &(text + "\n"))?;
+    Ok(taken)
+}
+
+/// What is said where another run is at work.
+pub(crate) fn taken_by(claim: &Claim) -> Failure {
+    Failure::new(ErrorKind::Conflict, claim.to_string())
+}
+
+/// Gives a sign of life; nothing where the claim is not this run's any more.
+pub(crate) fn renew(places: &Paths, claim: &Claim) -> Result<(), Failure> {
+    match read(places)? {
+        Some(found) if found.run == claim.run => take(places, claim).map(drop),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// Takes this run's claim back; whether it stood there.
+pub(crate) fn give_back(places: &Paths, run: RunId) -> Result<bool, Failure> {
+    if read(places)?.is_none_or(|found| found.run != run) {
+        return Ok(false);
+    }
+    let dir = kept_in(places);
+    let given = alone(&dir, |path| {
+        if read_file(path)?.is_none_or(|found| found.run != run) {
+            return Ok(false);
+        }
+        let was_there = remove_own(path)?;
+        // It is full where the run has put data aside.
+        match fs::remove_dir(&dir) {
+            Err(error) if error.kind() != DirectoryNotEmpty => {
+                Err(failure("removing", &dir, &error))
+            }
+            Ok(()) | Err(_) => Ok(was_there),
+        }
+    });
+    Ok(given?.unwrap_or(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        sync::Barrier,
+        thread,
+        time::{Duration, SystemTime},
+    };
+
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::time::Time;
+
+    fn claim(run: u128, minutes: i64) -> Claim {
+        Claim {
+            run: RunId(Uuid::from_u128(run)),
+            by: format!("quorate {run}"),
+            since: Time(minutes * 60_000),
+            silent: Duration::ZERO,
+        }
+    }
+
+    /// As if the last sign of life had been given so long ago.
+    fn silent(places: &Paths, minutes: u64) {
+        let written = SystemTime::now() - Duration::from_mins(minutes);
+        File::options().write(true).open(file(places)).unwrap().set_modified(written).unwrap();
+    }
+
+    fn places(dir: &Path) -> Paths {
+        let cluster = mk_cluster(dir, &[1, 2, 3], no_tools());
+        Paths::new(&cluster, &cluster.etcd.members[0], RunId(Uuid::nil()))
+    }
+
+    /// Rows: E21.
+    #[test]
+    fn the_first_of_two_runs_has_the_member_until_it_ends_or_is_silent_for_long() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = places(dir.path());
+        assert_eq!(take(&places, &claim(1, 0)), Ok(Taken::Nowhere));
+        assert!(!places.data_dir.exists(), "nothing is made where a volume may be missing");
+        fs::create_dir_all(places.data_dir.join("member")).unwrap();
+        assert_eq!(take(&places, &claim(1, 0)), Ok(Taken::Anew));
+        silent(&places, 50);
+        let refused = take(&places, &claim(2, 500)).unwrap_err();
+        assert_eq!(refused.kind, ErrorKind::Conflict);
+        assert!(refused.message.contains("quorate 1"), "{refused}");
+        assert_eq!(take(&places, &claim(1, 50)), Ok(Taken::Before));
+        assert_eq!(read(&places).unwrap().unwrap().since, Time(0));
+        assert!(take(&places, &claim(2, 100)).is_err(), "it gave a sign of life");
+        silent(&places, 70);
+        renew(&places, &claim(2, 100)).unwrap();
+        renew(&places, &claim(1, 100)).unwrap();
+        assert!(take(&places, &claim(2, 150)).is_err());
+        silent(&places, 60);
+        assert_eq!(take(&places, &claim(2, 160)), Ok(Taken::Anew), "silent for an hour");
+        assert!(take(&places, &claim(1, 161)).is_err(), "whoever was silent finds the other one");
+        assert_eq!(give_back(&places, claim(1, 0).run), Ok(false));
+        assert_eq!(give_back(&places, claim(2, 0).run), Ok(true));
+        assert_eq!(read(&places), Ok(None));
+        assert!(!kept_in(&places).exists(), "nothing is left of it");
+    }
+
+    /// Rows: E21.
+    #[test]
+    fn claims_that_come_and_go_get_in_nobodys_way() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = places(dir.path());
+        fs::create_dir_all(places.data_dir.join("member")).unwrap();
+        thread::scope(|scope| {
+            for run in 1..=4 {
+                let places = &places;
+                scope.spawn(move || {
+                    for _ in 0..200 {
+                        match take(places, &claim(run, 0)) {
+                            Ok(_) => assert_eq!(give_back(places, claim(run, 0).run), Ok(true)),
+                            Err(failure) => assert_eq!(failure.kind, ErrorKind::Conflict),
+                        }
+                    }
+                });
+            }
+        });
+        assert!(!kept_in(&places).exists());
+    }
+
+    /// Rows: E21.
+    #[test]
+    fn of_many_that_come_at_once_one_wins() {
+        let dir = tempfile::tempdir().unwrap();
+        let places = places(dir.path());
+        fs::create_dir_all(places.data_dir.join("member")).unwrap();
+        let ready = Barrier::new(8);
+        let won = thread::scope(|scope| {
+            let tries: Vec<_> = (1..=8)
+                .map(|run| {
+                    let (places, ready) = (&places, &ready);
+                    scope.spawn(move || {
+                        ready.wait();
+                        take(places, &claim(run, 0)).is_ok()
+                    })
+                })
+                .collect();
+            tries.into_iter().map(|one| one.join().unwrap()).filter(|won| *won).count()
+        });
+        assert_eq!(won, 1);
+    }
+}

@@ -1,0 +1,150 @@
+//! Removes the files that a run keeps for one member. Playbooks cannot call this.
+//!
+//! Whether that may go is decided elsewhere. Here it is made sure that nothing else does: the folders are worked out
+//! again from run and member, all of them are gone through before the first file goes, and whatever a run would not
+//! have left there (a link, a mount, a file in use, a member's own data) refuses all.
+//!
+//! So do copies that are not there: their volume may not be mounted. That of the data is, for the member's own is seen.
+
+use std::{
+    fs::{self, File, Metadata, TryLockError},
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    files::{self, blocking, entries, exists, failure},
+    lock, mounts,
+    paths::Paths,
+};
+use crate::{
+    dispatch::deadline,
+    host::{questions::named, remote::Question},
+};
+use quorate_domain::{
+    base::id::{MemberName, RunId},
+    etcd::probe::evidence::DataState,
+    inventory::Cluster,
+    journal::kept::Aside,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// Remove this of that run; the answer is how many bytes it was.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Clean(pub(crate) RunId, pub(crate) Aside);
+
+impl Question for Clean {
+    const NAME: &'static str = "clean";
+    const ACTS: bool = true;
+    type Answer = u64;
+
+    fn members(&self) -> Vec<MemberName> {
+        vec![self.1.member.clone()]
+    }
+
+    async fn answer(self, cluster: &Cluster, limit: Duration) -> Result<u64, Failure> {
+        let Self(run, aside) = self;
+        let places = Paths::new(cluster, named(cluster, &aside.member)?, run);
+        if !aside.is_of(cluster, run) {
+            let message = format!("these are not the folders that {run} has of {}", aside.member);
+            return Err(Failure::new(ErrorKind::Denied, message));
+        }
+        let here = cluster.etcd.members.iter().filter(|member| member.host == aside.host);
+        let homes = here.map(|member| Paths::new(cluster, member, run)).flat_map(|places| {
+            let own = places.data_dir.join("member");
+            [places.wal(), own.join("snap/db"), own]
+        });
+        let homes: Vec<PathBuf> = homes.collect();
+        deadline::hold(lock::take(places.lock(), limit.min(lock::PATIENCE)).await?);
+        blocking(move |stop| remove(&places, &aside.folders, &homes, stop)).await
+    }
+}
+
+fn refused(path: &Path, why: &str) -> Failure {
+    let message = format!("{} {why}. Nothing of this member was removed", path.display());
+    Failure::new(ErrorKind::Conflict, message)
+}
+
+fn remove(
+    places: &Paths,
+    folders: &[PathBuf],
+    homes: &[PathBuf],
+    stop: &AtomicBool,
+) -> Result<u64, Failure> {
+    if files::state(places)? != DataState::Present {
+        return Err(refused(
+            &places.data_dir,
+            "holds no data, so what was put aside may be needed",
+        ));
+    }
+    // by what they are, not by what they are called: a link or a mount may lead from there to old data
+    let homes = homes.iter().filter_map(|home| fs::metadata(home).ok());
+    let homes: Vec<Metadata> = homes.collect();
+    let mut bytes = 0;
+    for folder in folders {
+        // `.quorate`, or the run's folder among the backups
+        if let Some(link) = folder.parent().filter(|parent| parent.is_symlink()) {
+            return Err(refused(link, "is a link, and quorate makes none: take it away"));
+        }
+        if exists(folder)? {
+            bytes += weigh(folder, &homes, stop)?;
+        }
+    }
+    if folders.iter().any(|folder| folder == places.backups()) {
+        must_see_copies(places)?;
+    }
+    for folder in folders {
+        files::remove_own(folder)?;
+    }
+    places.backups().parent().map(fs::remove_dir); // of another member there may be more
+    Ok(bytes)
+}
+
+/// A removal that was cut off is done again, and knows its own work by a note that it left on that volume.
+fn must_see_copies(places: &Paths) -> Result<(), Failure> {
+    let (folder, note) = (places.backups(), places.lock().with_added_extension("removes"));
+    let name = folder.display().to_string();
+    if exists(folder)? {
+        return files::write_atomic(&note, &name);
+    }
+    if fs::read_to_string(note).is_ok_and(|noted| noted == name) {
+        return Ok(());
+    }
+    let why = "is not there: mount what holds it. If it is gone, say so by making an empty folder of that name";
+    Err(refused(folder, why))
+}
+
+/// The bytes below a path, where all there is of no use to anybody.
+fn weigh(path: &Path, homes: &[Metadata], stop: &AtomicBool) -> Result<u64, Failure> {
+    if stop.load(Ordering::Relaxed) {
+        return Err(refused(path, "was not gone through in time"));
+    }
+    let meta = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
+    if meta.is_symlink() {
+        return Err(refused(path, "is a link: see to where it leads, and take it away"));
+    }
+    if homes.iter().any(|home| (home.dev(), home.ino()) == (meta.dev(), meta.ino())) {
+        return Err(refused(path, "is the data that a member has now: move it to its own place"));
+    }
+    if mounts::may_be_mounted(path) {
+        return Err(refused(path, "is a mount point: unmount it"));
+    }
+    if meta.is_dir() {
+        return entries(path)?.iter().map(|entry| weigh(entry, homes, stop)).sum();
+    }
+    // etcd and its tools lock the database that they have open
+    if meta.is_file() {
+        let file = File::open(path).map_err(|error| failure("opening", path, &error))?;
+        if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
+            return Err(refused(path, "is in use: end the process that has it open"));
+        }
+    }
+    Ok(meta.len())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,156 @@
+//! What goes, and above all what does not.
+
+use std::os::unix::fs::symlink;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::{
+    Deadline,
+    cluster::target,
+    testing::{mk_cluster, no_tools},
+};
+use quorate_domain::{journal::kept::folders, rules::action::Keeps};
+
+const RUN: RunId = RunId(uuid::Uuid::from_u128(7));
+
+/// Two members with their data, a backup, and what two runs keep of each; `m1` has its log elsewhere.
+struct Bench {
+    dir: TempDir,
+    cluster: Cluster,
+    aside: Aside,
+}
+
+fn put(file: &Path) {
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, "ten bytes.").unwrap();
+}
+
+/// Where the actions of a run put what they keep.
+fn kept_by(places: &Paths) -> [PathBuf; 4] {
+    let (old, copy) = (places.beside("old"), places.copied_data("backup"));
+    [
+        old.join("member/snap/db"),
+        places.wal_in("old").join("0.wal"),
+        copy.join("db"),
+        places.snapshot(),
+    ]
+}
+
+fn below(path: &Path) -> Vec<PathBuf> {
+    if path.is_symlink() || path.is_file() {
+        return vec![path.to_owned()];
+    }
+    let all = entries(path).unwrap().into_iter().filter(|entry| !entry.ends_with(".locks"));
+    all.flat_map(|entry| below(&entry)).collect()
+}
+
+impl Bench {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], no_tools());
+        cluster.etcd.members[0].wal_dir = Some(dir.path().join("logs/m1"));
+        for member in &cluster.etcd.members {
+            for run in [RUN, RunId(uuid::Uuid::from_u128(8))] {
+                let places = Paths::new(&cluster, member, run);
+                let own = [places.wal().join("0.wal"), places.data_dir.join("member/snap/db")];
+                for file in kept_by(&places).iter().chain(&own).chain([&places.args_file()]) {
+                    put(file);
+                }
+            }
+        }
+        put(&cluster.etcd.backups.dir.join(format!("kept/c1/m1/{RUN}.db")));
+        let m1 = &cluster.etcd.members[0];
+        let folders = [Keeps::Data, Keeps::Copy].map(|it| folders(&cluster, m1, RUN, it)).concat();
+        let (member, host) = (m1.name.clone(), m1.host.clone());
+        Self { dir, cluster, aside: Aside { member, host, folders, removed_at: None } }
+    }
+
+    fn places(&self) -> Paths {
+        Paths::new(&self.cluster, &self.cluster.etcd.members[0], RUN)
+    }
+
+    async fn clean(&self) -> Result<u64, Failure> {
+        let deadline = Deadline::after(Duration::from_secs(30));
+        target(self.cluster.clone().into()).clean(RUN, &self.aside, &deadline).await
+    }
+
+    async fn assert_refused(&self, words: &str) {
+        let before = below(self.dir.path());
+        let failure = self.clean().await.unwrap_err();
+        assert!(failure.message.contains(words), "{failure}");
+        assert_eq!(below(self.dir.path()), before, "{failure}");
+    }
+}
+
+#[tokio::test]
+async fn all_that_one_run_keeps_of_one_member_goes_and_nothing_else() {
+    let bench = Bench::new();
+    let (mut stays, goes) = (below(bench.dir.path()), kept_by(&bench.places()));
+    stays.retain(|file| !goes.contains(file));
+    assert_eq!(bench.clean().await, Ok(40));
+    assert_eq!(below(bench.dir.path()), stays);
+    assert_eq!(bench.clean().await, Ok(0), "once more harms nothing");
+}
+
+#[tokio::test]
+async fn no_folder_goes_that_is_not_the_run_s_own_whoever_names_it() {
+    for other in ["member", ".quorate", &format!(".quorate/{RUN}/.."), "../../m2/data"] {
+        let mut bench = Bench::new();
+        bench.aside.folders.push(bench.places().data_dir.join(other));
+        bench.assert_refused("not the folders").await;
+    }
+}
+
+#[tokio::test]
+async fn old_data_stays_where_the_member_has_none_or_runs_on_it() {
+    let bench = Bench::new();
+    let (home, old) = (bench.places().data_dir.join("member"), bench.places().beside("old/member"));
+    fs::remove_dir_all(&home).unwrap();
+    bench.assert_refused("holds no data").await;
+    symlink(old, home).unwrap();
+    bench.assert_refused("the data that a member has now").await;
+}
+
+#[tokio::test]
+async fn a_link_in_it_or_on_the_way_to_it_refuses_all() {
+    let links: [fn(&Paths) -> PathBuf; 4] = [
+        |places| places.data_dir.join(".quorate"),
+        |places| places.beside("old"),
+        |places| places.backups().to_owned(),
+        |places| places.backups().parent().unwrap().to_owned(),
+    ];
+    for link in links {
+        let bench = Bench::new();
+        let (link, theirs) = (link(&bench.places()), bench.dir.path().join("theirs"));
+        fs::rename(&link, &theirs).unwrap();
+        symlink(theirs, link).unwrap();
+        bench.assert_refused("is a link").await;
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_somebody_has_open_refuses_all() {
+    let bench = Bench::new();
+    let open = File::open(bench.places().snapshot()).unwrap();
+    open.lock_shared().unwrap();
+    bench.assert_refused("is in use").await;
+}
+
+#[test]
+fn what_is_mounted_is_not_entered() {
+    let failure = weigh(Path::new("/proc"), &[], &AtomicBool::new(false)).unwrap_err();
+    assert!(failure.message.contains("/proc is a mount point"), "{failure}");
+}
+
+#[tokio::test]
+async fn copies_whose_volume_is_not_mounted_are_not_taken_for_removed() {
+    let bench = Bench::new();
+    let volume = &bench.cluster.etcd.backups.dir;
+    fs::rename(volume, bench.dir.path().join("unmounted")).unwrap();
+    fs::create_dir(volume).unwrap();
+    bench.assert_refused("mount what holds it").await;
+    bench.assert_refused("mount what holds it").await;
+    fs::create_dir_all(bench.places().backups()).unwrap();
+    assert_eq!(bench.clean().await, Ok(20));
+}

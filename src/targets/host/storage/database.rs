@@ -1,0 +1,210 @@
+//! Reads how far a stopped member's database goes, without changing it.
+//!
+//! Its database lags behind its log by what was not flushed: it says what is there at least, and each
+//! entry that the log has beyond adds one revision at most. Those numbers are for people to read: what a
+//! recovery keeps is read by a process of etcd (`etcd::scratch`).
+//!
+//! The database is bbolt's: pages in a tree, the newer one of two heads says where it begins.
+
+use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
+
+use super::{files, paths::Paths, wal_tail};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
+
+/// Where it lies in a data directory.
+const DATABASE: &str = "member/snap/db";
+/// What a head begins with.
+const MAGIC: u32 = 0xED0C_DAED;
+/// Bytes before the elements of a page, and of one element.
+const HEAD: usize = 16;
+/// Page size where the first head is broken.
+const PAGE: u64 = 4096;
+/// Most bytes of one page with what overflows it: etcd takes requests of a few megabytes at most.
+const PAGE_MAX: u64 = 64 << 20;
+/// Levels of a tree: each one has hundreds of times as many pages as the one above.
+const DEPTH_MAX: usize = 16;
+
+/// The revision that a member's data holds at least, and at most; `None` where it is in use or cannot be
+/// read.
+pub(crate) fn revisions(places: &Paths) -> Option<(i64, i64)> {
+    let file = File::open(places.data_dir.join(DATABASE)).ok()?;
+    file.try_lock_shared().ok()?; // a process that uses it holds the lock
+    let store = Store::read(file)?;
+    let (page, last) = store.find(store.bucket(b"key")?, None)?;
+    let newest = i64::try_from(u64::from_be_bytes(*key(&page, last)?.first_chunk()?)).ok()?;
+    let applied = store.applied()?;
+    let log = wal_tail::last(&places.wal(), &AtomicBool::new(false)).ok()??;
+    let beyond = i64::try_from(log.index.saturating_sub(applied)).ok()?;
+    Some((newest, newest.saturating_add(beyond)))
+}
+
+/// Whether a member's database may hold a write; one that cannot be read may. Each start on an empty directory
+/// leaves one behind that holds none, even a start that fails.
+pub(crate) fn may_hold_writes(places: &Paths) -> Result<bool, Failure> {
+    let path = places.data_dir.join(DATABASE);
+    // Without its lock: a member without data is started again and again, and has it for a while each time.
+    let is_blank = |file: File| {
+        file.metadata().is_ok_and(|meta| meta.len() == 0)
+            || Store::read(file).is_some_and(|store| store.is_blank() == Some(true))
+    };
+    Ok(files::exists(&path)? && !File::open(&path).is_ok_and(is_blank))
+}
+
+/// Whether a member's database may hold a key; one that cannot be read may.
+pub(crate) fn may_hold_keys(places: &Paths) -> Result<bool, Failure> {
+    let has_none = || Some(count(&open(places)?.bucket(b"key")?)? == 0);
+    Ok(may_hold_writes(places)? && has_none() != Some(true))
+}
+
+/// The members that its data lists, where they can be read. A database of 3.5 that was ahead of its log when it was
+/// forced still has some that the log has removed.
+pub(crate) fn members(places: &Paths) -> Option<Vec<EtcdId>> {
+    let page = open(places)?.bucket(b"members").filter(|page| is_leaf(page))?;
+    let id = |at| EtcdId::parse(str::from_utf8(key(&page, at)?).ok()?);
+    let mut listed: Vec<EtcdId> = (0..count(&page)?).map(id).collect::<Option<_>>()?;
+    let out = wal_tail::thrown_out(&places.wal(), &AtomicBool::new(false)).unwrap_or_default();
+    listed.retain(|id| !out.contains(id));
+    Some(listed)
+}
+
+fn open(places: &Paths) -> Option<Store> {
+    Store::read(File::open(places.data_dir.join(DATABASE)).ok()?)
+}
+
+/// Whether a stopped member's database is seen to hold entries that its log does not call committed: etcd syncs that
+/// number only with the next entry, so a crash may lose it.
+pub(crate) fn is_ahead_of_log(places: &Paths, stop: &AtomicBool) -> Result<bool, Failure> {
+    Ok(open(places).and_then(|store| store.applied())
+        > Some(wal_tail::committed(&places.wal(), stop)?))
+}
+
+struct Store {
+    file: File,
+    page: u64,
+    root: u64,
+}
+
+impl Store {
+    fn read(file: File) -> Option<Self> {
+        let mut head = [0; 80];
+        let mut heads = Vec::new();
+        let mut page = PAGE;
+        for at in 0..2 {
+            file.read_exact_at(&mut head, at * page).ok()?;
+            let Some(found) = Head::read(&head) else { continue };
+            page = found.page;
+            heads.push(found);
+        }
+        let newest = heads.into_iter().max_by_key(|head| head.commit)?;
+        Some(Self { file, page: newest.page, root: newest.root })
+    }
+
+    /// The index of the last entry of the log that it holds.
+    fn applied(&self) -> Option<u64> {
+        let (page, at) = self.find(self.bucket(b"meta")?, Some(b"consistent_index"))?;
+        Some(u64::from_be_bytes(*value(&page, at)?.first_chunk()?))
+    }
+
+    /// Whether no bucket has anything in it, or there is none.
+    fn is_blank(&self) -> Option<bool> {
+        let root = self.page(self.root).filter(|root| is_leaf(root))?;
+        for at in 0..count(&root)? {
+            if count(&self.bucket(key(&root, at)?)?)? > 0 {
+                return Some(false);
+            }
+        }
+        Some(true)
+    }
+
+    fn page(&self, id: u64) -> Option<Vec<u8>> {
+        let at = id.checked_mul(self.page)?;
+        let mut head = [0; HEAD];
+        self.file.read_exact_at(&mut head, at).ok()?;
+        let length = (u64::from(int(&head, 12)?) + 1) * self.page;
+        let mut page = vec![0; usize::try_from(length).ok().filter(|_| length <= PAGE_MAX)?];
+        self.file.read_exact_at(&mut page, at).ok()?;
+        Some(page)
+    }
+
+    /// The first page of a bucket; a small one stands in the page that names it.
+    fn bucket(&self, name: &[u8]) -> Option<Vec<u8>> {
+        let (page, at) = self.find(self.page(self.root)?, Some(name))?;
+        let bucket = value(&page, at)?;
+        match long(bucket, 0)? {
+            0 => Some(bucket.get(HEAD..)?.to_vec()),
+            root => self.page(root),
+        }
+    }
+
+    /// The leaf with a key, and where in it; with the last one of all where none is wanted.
+    fn find(&self, mut page: Vec<u8>, wanted: Option<&[u8]>) -> Option<(Vec<u8>, usize)> {
+        for _ in 0..DEPTH_MAX {
+            let is_before = |at: &usize| {
+                wanted.is_none_or(|wanted| key(&page, *at).is_some_and(|key| key <= wanted))
+            };
+            let at = (0..count(&page)?).take_while(is_before).last()?;
+            if is_leaf(&page) {
+                let is_it = wanted.is_none_or(|wanted| key(&page, at) == Some(wanted));
+                return is_it.then_some((page, at));
+            }
+            page = self.page(long(&page, HEAD + at * HEAD + 8)?)?;
+        }
+        None
+    }
+}
+
+/// What one of the two heads says.
+struct Head {
+    page: u64,
+    root: u64,
+    commit: u64,
+}
+
+impl Head {
+    /// `None` where it was written by half.
+    fn read(page: &[u8]) -> Option<Self> {
+        let head = page.get(HEAD..)?;
+        let sum = head.get(..56)?.iter().fold(0xcbf2_9ce4_8422_2325, |sum: u64, byte| {
+            (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+        let is_whole = int(head, 0)? == MAGIC && long(head, 56)? == sum;
+        let page = u64::from(int(head, 8)?);
+        is_whole.then_some(Self { page, root: long(head, 16)?, commit: long(head, 48)? })
+    }
+}
+
+/// How many elements a page has.
+fn count(page: &[u8]) -> Option<usize> {
+    Some(usize::from(u16::from_le_bytes(*page.get(10..)?.first_chunk()?)))
+}
+
+fn is_leaf(page: &[u8]) -> bool {
+    page.get(8).is_some_and(|kind| kind & 2 != 0)
+}
+
+/// Where the key of an element begins, and how long it is; in a leaf its value follows.
+fn place(page: &[u8], at: usize) -> Option<(usize, usize)> {
+    let element = HEAD + at * HEAD;
+    let fields = element + if is_leaf(page) { 4 } else { 0 };
+    let begins = element + usize::try_from(int(page, fields)?).ok()?;
+    Some((begins, usize::try_from(int(page, fields + 4)?).ok()?))
+}
+
+fn key(page: &[u8], at: usize) -> Option<&[u8]> {
+    let (begins, length) = place(page, at)?;
+    page.get(begins..begins.checked_add(length)?)
+}
+
+fn value(page: &[u8], at: usize) -> Option<&[u8]> {
+    let (begins, length) = place(page, at)?;
+    let size = usize::try_from(int(page, HEAD + at * HEAD + 12)?).ok()?;
+    page.get(begins.checked_add(length)?..)?.get(..size)
+}
+
+fn int(bytes: &[u8], at: usize) -> Option<u32> {
+    bytes.get(at..)?.first_chunk().copied().map(u32::from_le_bytes)
+}
+
+fn long(bytes: &[u8], at: usize) -> Option<u64> {
+    bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes)
+}

@@ -1,0 +1,77 @@
+//! The lock that a change to a member holds, together with the processes that it starts.
+//!
+//! It is a file that only has to exist; the kernel forgets who held it when they have ended. It stands
+//! with the backups, not with the data: a wiped disk takes no lock away.
+
+use std::{
+    fs::{File, TryLockError},
+    path::Path,
+    time::Duration,
+};
+
+use super::files::{blocking, failure, make_dir};
+use quorate_domain::rules::action::{ErrorKind, Failure};
+
+/// How long the former holder is waited for: longer than a service's command may take.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(55);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Takes a lock, once its former holder has ended.
+pub(crate) async fn take(path: &Path, patience: Duration) -> Result<File, Failure> {
+    let at = path.to_owned();
+    let file = blocking(move |_| open(&at)).await?;
+    let until = tokio::time::Instant::now() + patience;
+    loop {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::Error(error)) => return Err(failure("locking", path, &error)),
+            Err(TryLockError::WouldBlock) => {}
+        }
+        if tokio::time::Instant::now() >= until {
+            let message = format!(
+                "what an earlier try started is still at work: {} is locked. Wait until it has ended, or find and end the process that has it open",
+                path.display()
+            );
+            return Err(Failure {
+                still_running: true,
+                ..Failure::new(ErrorKind::Timeout, message)
+            });
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Opens it, and makes it where it is not there. One that is there needs no room and no disk that can be
+/// written: so it is made while all is well, and members can be started whatever became of the backups.
+pub(crate) fn open(path: &Path) -> Result<File, Failure> {
+    if let Ok(file) = File::open(path) {
+        return Ok(file);
+    }
+    if let Some(dir) = path.parent() {
+        make_dir(dir)?;
+    }
+    // read, too: it is the standard input of what is started, which has to find its end there
+    let file = File::options().create(true).read(true).write(true).truncate(false).open(path);
+    file.map_err(|error| failure("opening", path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lock_is_waited_for_and_what_holds_it_too_long_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("locks/c1/m1");
+        let brief = Duration::from_millis(20);
+        let held = take(&path, brief).await.unwrap();
+        let failure = take(&path, brief).await.unwrap_err();
+        assert!(failure.still_running && failure.message.contains("locks/c1/m1"), "{failure}");
+        let waits = take(&path, Duration::from_secs(10));
+        let ends = async {
+            tokio::task::yield_now().await;
+            drop(held);
+        };
+        assert!(tokio::join!(waits, ends).0.is_ok());
+    }
+}

@@ -1,0 +1,15 @@
+//! A member's files: its data directory, WAL, copies, claim and lock.
+
+pub(crate) mod claim;
+pub(crate) mod cleanup;
+pub(crate) mod copy;
+pub(crate) mod data;
+pub(crate) mod database;
+pub(crate) mod files;
+pub(crate) mod lock;
+pub(crate) mod mounts;
+pub(crate) mod paths;
+mod volumes;
+pub(super) mod wal;
+pub(super) mod wal_tail;
+mod walpb;

@@ -1,0 +1,239 @@
+//! Checks that a member's data can be renamed, before a run changes anything.
+//!
+//! A repair only ever renames data. What is a mount point, or lies on another device than the
+//! directory it would go to, cannot be renamed; found in the middle of a run that costs the whole
+//! attempt. Only a positive finding refuses: what is not there, or cannot be looked at, is for the
+//! look at the data to tell.
+
+use std::{
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use rustix::fs::{AtFlags, CWD, StatVfsMountFlags, StatxFlags, statvfs, statx};
+
+use super::{
+    files::{entries, looked},
+    paths::Paths,
+};
+use quorate_domain::{
+    base::id::{MemberName, RunId},
+    inventory::{Cluster, Member},
+};
+
+/// Where a path lies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Lies {
+    /// Its mount; `None` where the kernel does not tell (before Linux 5.8).
+    mount: Option<u64>,
+    device: (u32, u32),
+}
+
+/// Where a path lies; a link at its end is followed where that is asked for.
+type Locate<'l> = &'l dyn Fn(&Path, bool) -> Option<Lies>;
+
+/// Every member on this host whose data cannot be renamed, why, and what to do.
+pub(crate) async fn obstacles(
+    cluster: &Cluster,
+    members: &[&Member],
+    limit: Duration,
+) -> Vec<String> {
+    let found = members.iter().map(|one| {
+        // Places of no run: only where the data stands is asked.
+        let places = Paths::new(cluster, one, RunId(uuid::Uuid::nil()));
+        let name = one.name.clone();
+        looked(&one.data_dir, limit, move |_| Ok(in_the_way(&name, &places, &lies)))
+    });
+    join_all(found).await.into_iter().flat_map(Result::unwrap_or_default).collect()
+}
+
+/// What a new member takes of its disk: it makes two files of its log at once.
+pub(in crate::host) const LOG_MB: u64 = 128;
+
+/// Why etcd could not begin anew in a member's directories, by the file systems that they lie or would be made on.
+pub(in crate::host) fn unwritable(places: &Paths) -> Option<String> {
+    [&places.data_dir].into_iter().chain(&places.wal_dir).find_map(|dir| {
+        let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
+        let (dir, free) =
+            (dir.display(), found.f_bavail.saturating_mul(found.f_frsize) / 1_000_000);
+        if found.f_flag.contains(StatVfsMountFlags::RDONLY) {
+            return Some(format!("{dir} is on a read-only file system"));
+        }
+        (free < LOG_MB)
+            .then(|| format!("{dir} has {free} MB free, and a new log alone takes {LOG_MB}"))
+    })
+}
+
+/// Whether the file system takes no writes on which this lies, or would be made.
+pub(crate) fn is_read_only(dir: &Path) -> bool {
+    let found = dir.ancestors().find_map(|dir| statvfs(dir).ok());
+    found.is_some_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
+}
+
+/// Whether a file system that nobody has used yet is mounted there, or root has made what `is_own` to one member.
+pub(in crate::host) fn is_unused(dir: &Path, is_own: bool) -> bool {
+    let both = lies(dir, false).zip(dir.parent().and_then(|parent| lies(parent, true)));
+    let is_no_data = |entry: &PathBuf| entry.ends_with("lost+found") || entry.ends_with(".quorate");
+    ((is_own && is_roots(dir) && !awaits_volume(dir))
+        || both.is_some_and(|(here, around)| here != around))
+        && entries(dir).is_ok_and(|all| all.iter().all(is_no_data))
+}
+
+fn is_roots(dir: &Path) -> bool {
+    dir.metadata().is_ok_and(|found| found.uid() == 0 && found.gid() == 0)
+}
+
+/// Whether it is root's to keep the member out until its volume is mounted.
+pub(in crate::host) fn awaits_volume(dir: &Path) -> bool {
+    fs::read_to_string("/etc/fstab").is_ok_and(|table| lacks_mount(&table, dir)) && is_roots(dir)
+}
+
+/// Whether this fstab(5) has a volume for the directory that is not mounted.
+fn lacks_mount(table: &str, dir: &Path) -> bool {
+    let entries = table.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let mut points = entries.filter_map(|line| line.split_whitespace().nth(1));
+    points.any(|point| dir.starts_with(point) && !may_be_mounted(Path::new(point)))
+}
+
+/// Whether something is mounted there, or that cannot be told.
+pub(super) fn may_be_mounted(path: &Path) -> bool {
+    let both = lies(path, false).zip(path.parent().and_then(|parent| lies(parent, true)));
+    // on an overlay a file has the device of its layer
+    both.is_none_or(|(here, around)| {
+        differ(here.mount, around.mount) || (path.is_dir() && here.device != around.device)
+    })
+}
+
+fn lies(path: &Path, follow: bool) -> Option<Lies> {
+    let flags = if follow { AtFlags::empty() } else { AtFlags::SYMLINK_NOFOLLOW };
+    let wanted = StatxFlags::BASIC_STATS | StatxFlags::MNT_ID;
+    let stat = statx(CWD, path, flags, wanted).ok()?;
+    let told = stat.stx_mask & StatxFlags::MNT_ID.bits() != 0;
+    Some(Lies {
+        mount: told.then_some(stat.stx_mnt_id),
+        device: (stat.stx_dev_major, stat.stx_dev_minor),
+    })
+}
+
+fn in_the_way(name: &MemberName, places: &Paths, look: Locate<'_>) -> Vec<String> {
+    let homes = places.parts("old").into_iter().map(|part| part.home);
+    homes.filter_map(|home| obstacle(name, places, &home, look)).collect()
+}
+
+/// Why a rename out of the member's way would fail: `home` goes to `.quorate` beside it.
+fn obstacle(name: &MemberName, places: &Paths, home: &Path, look: Locate<'_>) -> Option<String> {
+    let (here, parent) = (look(home, false)?, home.parent()?);
+    let around = look(parent, true)?;
+    let beside = parent.join(".quorate");
+    let path = home.display();
+    let is_wal = places.wal_dir.as_deref() == Some(home);
+    let why = if differ(here.mount, around.mount) {
+        "is a mount point of its own".to_owned()
+    } else if here.device != around.device {
+        format!("is on another device than {}", parent.display())
+    } else if look(&beside, true).is_some_and(|there| there != here) {
+        return Some(format!(
+            "{name}: {} is on another file system than {path}, so a repair cannot rename {path} into it: take that mount or link away",
+            beside.display()
+        ));
+    } else {
+        return None;
+    };
+    let instead = if is_wal {
+        let inner: PathBuf = home.join("wal");
+        format!(
+            "stop {name}, move its log into a subdirectory, as {}, and name that as its --wal-dir and as `wal_dir` here",
+            inner.display()
+        )
+    } else {
+        format!("stop {name} and mount that file system at {} instead", parent.display())
+    };
+    Some(format!(
+        "{name}: {path} {why}, so a repair cannot rename it into {}: {instead}",
+        beside.display()
+    ))
+}
+
+fn differ(a: Option<u64>, b: Option<u64>) -> bool {
+    a.zip(b).is_some_and(|(a, b)| a != b)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+
+    fn at(mount: u64, device: u32) -> Lies {
+        Lies { mount: Some(mount), device: (8, device) }
+    }
+
+    /// What is said of m2, whose WAL is `/log/m2`, where these paths lie elsewhere than the rest.
+    fn said(elsewhere: &[(&str, Lies)]) -> Vec<String> {
+        let mut cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], no_tools());
+        cluster.etcd.members[1].wal_dir = Some("/log/m2".into());
+        let look = |path: &Path, _: bool| {
+            let found = elsewhere.iter().find(|(one, _)| path == Path::new(one));
+            let plain = (!path.ends_with(".quorate")).then_some(at(1, 1));
+            found.map(|(_, lies)| *lies).or(plain)
+        };
+        let all = cluster.etcd.members.iter().flat_map(|one| {
+            let places = Paths::new(&cluster, one, RunId(uuid::Uuid::nil()));
+            in_the_way(&one.name, &places, &look)
+        });
+        all.collect()
+    }
+
+    /// Rows: E15.
+    #[test]
+    fn data_that_cannot_be_renamed_is_named_with_the_reason_and_the_way_out() {
+        assert_eq!(said(&[]), [] as [String; 0]);
+        let cases = [
+            ("/log/m2", at(2, 1), "/log/m2 is a mount point of its own"),
+            ("/log/m2", Lies { mount: None, ..at(0, 2) }, "is on another device than /log"),
+            ("/log/.quorate", at(3, 1), "/log/.quorate is on another file system"),
+            ("/x/m2/data/member", at(2, 2), "/x/m2/data/member is a mount point of its own"),
+        ];
+        for (path, lies, told) in cases {
+            let said = said(&[(path, lies)]);
+            assert_eq!(said.len(), 1, "{said:?}");
+            assert!(said[0].starts_with("m2: ") && said[0].contains(told), "{said:?}");
+        }
+        let wal = &said(&[("/log/m2", at(2, 2))])[0];
+        assert!(wal.contains("/log/m2/wal") && wal.contains("`wal_dir`"), "{wal}");
+        let member = &said(&[("/x/m2/data/member", at(2, 2))])[0];
+        assert!(member.contains("mount that file system at /x/m2/data instead"), "{member}");
+    }
+
+    /// Rows: E7.
+    #[test]
+    fn a_bare_mount_point_is_known_by_the_table_of_file_systems() {
+        let dir = tempfile::tempdir().unwrap();
+        let entry = format!("/dev/sdb {} ext4", dir.path().display());
+        assert!(lacks_mount(&entry, &dir.path().join("data")));
+        assert!(!lacks_mount(&format!("/dev/sda / ext4\n#{entry}"), dir.path()));
+        assert!(!lacks_mount("proc /proc proc", Path::new("/proc")));
+    }
+
+    #[tokio::test]
+    async fn plain_directories_and_links_and_absent_ones_can_be_renamed() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = mk_cluster(dir.path(), &[1, 2, 3, 4, 5, 6], no_tools());
+        fs::create_dir_all(dir.path().join("m1/data/member")).unwrap();
+        fs::create_dir_all(dir.path().join("m1/data/.quorate/run_x/old")).unwrap();
+        // A link to another file system is itself renamed.
+        std::os::unix::fs::symlink("/proc", dir.path().join("log")).unwrap();
+        cluster.etcd.members[0].wal_dir = Some(dir.path().join("log"));
+        let asked = async |cluster: &Cluster| {
+            let all: Vec<&Member> = cluster.etcd.members.iter().collect();
+            obstacles(cluster, &all, Duration::from_secs(9)).await
+        };
+        assert_eq!(asked(&cluster).await, [] as [String; 0]);
+        // The file system of processes is another one than the root's.
+        cluster.etcd.members[0].wal_dir = Some("/proc".into());
+        let refused = asked(&cluster).await;
+        assert!(refused[0].contains("m1: /proc is a mount point of its own"), "{refused:?}");
+    }
+}

@@ -1,0 +1,272 @@
+//! Identifies the file system that holds a path.
+//!
+//! Device numbers change at each boot, and a directory that is not there tells nothing: what counts is
+//! what is mounted above it. It does not mount, and it does not judge what follows from a file system
+//! that is not there (`domain::etcd::earned` does).
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io::Read as _,
+    os::unix::ffi::OsStringExt as _,
+    path::{Path, PathBuf},
+};
+
+use rustix::io::Errno;
+
+use super::{copy::hex, files::failure};
+use quorate_domain::{
+    etcd::probe::source_history::{FileSystem, Volume},
+    rules::action::Failure,
+};
+
+/// No member's data lies on a device smaller than this: etcd makes each file of its log that long.
+const LEAST: u64 = 64 << 20;
+/// So much of a device tells which file system is on it.
+const HEAD: usize = 68 << 10;
+
+/// The volumes of these paths, which need not be there; one that holds several is named once.
+pub(crate) fn of(paths: &[&Path]) -> Result<Vec<Volume>, Failure> {
+    let mounts = mounts()?;
+    let mut volumes = Vec::new();
+    for path in paths {
+        let volume = volume(path, &mounts)?;
+        if !volumes.contains(&volume) {
+            volumes.push(volume);
+        }
+    }
+    Ok(volumes)
+}
+
+/// One line of `mountinfo`.
+#[derive(Debug, PartialEq, Eq)]
+struct Mount {
+    device: String,
+    /// Which part of the file system is mounted.
+    root: String,
+    point: PathBuf,
+    kind: String,
+    source: PathBuf,
+}
+
+fn mounts() -> Result<Vec<Mount>, Failure> {
+    let path = Path::new("/proc/self/mountinfo");
+    let text = fs::read(path).map_err(|error| failure("reading", path, &error))?;
+    Ok(text.split(|byte| *byte == b'\n').filter_map(mount).collect())
+}
+
+fn mount(line: &[u8]) -> Option<Mount> {
+    let mut words = line.split(|byte| *byte == b' ');
+    let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let device = text(words.nth(2)?);
+    let root = unescaped(words.next()?).to_string_lossy().into_owned();
+    let point = unescaped(words.next()?).into();
+    // optional fields, as many as there are, end with a dash
+    words.find(|word| *word == b"-")?;
+    let kind = text(words.next()?);
+    Some(Mount { device, root, point, kind, source: unescaped(words.next()?).into() })
+}
+
+/// Blanks and the like are written as a backslash and three octal digits.
+fn unescaped(word: &[u8]) -> OsString {
+    let (mut out, mut rest) = (Vec::new(), word);
+    while let Some((byte, after)) = rest.split_first() {
+        let digits = after.first_chunk::<3>().filter(|_| *byte == b'\\');
+        let code =
+            digits.and_then(|digits| u8::from_str_radix(std::str::from_utf8(digits).ok()?, 8).ok());
+        out.push(code.unwrap_or(*byte));
+        rest = if code.is_some() { &after[3..] } else { after };
+    }
+    OsString::from_vec(out)
+}
+
+fn volume(path: &Path, mounts: &[Mount]) -> Result<Volume, Failure> {
+    let (there, path) = resolved(path);
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.point));
+    // of two at one place the later one covers the other
+    let mount = above.max_by_key(|mount| mount.point.components().count());
+    let Some(mount) = mount else {
+        let lost = std::io::Error::other("nothing is mounted above it");
+        return Err(failure("finding the file system of", &path, &lost));
+    };
+    let stat = rustix::fs::statvfs(&there);
+    let stat = stat.map_err(|error| failure("looking at", &there, &error.into()))?;
+    let part = if mount.root == "/" { String::new() } else { format!("[{}]", mount.root) };
+    Ok(Volume {
+        mount: format!("{}{part}", mount.point.display()),
+        file_system: file_system(mount, stat.f_fsid),
+    })
+}
+
+/// The deepest part of a path that is there, and the path itself, links followed as far as it is.
+fn resolved(path: &Path) -> (PathBuf, PathBuf) {
+    for there in path.ancestors() {
+        if let (Ok(real), Ok(rest)) = (there.canonicalize(), path.strip_prefix(there)) {
+            let whole = if rest.as_os_str().is_empty() { real.clone() } else { real.join(rest) };
+            return (real, whole);
+        }
+    }
+    (PathBuf::from("/"), path.to_owned())
+}
+
+/// ext tells its UUID, folded, to everybody; of others it stands on the device. Where neither can be
+/// read, what the kernel calls it holds until the next boot.
+fn file_system(mount: &Mount, fsid: u64) -> FileSystem {
+    if mount.kind.starts_with("ext") {
+        return FileSystem::Lasting(ext(fsid));
+    }
+    let device = Some(&mount.source).filter(|source| source.starts_with("/dev"));
+    if let Some(Content::FileSystem(name)) = device.and_then(|device| content(device)) {
+        return FileSystem::Lasting(name);
+    }
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let (kind, source) = (&mount.kind, mount.source.display());
+    FileSystem::Passing(format!("{kind} {source} {fsid:x}, boot {}", boot.trim()))
+}
+
+fn ext(folded: u64) -> String {
+    format!("ext:{folded:016x}")
+}
+
+/// The lasting file systems on this host's devices, mounted or not. `None` where one cannot be read,
+/// or holds what is not known here: a file system may be hidden in it.
+pub(crate) fn attached() -> Option<Vec<String>> {
+    let (devices, mounts) = (fs::read_to_string("/proc/partitions").ok()?, mounts().ok()?);
+    let mut found = Vec::new();
+    for line in devices.lines().skip(2) {
+        let mut words = line.split_whitespace();
+        let number = format!("{}:{}", words.next()?, words.next()?);
+        let (blocks, name) = (words.next()?.parse::<u64>().ok()?, words.next()?);
+        if blocks << 10 < LEAST {
+            continue;
+        }
+        match content(&Path::new("/dev").join(name.replace('!', "/"))) {
+            Some(Content::FileSystem(name)) => found.push(name),
+            Some(Content::Nothing) => {}
+            Some(Content::Other) if is_divided(name) => {}
+            Some(Content::Other) => return None,
+            None => found.push(mounted(&number, &mounts)?),
+        }
+    }
+    Some(found)
+}
+
+/// The lasting name of the file system on a device that cannot be read, by where it is mounted.
+fn mounted(number: &str, mounts: &[Mount]) -> Option<String> {
+    let mount = mounts.iter().find(|mount| mount.device == number)?;
+    let stat = rustix::fs::statvfs(&mount.point).ok()?;
+    match file_system(mount, stat.f_fsid) {
+        FileSystem::Lasting(name) => Some(name),
+        FileSystem::Passing(_) => None,
+    }
+}
+
+/// Whether a device has partitions: they are listed themselves.
+fn is_divided(device: &str) -> bool {
+    let parts = fs::read_dir(Path::new("/sys/class/block").join(device));
+    parts.is_ok_and(|parts| parts.flatten().any(|part| part.path().join("partition").exists()))
+}
+
+/// What a device holds.
+#[derive(Debug, PartialEq, Eq)]
+enum Content {
+    /// A file system that can hold a member's data, by its lasting name.
+    FileSystem(String),
+    /// Nothing, or what holds no member's data.
+    Nothing,
+    Other,
+}
+
+fn content(device: &Path) -> Option<Content> {
+    let file = match File::open(device) {
+        Ok(file) => file,
+        // a drive for discs is listed with a size although none is in it
+        Err(error) if error.raw_os_error() == Some(Errno::NOMEDIUM.raw_os_error()) => {
+            return Some(Content::Nothing);
+        }
+        Err(_) => return None,
+    };
+    let mut head = Vec::new();
+    file.take(HEAD as u64).read_to_end(&mut head).ok()?;
+    head.resize(HEAD, 0);
+    Some(content_of(&head))
+}
+
+fn content_of(head: &[u8]) -> Content {
+    let has = |at: usize, magic: &[u8]| head[at..].starts_with(magic);
+    let uuid = |at: usize| hex(&head[at..at + 16]);
+    let named = |kind: &str, uuid: String| Content::FileSystem(format!("{kind}:{uuid}"));
+    if has(0x438, &[0x53, 0xef]) {
+        let half = |at: usize| head[at..].first_chunk().map_or(0, |half| u64::from_le_bytes(*half));
+        return Content::FileSystem(ext(half(0x468) ^ half(0x470)));
+    }
+    if has(0, b"XFSB") {
+        return named("xfs", uuid(32));
+    }
+    if has(0x1_0040, b"_BHRfS_M") {
+        return named("btrfs", uuid(0x1_0020));
+    }
+    let is_swap = has(4086, b"SWAPSPACE2");
+    let is_read_only = has(0, b"hsqs") || has(0x8001, b"CD001");
+    let is_for_firmware = has(0x52, b"FAT32") || has(0x36, b"FAT1");
+    if is_swap || is_read_only || is_for_firmware || head.iter().all(|byte| *byte == 0) {
+        return Content::Nothing;
+    }
+    Content::Other
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_of_mountinfo_is_read_with_blanks_and_optional_fields() {
+        let line =
+            br"36 35 8:17 /sub /var/lib/etcd\0401 rw,noatime shared:1 master:2 - ext4 /dev/sdb1 rw";
+        let read = mount(line).unwrap();
+        assert_eq!((read.root.as_str(), read.kind.as_str()), ("/sub", "ext4"));
+        assert_eq!(read.point, Path::new("/var/lib/etcd 1"));
+        assert_eq!((read.device.as_str(), read.source.as_path()), ("8:17", Path::new("/dev/sdb1")));
+        assert_eq!(mount(b""), None);
+        assert_eq!(unescaped(br"a\1"), "a\\1");
+    }
+
+    /// Rows: E7.
+    #[test]
+    fn what_is_not_there_lies_where_it_would_be() {
+        let dir = tempfile::tempdir().unwrap();
+        let (home, gone) = (dir.path().join("a"), dir.path().join("a/member/wal"));
+        let before = of(&[&home, &gone]).unwrap();
+        fs::create_dir_all(&gone).unwrap();
+        assert_eq!(of(&[&home, &gone]).unwrap(), before);
+        assert_eq!(before.len(), 1, "{before:?}");
+        // the file system of processes is another one
+        let two = of(&[&home, Path::new("/proc/nothing")]).unwrap();
+        assert_eq!((two.len(), two[1].mount.as_str()), (2, "/proc"));
+        assert!(matches!(two[1].file_system, FileSystem::Passing(_)));
+        // and so it is through a link, also to what is not there any more
+        std::os::unix::fs::symlink("/proc/self", dir.path().join("link")).unwrap();
+        assert_eq!(of(&[&dir.path().join("link/member")]).unwrap()[0].mount, "/proc");
+    }
+
+    #[test]
+    fn a_device_is_known_by_what_stands_on_it() {
+        let head = |parts: &[(usize, &[u8])]| {
+            let mut head = vec![0; HEAD];
+            for (at, bytes) in parts {
+                head[*at..*at + bytes.len()].copy_from_slice(bytes);
+            }
+            content_of(&head)
+        };
+        let uuid: Vec<u8> = (1..=16).collect();
+        let named = |name: &str| Content::FileSystem(name.into());
+        assert_eq!(head(&[(0x438, &[0x53, 0xef]), (0x468, &uuid)]), named("ext:1808080808080808"));
+        let plain = "0102030405060708090a0b0c0d0e0f10";
+        assert_eq!(head(&[(0, b"XFSB"), (32, &uuid)]), named(&format!("xfs:{plain}")));
+        let btrfs = head(&[(0x1_0040, b"_BHRfS_M"), (0x1_0020, &uuid)]);
+        assert_eq!(btrfs, named(&format!("btrfs:{plain}")));
+        assert_eq!(head(&[]), Content::Nothing);
+        assert_eq!(head(&[(4086, b"SWAPSPACE2")]), Content::Nothing);
+        assert_eq!(head(&[(0, b"LUKS\xba\xbe")]), Content::Other, "a file system may be in it");
+    }
+}

@@ -1,0 +1,141 @@
+//! Fingerprints a member's WAL, to detect later writes.
+//!
+//! A member acknowledges nothing before it stands in its log, so a log that did not change since a
+//! moment proves that the member served nobody since. The content is read, not the times: etcd syncs
+//! its log without its times, and a host that lost power shows the old time beside the new entries.
+
+use std::{fs::File, io::Read as _, path::Path, sync::atomic::AtomicBool};
+
+use prost::Message as _;
+use sha2::{Digest, Sha256};
+
+use super::{
+    copy::{hex, sha256_file},
+    files::{entries, exists, failure},
+    paths::Paths,
+    walpb::{self, Metadata, Record},
+};
+use quorate_domain::{base::id::EtcdId, rules::action::Failure};
+
+/// The mark of the log where the member looks for it.
+pub(crate) fn mark(places: &Paths, stop: &AtomicBool) -> Result<Option<String>, Failure> {
+    mark_in(&places.wal(), stop)
+}
+
+/// Names and lengths of all files of the log, and the content of the newest one: entries are only
+/// ever added to that one. `None` where there is no log.
+pub(crate) fn mark_in(dir: &Path, stop: &AtomicBool) -> Result<Option<String>, Failure> {
+    if !exists(dir)? {
+        return Ok(None);
+    }
+    let mut mark = Sha256::new();
+    let mut newest = None;
+    for path in entries(dir)? {
+        let length = std::fs::symlink_metadata(&path)
+            .map_err(|error| failure("looking at", &path, &error))?
+            .len();
+        mark.update(format!("{} {length}\n", name(&path)));
+        if path.extension().is_some_and(|extension| extension == "wal") {
+            newest = Some(path);
+        }
+    }
+    let Some(newest) = newest else { return Ok(None) };
+    mark.update(sha256_file(&newest, stop)?.0);
+    Ok(Some(hex(&mark.finalize())))
+}
+
+/// The member that a log belongs to; `None` where that cannot be read.
+pub(crate) fn owner(dir: &Path) -> Option<EtcdId> {
+    metadata(dir)?.member.map(EtcdId)
+}
+
+/// The same of the cluster.
+pub(crate) fn cluster(dir: &Path) -> Option<EtcdId> {
+    metadata(dir)?.cluster.map(EtcdId)
+}
+
+/// The IDs that etcd writes at the start of each WAL file.
+fn metadata(dir: &Path) -> Option<Metadata> {
+    let logs = entries(dir).ok()?;
+    let first = logs.iter().find(|path| path.extension().is_some_and(|ext| ext == "wal"))?;
+    let mut head = [0; HEAD];
+    let read = File::open(first).and_then(|mut file| file.read(&mut head)).ok()?;
+    metadata_in(&head[..read])
+}
+
+/// Of a log's file this much is read: the two records at its head have some 40 bytes.
+const HEAD: usize = 512;
+
+fn metadata_in(mut head: &[u8]) -> Option<Metadata> {
+    loop {
+        let (header, rest) = head.split_first_chunk::<8>()?;
+        let (length, padding) = walpb::frame(*header);
+        let bytes = rest.get(..usize::try_from(length).ok()?).filter(|bytes| !bytes.is_empty())?;
+        let record = Record::decode(bytes).ok()?;
+        if record.kind == walpb::METADATA {
+            return Metadata::decode(record.data).ok();
+        }
+        head = rest.get(usize::try_from(length + padding).ok()?..)?;
+    }
+}
+
+fn name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::id::RunId;
+
+    /// The head of a log of etcd 3.5.16: its checksum record, then the ids of member and cluster.
+    #[test]
+    fn a_log_names_the_member_and_the_cluster_that_it_belongs_to() {
+        let log = [
+            [4, 0, 0, 0, 0, 0, 0, 0x84, 8, 4, 16, 0, 0, 0, 0, 0],
+            [31, 0, 0, 0, 0, 0, 0, 0x81, 8, 1, 16, 0xc3, 0xf3, 0x83, 0xed, 13],
+            [26, 21, 8, 0xeb, 0xe5, 0xf2, 0xb8, 0xe7, 0x8b, 0xce, 0xaa, 38, 16, 0xe2, 0xfe, 0xb3],
+            [0xb5, 0xc5, 0xf9, 0x8b, 0x86, 0x97, 1, 0, 14, 0, 0, 0, 0, 0, 0, 0x82],
+        ]
+        .concat();
+        assert_eq!(
+            metadata_in(&log).unwrap().member.map(EtcdId),
+            EtcdId::parse("2655385e771cb2eb")
+        );
+        assert_eq!(
+            metadata_in(&log).unwrap().cluster.map(EtcdId),
+            EtcdId::parse("970c2fcc56acff62")
+        );
+        for end in 0..55 {
+            assert!(metadata_in(&log[..end]).is_none(), "{end} bytes");
+        }
+        assert!(metadata_in(&[0; HEAD]).is_none());
+    }
+
+    #[test]
+    fn the_mark_changes_with_what_a_member_writes_and_with_nothing_else() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], no_tools());
+        let places = Paths::new(&cluster, &cluster.etcd.members[0], RunId(uuid::Uuid::nil()));
+        let mark = || mark(&places, &AtomicBool::new(false)).unwrap();
+        assert_eq!(mark(), None);
+        let wal = places.wal();
+        fs::create_dir_all(&wal).unwrap();
+        assert_eq!(mark(), None, "a directory without a log");
+        fs::write(wal.join("0-0.wal"), [0; 64]).unwrap();
+        let first = mark();
+        assert!(first.is_some());
+        fs::write(wal.join("../db"), "x").unwrap();
+        let file = File::options().write(true).open(wal.join("0-0.wal")).unwrap();
+        file.set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(mark(), first, "times tell nothing");
+        std::os::unix::fs::FileExt::write_all_at(&file, &[1], 40).unwrap();
+        let written = mark();
+        assert_ne!(written, first, "an entry inside the room that was there");
+        fs::write(wal.join("1.tmp"), [0; 64]).unwrap();
+        assert_ne!(mark(), written, "room for later, made by a start");
+    }
+}

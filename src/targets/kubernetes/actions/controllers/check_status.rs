@@ -1,0 +1,109 @@
+//! Waits until no health check that covers a node can start a remediation.
+//!
+//! Each kind is read in a file of its own. A check that does not say that it keeps away counts as one that does not.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt as _};
+use serde::Deserialize as _;
+use serde_json::Value as Json;
+use tokio::time::{Instant, sleep};
+
+use quorate_domain::rules::{
+    action::{Call, ErrorKind, Failure},
+    expr::Value,
+};
+
+/// Cluster API looks at a health check once in 15 s at most: this is two such turns.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(35);
+const POLL: Duration = Duration::from_secs(1);
+
+/// A health check that covers the node, and is not at work on it.
+pub(in crate::kubernetes::actions) struct Check {
+    /// Its kind and its name.
+    pub(in crate::kubernetes::actions) name: String,
+    /// Whose it is, as `despite` calls them.
+    pub(in crate::kubernetes::actions) healer: &'static str,
+    /// What it shows instead of keeping away.
+    pub(in crate::kubernetes::actions) doubt: Option<Doubt>,
+}
+
+/// Why a healer is not known to keep away.
+pub(in crate::kubernetes::actions) enum Doubt {
+    /// Its next turn may end that.
+    Passing(String),
+    /// No wait ends that: it has given up on the node, or cannot be paused.
+    Lasting(String),
+}
+
+/// Whether the selector of a check takes in this object. One that cannot be read may.
+pub(super) fn covers(check: &Json, object: &Json) -> bool {
+    let labels = BTreeMap::deserialize(&object["metadata"]["labels"]).unwrap_or_default();
+    let selector = LabelSelector::deserialize(&check["spec"]["selector"]).ok();
+    let selector = selector.and_then(|selector| Selector::try_from(selector).ok());
+    selector.is_none_or(|selector| selector.matches(&labels))
+}
+
+/// The healers that a person answers for.
+pub(super) fn despite(call: &Call) -> Vec<&str> {
+    let words = call.args.get("despite").and_then(Value::as_list).into_iter().flatten();
+    words.filter_map(Value::as_str).collect()
+}
+
+/// Reads until each keeps away, save those that a person answers for; the names of those that do.
+pub(super) async fn await_all<F: Future<Output = Result<Vec<Check>, Failure>>>(
+    despite: &[&str],
+    read: impl Fn() -> F,
+) -> Result<Vec<String>, Failure> {
+    let began = Instant::now();
+    loop {
+        let checks = read().await?;
+        let open = checks.iter().filter(|check| !despite.contains(&check.healer));
+        let open: Vec<_> = open.filter_map(|check| Some((check, check.doubt.as_ref()?))).collect();
+        if open.is_empty() {
+            let paused = checks.into_iter().filter(|check| check.doubt.is_none());
+            return Ok(paused.map(|check| check.name).collect());
+        }
+        let lasts = open.iter().any(|(_, doubt)| matches!(doubt, Doubt::Lasting(_)));
+        if lasts || began.elapsed() >= ANSWERS_WITHIN {
+            let told = open.iter().map(|(check, Doubt::Passing(why) | Doubt::Lasting(why))| {
+                format!("{} {why} (`despite: [{}]`)", check.name, check.healer)
+            });
+            let message = format!(
+                "after {} s another healer may still repair nodes, too; see to it, or answer for it: {}",
+                began.elapsed().as_secs(),
+                told.collect::<Vec<_>>().join("; ")
+            );
+            return Err(Failure::new(ErrorKind::Conflict, message));
+        }
+        sleep(POLL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Rows: E26.
+    #[test]
+    fn only_a_selector_that_is_understood_leaves_a_node_out() {
+        let node = json!({"metadata": {"labels": {"role": "worker"}}});
+        let such = |operator: &str| json!({"matchExpressions": [{"key": "role", "operator": operator, "values": ["worker"]}]});
+        for (selector, is_covered) in [
+            (Json::Null, true),
+            (json!({}), true),
+            (json!({"matchLabels": {"role": "worker"}}), true),
+            (json!({"matchLabels": {"role": "plane"}}), false),
+            (such("In"), true),
+            (such("NotIn"), false),
+            (such("Like"), true),
+            (json!("role=plane"), true),
+        ] {
+            let check = json!({"spec": {"selector": selector}});
+            assert_eq!(covers(&check, &node), is_covered, "{check}");
+        }
+    }
+}

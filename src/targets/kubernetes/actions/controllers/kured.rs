@@ -1,0 +1,291 @@
+//! Takes kured's lock, so that no other node reboots during a repair.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+
+use super::hold::Hold;
+use crate::kubernetes::{
+    actions::nodes::subject::{Subject, annotation, kubectl, shown},
+    objects::{Server, name},
+};
+use quorate_domain::rules::action::{ErrorKind, Failure};
+
+const GROUP: &str = "/apis/apps/v1";
+const LOCK: &str = "weave.works/kured-node-lock";
+
+/// One lock. One that lasts no time lasts for ever.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Lock {
+    #[serde(rename = "nodeID")]
+    holder: String,
+    #[serde(default)]
+    metadata: Json,
+    /// Absent in a lock that an operator wrote to switch kured off.
+    #[serde(default)]
+    created: Option<Timestamp>,
+    #[serde(rename = "TTL", default)]
+    lasts: u64,
+}
+
+/// As it is where several nodes may be rebooted at once.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct Locks {
+    #[serde(rename = "maxOwners")]
+    max: usize,
+    locks: Vec<Lock>,
+}
+
+impl Lock {
+    fn is_in_force(&self, now: Timestamp) -> bool {
+        let age = self.created.map(|created| now.duration_since(created).unsigned_abs());
+        self.lasts == 0 || age.is_some_and(|age| age < Duration::from_nanos(self.lasts))
+    }
+
+    /// Whether an operator placed it to pause kured, as kured's documentation describes.
+    fn is_manual(&self) -> bool {
+        self.holder == "manual" || self.created.is_none()
+    }
+}
+
+/// Every daemon set there is.
+pub(in crate::kubernetes::actions) async fn sets(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let all = server.list(&format!("{GROUP}/daemonsets")).await?.into_iter();
+    all.map(|set| Subject::listed(server, GROUP, "daemonsets", set)).collect()
+}
+
+/// Whether it is a kured, under whichever name a chart gave it. A tenant may call a daemon set so, and ask for the
+/// node's processes in it: no pod of that one is let in.
+fn is_kured(set: &Json) -> bool {
+    let is_called_so = set["metadata"]["name"] == "kured"
+        || words(set).any(|word| word.ends_with("/kured"))
+        || annotation(set, LOCK).is_some();
+    let has_hosts = set["spec"]["template"]["spec"]["hostPID"] == true
+        && set["status"]["currentNumberScheduled"].as_i64() > Some(0);
+    is_called_so && (has_hosts || set["metadata"]["namespace"] == "kube-system")
+}
+
+/// The commands of its containers.
+fn words(set: &Json) -> impl Iterator<Item = &str> {
+    let containers = set["spec"]["template"]["spec"]["containers"].as_array().into_iter().flatten();
+    let words = containers.flat_map(|one| ["command", "args"].map(|key| one[key].as_array()));
+    words.flatten().flatten().filter_map(Json::as_str)
+}
+
+/// One of kured's settings, from its flag or else from its environment variable.
+fn setting<'s>(set: &'s Json, flag: &str, variable: &str) -> Option<&'s str> {
+    let from_flag =
+        words(set).flat_map(|word| word.split('=')).skip_while(|word| *word != flag).nth(1);
+    from_flag.or_else(|| {
+        let containers = set["spec"]["template"]["spec"]["containers"].as_array()?;
+        let mut env = containers.iter().filter_map(|one| one["env"].as_array()).flatten();
+        env.find(|one| one["name"] == variable)?["value"].as_str()
+    })
+}
+
+/// How many nodes kured may reboot at once. Above one, the lock is a list.
+fn slots(set: &Json) -> usize {
+    let count = setting(set, "--concurrency", "KURED_CONCURRENCY");
+    count.and_then(|count| count.parse().ok()).unwrap_or(1)
+}
+
+/// The annotation that holds the lock.
+fn lock_key(set: &Json) -> &str {
+    setting(set, "--lock-annotation", "KURED_LOCK_ANNOTATION").unwrap_or(LOCK)
+}
+
+/// The locks that have not expired. The error describes an annotation that is not a lock.
+fn locks_in_force(set: &Json, now: Timestamp) -> Result<Vec<Lock>, String> {
+    let text = annotation(set, lock_key(set)).unwrap_or_default();
+    let mut locks = match (serde_json::from_str::<Locks>(text), serde_json::from_str::<Lock>(text))
+    {
+        (Ok(locks), _) => locks.locks,
+        (_, Ok(lock)) => vec![lock],
+        _ if text.is_empty() => Vec::new(),
+        _ => return Err(format!("an unknown holder ({text:?})")),
+    };
+    locks.retain(|lock| lock.is_in_force(now));
+    Ok(locks)
+}
+
+/// Each kured `DaemonSet`, with the holders of its lock whose nodes no longer exist.
+async fn installations(server: &Server) -> Result<Vec<(Subject, BTreeSet<String>)>, Failure> {
+    let mut all = Vec::new();
+    for set in sets(server).await?.into_iter().filter(|set| is_kured(&set.object)) {
+        let mut deleted = BTreeSet::new();
+        for lock in locks_in_force(&set.object, Timestamp::now()).unwrap_or_default() {
+            // A quorate run's holder name is not a valid node name.
+            if lock.is_manual() || name(&lock.holder).is_err() {
+                continue;
+            }
+            match server.get(&format!("/api/v1/nodes/{}", lock.holder)).await {
+                Ok(_) => {}
+                Err(refusal) if refusal.is_absent() => drop(deleted.insert(lock.holder)),
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        all.push((set, deleted));
+    }
+    Ok(all)
+}
+
+/// Describes a lock that a deleted node still holds, and how to remove it.
+pub(crate) async fn stale_lock(server: &Server) -> Option<String> {
+    installations(server).await.ok()?.into_iter().find_map(|(Subject { object, .. }, deleted)| {
+        let node = deleted.first()?;
+        let [namespace, name] =
+            ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
+        let removal = format!("{}-", lock_key(&object));
+        let command = kubectl(&["-n", namespace, "annotate", "daemonset", name, &removal]);
+        Some(format!(
+            "kured's lock is stale: the deleted node {node} holds it. Remove it with `{command}`"
+        ))
+    })
+}
+
+/// Fails if kured is rebooting a node, or another run holds its lock.
+pub(super) async fn must_be_free(server: &Server, holder: &str) -> Result<(), Failure> {
+    for (Subject { object, .. }, deleted) in installations(server).await? {
+        is_paused(&object, holder, Timestamp::now(), &deleted)
+            .map_err(|holder| busy(&object, &holder))?;
+    }
+    Ok(())
+}
+
+/// Takes every slot of the lock for this run. Returns whether kured is installed.
+pub(in crate::kubernetes::actions) async fn take(
+    server: &Server,
+    hold: &Hold,
+) -> Result<bool, Failure> {
+    let all = installations(server).await?;
+    for (Subject { path, object, .. }, deleted) in &all {
+        let take = |set: &Json| match is_paused(set, &hold.holder, hold.now, deleted) {
+            Ok(is_paused) => Ok((!is_paused).then(|| lock_patch(set, hold))),
+            Err(holder) => Err(busy(set, &holder)),
+        };
+        server.change(path, object.clone(), take).await?;
+    }
+    Ok(!all.is_empty())
+}
+
+fn busy(set: &Json, holder: &str) -> Failure {
+    let message = format!(
+        "kured is rebooting a node: {holder} holds its lock, on {}. Wait, or ignore it with `despite: [kured]`",
+        shown("DaemonSet", set)
+    );
+    Failure::new(ErrorKind::Conflict, message)
+}
+
+/// Whether a lock that will not be released already stops kured. Such a lock is left in place. The error names a
+/// holder that is at work.
+fn is_paused(
+    set: &Json,
+    own: &str,
+    now: Timestamp,
+    deleted: &BTreeSet<String>,
+) -> Result<bool, String> {
+    let mut is_paused = false;
+    for lock in locks_in_force(set, now)?.into_iter().filter(|lock| lock.holder != own) {
+        if !lock.is_manual() && !deleted.contains(&lock.holder) {
+            return Err(lock.holder);
+        }
+        is_paused |= lock.lasts == 0 && (lock.is_manual() || slots(set) <= 1);
+    }
+    Ok(is_paused)
+}
+
+/// The patch that takes every slot of the lock.
+fn lock_patch(set: &Json, hold: &Hold) -> Json {
+    let lasts = u64::try_from(hold.lasts.as_nanos()).unwrap_or(u64::MAX);
+    let (holder, metadata) = (hold.holder.clone(), json!({"unschedulable": false}));
+    let own = Lock { holder, metadata, created: Some(hold.now), lasts };
+    let lock = match slots(set) {
+        0 | 1 => json!(own),
+        max => json!(Locks { max, locks: vec![own; max] }),
+    };
+    json!({"metadata": {"annotations": {lock_key(set): lock.to_string()}}})
+}
+
+/// Gives it back where it is this run's.
+pub(super) async fn give_back(server: &Server, holder: &str) -> Result<bool, Failure> {
+    let mut changed = false;
+    for Subject { path, object, .. } in sets(server).await? {
+        let own = format!("{holder:?}");
+        let free = |set: &Json| {
+            // Version 0.1.0 always used the default annotation, and its run may still be open.
+            let is_ours = |key: &&str| annotation(set, key).is_some_and(|text| text.contains(&own));
+            let key = [lock_key(set), LOCK].into_iter().find(is_ours);
+            Ok(key.map(|key| json!({"metadata": {"annotations": {key: null}}})))
+        };
+        changed |= server.change(&path, object, free).await?;
+    }
+    Ok(changed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn set(text: Option<&str>, args: &str) -> Json {
+        json!({
+            "metadata": {"annotations": {LOCK: text}},
+            "spec": {"template": {"spec": {"containers": [{"command": ["/usr/bin/kured", args]}]}}},
+        })
+    }
+
+    fn read(text: &str) -> Json {
+        serde_json::from_str(text).unwrap()
+    }
+
+    #[track_caller]
+    fn check(lock: Option<&str>, args: &str, expect: Result<&str, &str>) {
+        let now = "2026-01-02T03:04:05Z".parse().unwrap();
+        let hold = Hold { holder: "quorate/r1".into(), now, lasts: Duration::from_secs(2) };
+        let set = set(lock, args);
+        let taken = is_paused(&set, &hold.holder, now, &BTreeSet::new());
+        let taken =
+            taken.map(|is_paused| if is_paused { set.clone() } else { lock_patch(&set, &hold) });
+        let taken = taken.map(|patch| read(annotation(&patch, LOCK).unwrap()));
+        assert_eq!(taken, expect.map(read).map_err(str::to_owned));
+    }
+
+    /// Row: E26.
+    #[test]
+    fn kured_is_known_by_what_it_runs_and_where() {
+        let chart = |namespace: &str, pods: u8| {
+            let spec = json!({"hostPID": true, "containers": [{"command": ["/usr/bin/kured"], "args": ["--concurrency", "3"]}]});
+            json!({
+                "metadata": {"name": "ops-kured", "namespace": namespace},
+                "spec": {"template": {"spec": spec}}, "status": {"currentNumberScheduled": pods},
+            })
+        };
+        assert!(is_kured(&chart("kube-system", 0)) && is_kured(&chart("ops", 3)));
+        assert!(!is_kured(&chart("tenant", 0)));
+        assert!(!is_kured(
+            &json!({"metadata": {"name": "kube-proxy", "namespace": "kube-system"}})
+        ));
+        assert_eq!(slots(&chart("ops", 3)), 3);
+    }
+
+    /// Row: E26. In both forms that it has, and as kured itself reads them.
+    #[test]
+    fn a_lock_of_kured_is_taken_whole_or_not_at_all() {
+        const OURS: &str = r#"{"TTL":2000000000,"created":"2026-01-02T03:04:05Z","metadata":{"unschedulable":false},"nodeID":"quorate/r1"}"#;
+        let of = |node: &str, created: &str, ttl: u64| {
+            format!(r#"{{"nodeID":"{node}","metadata":{{}},"created":"{created}","TTL":{ttl}}}"#)
+        };
+        check(None, "", Ok(OURS));
+        check(Some(OURS), "", Ok(OURS));
+        let (now, before) = ("2026-01-02T03:04:00Z", "2026-01-02T03:00:00Z");
+        check(Some(&of("n1", before, 0)), "", Err("n1"));
+        check(Some(&of("n1", now, 60_000_000_000)), "", Err("n1"));
+        check(Some(&of("n1", before, 60_000_000_000)), "", Ok(OURS));
+        check(Some("what?"), "", Err("an unknown holder (\"what?\")"));
+        let all = format!(r#"{{"locks":[{OURS},{OURS}],"maxOwners":2}}"#);
+        check(None, "--concurrency=2", Ok(&all));
+        let one = format!(r#"{{"maxOwners":2,"locks":[{}]}}"#, of("n2", before, 0));
+        check(Some(&one), "--concurrency=2", Err("n2"));
+    }
+}

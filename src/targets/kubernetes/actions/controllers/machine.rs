@@ -1,0 +1,97 @@
+//! Finds the Cluster API machine of a node.
+
+use serde_json::Value as Json;
+
+use crate::kubernetes::{
+    actions::nodes::subject::{Subject, annotation},
+    objects::{Server, find, find_above, name},
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
+};
+
+const GROUP: &str = "/apis/cluster.x-k8s.io";
+/// What it notes on a node.
+const MACHINE: &str = "cluster.x-k8s.io/machine";
+const NAMESPACE: &str = "cluster.x-k8s.io/cluster-namespace";
+/// More than the control planes, which may have no machines while the workers do.
+const SOME_NODES: &str = "/api/v1/nodes?limit=50";
+/// Nodes that are asked for their machine: that of one may be gone, or not be its own.
+const TRIES: usize = 5;
+
+/// Where a node's machine is.
+pub(in crate::kubernetes::actions) enum Machine {
+    /// Cluster API knows nothing of the node.
+    None,
+    /// A cluster manages it that the inventory does not name.
+    Elsewhere,
+    /// This is it.
+    Found(Subject),
+}
+
+/// Who has the machines, and the path below which they stand; none where there is no Cluster API.
+async fn group(cluster: &Cluster) -> Result<Option<(Server, String)>, Failure> {
+    let (server, group) = match find_above(cluster, GROUP).await {
+        Err(refusal) if refusal.is_absent() => return Ok(None),
+        found => found?,
+    };
+    let version = group["preferredVersion"]["version"].as_str().unwrap_or("v1beta2");
+    Ok(Some((server, format!("{GROUP}/{version}"))))
+}
+
+impl Machine {
+    pub(in crate::kubernetes::actions) async fn of(
+        cluster: &Cluster,
+        node: &Subject,
+    ) -> Result<Self, Failure> {
+        let noted = |key| annotation(&node.object, key);
+        let Some((machine, namespace)) = noted(MACHINE).zip(noted(NAMESPACE)) else {
+            return Ok(Self::None);
+        };
+        let Some((server, group)) = group(cluster).await? else { return Ok(Self::Elsewhere) };
+        let path = format!("{group}/namespaces/{}/machines/{}", name(namespace)?, name(machine)?);
+        let object = match server.get(&path).await {
+            Err(refusal) if refusal.is_absent() => return Ok(Self::Elsewhere),
+            object => object?,
+        };
+        // a kubelet may write on its own node whatever it likes
+        let id = |object: &Json| object["spec"]["providerID"].clone();
+        if object["status"]["nodeRef"]["name"] != node.name() || id(&object) != id(&node.object) {
+            let message = format!(
+                "{} names {path} as its machine, whose providerID or nodeRef is another: neither is touched",
+                node.name()
+            );
+            return Err(Failure::new(ErrorKind::Conflict, message));
+        }
+        Ok(Self::Found(Subject { server, path, object }))
+    }
+
+    /// That of any node: all are of one cluster of Cluster API, and name it.
+    pub(super) async fn of_any(cluster: &Cluster) -> Result<Self, Failure> {
+        let (server, nodes) = find(cluster, SOME_NODES).await?;
+        let nodes = nodes["items"].as_array().into_iter().flatten();
+        let mut found = Ok(Self::None);
+        for object in nodes.filter(|node| annotation(node, MACHINE).is_some()).take(TRIES) {
+            let node =
+                Subject { server: server.clone(), path: String::new(), object: object.clone() };
+            found = Self::of(cluster, &node).await;
+            if matches!(found, Ok(Self::Found(_))) {
+                break;
+            }
+        }
+        found
+    }
+
+    /// The machine, where its health checks can be paused or a person answers for them.
+    pub(super) fn within_reach(self, despite: &[&str]) -> Result<Option<Subject>, Failure> {
+        match self {
+            Self::Found(machine) => Ok(Some(machine)),
+            Self::Elsewhere if !despite.contains(&"cluster-api") => Err(Failure::new(
+                ErrorKind::Conflict,
+                "Cluster API manages the nodes from another cluster: name that as `kubernetes.management`, or pause its health checks there and say so by `despite: [cluster-api]`",
+            )),
+            Self::Elsewhere | Self::None => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads and pauses Cluster API's `MachineHealthCheck`s.
+//!
+//! Each is paused as a whole, and says when it has seen that. What it found until then is still acted on.
+//!
+//! The annotation `skip-remediation` would keep it from one machine only, and is not used: a check does not count such
+//! a machine, so one that holds back because too many are unhealthy would go on to replace the others.
+
+use serde_json::Value as Json;
+
+use super::{
+    check_status::{Check, Doubt, covers},
+    hold::{LASTS, began, holder},
+    marks::{PAUSED, mark, unmark},
+};
+use crate::kubernetes::{
+    actions::nodes::subject::{Subject, annotation, shown},
+    objects::{Server, find_above},
+};
+use quorate_domain::{
+    base::id::RunId,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure, Verbs},
+};
+
+/// What it takes to pause them and to read a machine.
+pub(in crate::kubernetes::actions) const VERBS: [Verbs; 2] = [
+    Verbs {
+        group: GROUP,
+        resource: "machinehealthchecks",
+        name: None,
+        verbs: &["get", "list", "patch"],
+    },
+    Verbs { group: GROUP, resource: "machines", name: None, verbs: &["get"] },
+];
+const GROUP: &str = "cluster.x-k8s.io";
+const HEALER: &str = "cluster-api";
+
+async fn all_of(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let (group, all) = server.list_custom(GROUP, "machinehealthchecks").await?;
+    let subject = |object| Subject::listed(server, &group, "machinehealthchecks", object);
+    all.into_iter().map(subject).collect()
+}
+
+/// All there are, of whichever cluster: a node that is gone, or came anew, names its own no more.
+pub(in crate::kubernetes::actions) async fn all(
+    cluster: &Cluster,
+) -> Result<Vec<Subject>, Failure> {
+    let found = find_above(cluster, "/version").await.map_err(|refusal| match cluster.management {
+        Some(_) => {
+            let message = format!(
+                "the management cluster cannot be asked, so nobody knows what its health checks do: {}. Where it is \
+                 gone for long, take `kubernetes.management` out and say `despite: [cluster-api]`",
+                refusal.failure
+            );
+            Failure { message, ..refusal.failure }
+        }
+        None => refusal.failure,
+    });
+    all_of(&found?.0).await
+}
+
+/// A check that has been paused by a run for longer than any lasts, and what to do. The run's store may be lost.
+pub(crate) async fn overdue(cluster: &Cluster) -> Option<String> {
+    all(cluster).await.ok()?.iter().find_map(|check| {
+        let by = annotation(&check.object, PAUSED)?;
+        (began(by)?.elapsed().ok()? > LASTS).then(|| {
+            format!(
+                "{} is still paused by {by}, and replaces no machine: unless that run is open, take the annotation \
+                 {PAUSED} off",
+                name(check)
+            )
+        })
+    })
+}
+
+/// Those of a machine's cluster.
+async fn beside(machine: &Subject) -> Result<Vec<Subject>, Failure> {
+    let cluster =
+        |of: &Json| [&of["metadata"]["namespace"], &of["spec"]["clusterName"]].map(Json::clone);
+    let mut all = all_of(&machine.server).await?;
+    all.retain(|check| cluster(&check.object) == cluster(&machine.object));
+    Ok(all)
+}
+
+/// Pauses each. That one cannot be is a person's to answer for: Cluster API's webhook has to agree, and may stand
+/// behind the very network that is to be repaired.
+async fn pause(checks: &[Subject], run: RunId) -> Vec<Check> {
+    let (holder, run, mut all) = (holder(run), run.to_string(), Vec::new());
+    for check in checks {
+        let doubt = match mark(check, &[(PAUSED, &holder)], &run).await {
+            Ok(now) if says(&now, "Paused", "True") => None,
+            Ok(_) => Some(Doubt::Passing("has not seen its pause".into())),
+            Err(failure) if failure.may_pass() => {
+                Some(Doubt::Passing(format!("cannot be paused: {failure}")))
+            }
+            Err(failure) => Some(Doubt::Lasting(format!("cannot be paused: {failure}"))),
+        };
+        // whoever did may go on with it at any time, and knows of no run
+        let theirs = annotation(&check.object, PAUSED).filter(|by| *by != holder);
+        let by = theirs.map(|by| format!(" (by somebody else: {by:?})")).unwrap_or_default();
+        all.push(Check { name: name(check) + &by, healer: HEALER, doubt });
+    }
+    all
+}
+
+/// Pauses all those of a machine's cluster.
+pub(super) async fn ask_all(machine: &Subject, run: RunId) -> Result<Vec<Check>, Failure> {
+    Ok(pause(&beside(machine).await?, run).await)
+}
+
+/// Pauses those that cover a machine. Fails where Cluster API is at work on it.
+pub(super) async fn ask(machine: &Subject, run: RunId) -> Result<Vec<Check>, Failure> {
+    let mut checks = beside(machine).await?;
+    checks.retain(|check| covers(&check.object, &machine.object));
+    let paused = pause(&checks, run).await;
+    // after them: a check writes on its machines first, and its own status last
+    let now = machine.server.get(&machine.path).await?;
+    if let Some(why) = is_remediated(&now, &checks) {
+        let names: Vec<String> = checks.iter().map(name).collect();
+        let by = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
+        let message = format!("Cluster API works on the node's machine: {why}{by}");
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let owner = refusal_of_owner(&now).map(|why| Check {
+        name: format!("the owner of {}", shown("Machine", &now)),
+        healer: HEALER,
+        doubt: Some(Doubt::Lasting(format!("was asked to replace it, and says {why:?}"))),
+    });
+    Ok(paused.into_iter().chain(owner).collect())
+}
+
+/// Takes back this run's pauses. One that fails keeps no other from it.
+pub(super) async fn give_back(cluster: &Cluster, run: &str) -> Result<bool, Failure> {
+    let mut results = Vec::new();
+    for check in all(cluster).await? {
+        results.push(unmark(&check, run).await);
+    }
+    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+}
+
+fn name(check: &Subject) -> String {
+    shown("MachineHealthCheck", &check.object)
+}
+
+/// All that an object has: in version v1beta1 the newer ones stand apart.
+fn conditions(object: &Json) -> impl Iterator<Item = &Json> {
+    let status = &object["status"];
+    let lists = [&status["conditions"], &status["v1beta2"]["conditions"]];
+    lists.into_iter().filter_map(Json::as_array).flatten()
+}
+
+fn says(object: &Json, condition: &str, status: &str) -> bool {
+    conditions(object).any(|one| one["type"] == condition && one["status"] == status)
+}
+
+/// Whether its owner was asked for another one. The request may outlast the illness, and is void then.
+fn is_asked_for(machine: &Json) -> bool {
+    says(machine, "OwnerRemediated", "False") && !says(machine, "HealthCheckSucceeded", "True")
+}
+
+/// Why its owner does not replace it, in its own words: it may be the only control plane, or etcd may need it.
+fn refusal_of_owner(machine: &Json) -> Option<&str> {
+    let refusal = conditions(machine)
+        .find(|one| one["type"] == "OwnerRemediated" && one["reason"] == "CannotBeRemediated")?;
+    is_asked_for(machine).then(|| refusal["message"].as_str().unwrap_or_default())
+}
+
+/// Why a machine is being repaired or taken away.
+fn is_remediated(machine: &Json, checks: &[Subject]) -> Option<&'static str> {
+    if machine["metadata"]["deletionTimestamp"].is_string() {
+        return Some("it is being deleted");
+    }
+    if says(machine, "Paused", "True") || annotation(machine, PAUSED).is_some() {
+        return Some("somebody has paused it, as for a move of its cluster");
+    }
+    if is_asked_for(machine) && refusal_of_owner(machine).is_none() {
+        return Some("its health check has asked for another one");
+    }
+    // `ExternallyRemediated` does not tell: v1beta1 lacks it, and nobody has to take it back afterwards
+    let hands_on = |check: &Subject| {
+        let spec = &check.object["spec"];
+        spec["remediation"]["templateRef"].is_object() || spec["remediationTemplate"].is_object()
+    };
+    (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on))
+        .then_some("it has failed a health check that has another controller repair it")
+}

@@ -1,0 +1,140 @@
+//! Reads and pauses the `NodeHealthCheck`s of medik8s.
+//!
+//! The node's lease keeps them from that one node, and ends by itself. Only where there is none to take is a check
+//! asked to pause, for that holds it from all its nodes. Neither stops what it has begun.
+
+use serde_json::{Value as Json, json};
+
+use super::check_status::{Check, Doubt, covers};
+use crate::kubernetes::{
+    actions::nodes::subject::Subject,
+    objects::{Server, name},
+};
+use quorate_domain::rules::action::{ErrorKind, Failure, Verbs};
+
+/// What it takes to pause them.
+pub(in crate::kubernetes::actions) const VERBS: Verbs = Verbs {
+    group: "remediation.medik8s.io",
+    resource: "nodehealthchecks",
+    name: None,
+    verbs: &["get", "list", "patch"],
+};
+
+/// What keeps them from the node.
+#[derive(Clone, Copy)]
+pub(in crate::kubernetes::actions) enum KeptBy<'h> {
+    /// Its lease, which is ours.
+    Lease,
+    /// An entry of this holder in `spec.pauseRequests`.
+    Request(&'h str),
+    /// Whatever a person did.
+    Person,
+}
+
+/// All there are.
+pub(in crate::kubernetes::actions) async fn all(server: &Server) -> Result<Vec<Subject>, Failure> {
+    let (group, all) = server.list_custom(VERBS.group, VERBS.resource).await?;
+    let all = all.into_iter().map(|object| {
+        let own = name(object["metadata"]["name"].as_str().unwrap_or_default())?;
+        let path = format!("{group}/nodehealthchecks/{own}");
+        Ok(Subject { server: server.clone(), path, object })
+    });
+    all.collect()
+}
+
+/// Those that cover the node, each asked to pause where that is the way. Fails where one is at work on it.
+pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, Failure> {
+    let all = all(&node.server).await?;
+    // also one whose selector has let go of the node since
+    let repairs = |check: &&Subject| {
+        repaired(&check.object).contains(&node.name()) && !has_given_up(&check.object, node.name())
+    };
+    if let Some(check) = all.iter().find(repairs) {
+        let message = format!("NodeHealthCheck {} repairs {} already", check.name(), node.name());
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let mut checks = Vec::new();
+    for check in all.iter().filter(|check| covers(&check.object, &node.object)) {
+        let mut told = keep_away(check, kept).await?;
+        if has_given_up(&check.object, node.name()) {
+            let why = "has tried the node in vain, and what it began may still go on";
+            told.doubt = Some(Doubt::Lasting(why.into()));
+        }
+        checks.push(told);
+    }
+    Ok(checks)
+}
+
+/// All there are, likewise. What they have begun goes on.
+pub(super) async fn ask_all(server: &Server, kept: KeptBy<'_>) -> Result<Vec<Check>, Failure> {
+    let mut checks = Vec::new();
+    for check in all(server).await? {
+        checks.push(keep_away(&check, kept).await?);
+    }
+    Ok(checks)
+}
+
+async fn keep_away(check: &Subject, kept: KeptBy<'_>) -> Result<Check, Failure> {
+    let doubt = match kept {
+        KeptBy::Request(holder) if request(check, holder, true).await? => {
+            Some("was asked to pause just now".into())
+        }
+        KeptBy::Lease => doubt(&check.object, true),
+        KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
+    };
+    let name = format!("NodeHealthCheck {}", check.name());
+    Ok(Check { name, healer: "medik8s", doubt: doubt.map(Doubt::Passing) })
+}
+
+/// The nodes for which it has begun a repair; its older versions list them in the second place.
+fn repaired(check: &Json) -> Vec<&str> {
+    let status = &check["status"];
+    let unhealthy = status["unhealthyNodes"].as_array().into_iter().flatten();
+    let begun = unhealthy.filter(|node| !node["remediations"][0].is_null());
+    let in_flight = status["inFlightRemediations"].as_object().into_iter().flatten();
+    let in_flight = in_flight.map(|(node, _)| node.as_str());
+    begun.filter_map(|node| node["name"].as_str()).chain(in_flight).collect()
+}
+
+/// Whether all that it has begun on the node has timed out. That stays so until the node is well.
+fn has_given_up(check: &Json, node: &str) -> bool {
+    let mut unhealthy = check["status"]["unhealthyNodes"].as_array().into_iter().flatten();
+    let begun =
+        unhealthy.find(|one| one["name"] == node).and_then(|one| one["remediations"].as_array());
+    begun.is_some_and(|all| !all.is_empty() && all.iter().all(|one| one["timedOut"].is_string()))
+}
+
+fn doubt(check: &Json, is_leased: bool) -> Option<String> {
+    match check["status"]["phase"].as_str() {
+        Some("Paused" | "Disabled") => None,
+        Some("Remediating") if repaired(check).is_empty() => {
+            Some("repairs a node, and does not say which".into())
+        }
+        Some("Enabled" | "Remediating") if is_leased => None,
+        Some(phase) => Some(format!("is in the phase {phase:?}")),
+        None => Some("tells no phase".into()),
+    }
+}
+
+/// Puts a holder's request to pause among those of others, or takes it out; whether that changed anything.
+async fn request(check: &Subject, holder: &str, is_wanted: bool) -> Result<bool, Failure> {
+    let change = |object: &Json| {
+        let mut all = object["spec"]["pauseRequests"].as_array().cloned().unwrap_or_default();
+        if all.iter().any(|one| one == holder) == is_wanted {
+            return Ok(None);
+        }
+        all.retain(|one| one != holder);
+        all.extend(is_wanted.then(|| json!(holder)));
+        Ok(Some(json!({"spec": {"pauseRequests": (!all.is_empty()).then_some(all)}})))
+    };
+    check.server.change(&check.path, check.object.clone(), change).await
+}
+
+/// Takes back this holder's requests, whichever node they were for. One that fails keeps no other from it.
+pub(super) async fn give_back(server: &Server, holder: &str) -> Result<bool, Failure> {
+    let mut results = Vec::new();
+    for check in all(server).await? {
+        results.push(request(&check, holder, false).await);
+    }
+    results.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+}

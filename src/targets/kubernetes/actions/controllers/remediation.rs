@@ -1,0 +1,311 @@
+//! `kubernetes.pause_healers` and `kubernetes.resume_healers` keep other controllers from repairing a node during a
+//! run.
+//!
+//! Each healer is asked in its own way, and each answer is read before the run goes on. Who works on the node
+//! already, who cannot be paused, and who cannot be asked keeps the run from it. Two of the pauses end by
+//! themselves; the others are marks that stay until they are taken back, and so are only taken by a step that
+//! takes them back whatever happens.
+
+use futures::future::try_join4;
+use jiff::Timestamp;
+
+use super::{
+    check_status::{self, despite},
+    health_checks,
+    hold::{Hold, LASTS, given_up, holder},
+    kured, lease,
+    machine::Machine,
+    machine_check,
+    marks::{mark, unmark},
+    node_check::{self, KeptBy},
+    upgrade,
+};
+use crate::{
+    dispatch::action::{Action, Doing, On, done, nothing, optional},
+    kubernetes::{
+        actions::nodes::subject::{Subject, node, uid, word},
+        node::Object,
+        objects::find,
+    },
+};
+use quorate_domain::{
+    node::others::at_work,
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+        },
+        expr::{Type, Value},
+    },
+};
+
+/// What keeps the cluster autoscaler from taking a node away.
+const AUTOSCALER: (&str, &str) = ("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true");
+/// The same for karpenter, save for its own repair.
+const KARPENTER: (&str, &str) = ("karpenter.sh/do-not-disrupt", "true");
+/// By this a node is karpenter's.
+const POOL: &str = "karpenter.sh/nodepool";
+/// Healers that a person may answer for.
+const DESPITE: &[&str] = &["karpenter", "cluster-api", "medik8s", "system-upgrade", "kured"];
+
+/// The `despite` argument.
+fn despite_arg() -> ArgSpec {
+    let help = "Remediation controllers to ignore, at your own risk: `karpenter` (if its NodeRepair gate is off), `cluster-api` (if it manages the node from another cluster, or its health check does not confirm the pause), `medik8s` (likewise), `system-upgrade` (if a plan is stuck on the node), `kured` (if another node holds its lock).";
+    optional("despite", ArgType::List(Box::new(ArgType::Word(DESPITE))), help)
+}
+
+/// `kubernetes.check_healers`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Check(ActionSpec);
+
+impl Check {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node(), despite_arg()],
+            output: Type::record([("has_machine", Type::Bool)]),
+            verbs: CHECK_VERBS,
+            ..ActionSpec::new(
+                "kubernetes.check_healers",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API has a Machine for the node.",
+            )
+        })
+    }
+}
+
+impl Action for Check {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let machine = check(on, &Subject::of(on).await?).await?;
+            let output = Value::map([("has_machine", Value::Bool(machine.is_some()))]);
+            Ok(Done { output, changed: false })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let node = word(on.call, "node", "<node>");
+        vec![format!("check that no other controller is repairing {node:?}")]
+    }
+}
+
+const CHECK_VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    machine_check::VERBS[1],
+    Verbs { group: "upgrade.cattle.io", resource: "plans", name: None, verbs: &["list"] },
+];
+
+/// `kubernetes.pause_healers`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Pause(ActionSpec);
+
+impl Pause {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node(), uid(), despite_arg()],
+            output: Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]),
+            undo: Some("kubernetes.resume_healers"),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.pause_healers",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them, or an upgrade, is at work.",
+            )
+        })
+    }
+}
+
+const VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] },
+    // who may change any daemon set is root on every node: another name is added to the role by hand
+    Verbs { group: "apps", resource: "daemonsets", name: Some("kured"), verbs: &["get", "patch"] },
+    machine_check::VERBS[0],
+    machine_check::VERBS[1],
+    Verbs {
+        group: "coordination.k8s.io",
+        resource: "leases",
+        name: None,
+        verbs: &["get", "create", "patch", "delete"],
+    },
+    node_check::VERBS,
+    Verbs { group: "upgrade.cattle.io", resource: "plans", name: None, verbs: &["list"] },
+];
+
+impl Action for Pause {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    /// Reads all that will be read to take the pauses back. Who may not is refused before the step begins: afterwards
+    /// nobody could tell that nothing is left.
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move {
+            let node = Subject::of(on).await?;
+            let (sets, checks) = (kured::sets(&node.server), node_check::all(&node.server));
+            try_join4(sets, checks, lease::read(&node), machine_check::all(on.cluster)).await?;
+            Ok(nothing())
+        })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let subject = Subject::of(on).await?;
+            let hold = Hold { holder: holder(on.call.run), now: Timestamp::now(), lasts: LASTS };
+            let paused = pause(on, &subject, &hold).await;
+            // whoever was at work in the moment of the pause shows by now
+            let paused = match paused {
+                Ok(paused) => {
+                    let again = Subject::of(on).await;
+                    again.and_then(|subject| must_be_idle(&subject)).map(|()| paused)
+                }
+                Err(failure) => Err(failure),
+            };
+            let paused = match paused {
+                Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+                Err(failure) => return Err(given_up(failure, resume(on).await)),
+            };
+            let until =
+                hold.now.saturating_add(jiff::SignedDuration::try_from(LASTS).unwrap_or_default());
+            let until = until.map_or(0, Timestamp::as_millisecond);
+            let output = [("paused", paused), ("until", Value::Time(until))];
+            Ok(Done { output: Value::map(output), changed: true })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let node = word(on.call, "node", "<node>");
+        vec![format!("pause the healers of {node:?} [until this run ends]")]
+    }
+}
+
+fn refused(message: impl Into<String>) -> Failure {
+    Failure::new(ErrorKind::Conflict, message)
+}
+
+fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
+    let unreadable = |error| Failure::new(ErrorKind::Other, format!("{}: {error}", subject.path));
+    let object: Object = serde_json::from_value(subject.object.clone()).map_err(unreadable)?;
+    let (name, node) = object.into_node();
+    at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
+}
+
+/// Fails on every obstacle that can be seen without changing anything. Returns the node's Cluster API Machine.
+async fn check(on: On<'_>, subject: &Subject) -> Result<Option<Subject>, Failure> {
+    must_be_idle(subject)?;
+    let despite = despite(on.call);
+    if !despite.contains(&"system-upgrade")
+        && let Some(plan) = upgrade::applied_to(subject).await?
+    {
+        return Err(refused(format!(
+            "{plan} upgrades {}: wait for it, or where it is stuck say so by `despite: [system-upgrade]`",
+            subject.name()
+        )));
+    }
+    if !despite.contains(&"kured") {
+        kured::must_be_free(&subject.server, &holder(on.call.run)).await?;
+    }
+    if is_karpenters(subject) && !despite.contains(&"karpenter") {
+        return Err(refused(
+            "karpenter may also repair this node and cannot be paused. If its NodeRepair feature gate is off, set `despite: [karpenter]`",
+        ));
+    }
+    Machine::of(on.cluster, subject).await?.within_reach(&despite)
+}
+
+fn is_karpenters(node: &Subject) -> bool {
+    node.object["metadata"]["labels"][POOL].is_string()
+}
+
+/// Pauses every remediation controller. Returns their names, then those of the health checks that cover the node.
+async fn pause(on: On<'_>, subject: &Subject, hold: &Hold) -> Result<Vec<String>, Failure> {
+    let machine = check(on, subject).await?;
+    let (run, despite) = (&on.call.run.to_string(), despite(on.call));
+    let mut paused = Vec::new();
+    let kept = if lease::take(subject, hold).await? {
+        paused.push("medik8s");
+        KeptBy::Lease
+    } else if despite.contains(&"medik8s") {
+        KeptBy::Person
+    } else {
+        KeptBy::Request(&hold.holder)
+    };
+    match kured::take(&subject.server, hold).await {
+        Ok(is_installed) => paused.extend(is_installed.then_some("kured")),
+        Err(failure) if failure.kind == ErrorKind::Conflict && despite.contains(&"kured") => {}
+        Err(failure) => return Err(failure),
+    }
+    let mut marks = vec![AUTOSCALER];
+    if is_karpenters(subject) {
+        marks.push(KARPENTER);
+        paused.push("karpenter");
+    }
+    mark(subject, &marks, run).await?;
+    paused.push("cluster-autoscaler");
+    paused.extend(machine.as_ref().map(|_| "cluster-api"));
+    let read = || async {
+        let mut checks = node_check::ask(subject, kept).await?;
+        if let Some(machine) = &machine {
+            checks.extend(machine_check::ask(machine, on.call.run).await?);
+        }
+        Ok(checks)
+    };
+    let checks = check_status::await_all(&despite, read).await?;
+    Ok(paused.into_iter().map(str::to_owned).chain(checks).collect())
+}
+
+/// Takes back all that this run paused. One that fails keeps no other from it.
+async fn resume(on: On<'_>) -> Result<bool, Failure> {
+    let (run, holder) = (on.call.run.to_string(), holder(on.call.run));
+    let mut all = vec![health_checks::resume(on).await];
+    let (server, _) = find(on.cluster, "/version").await?;
+    all.push(kured::give_back(&server, &holder).await);
+    // with a node goes what stood on it and its lease, and nothing else
+    match Subject::if_there(on).await {
+        Ok(Some(node)) => {
+            all.extend([unmark(&node, &run).await, lease::give_back(&node, &holder).await]);
+        }
+        Ok(None) => {}
+        Err(failure) => all.push(Err(failure)),
+    }
+    all.into_iter().try_fold(false, |changed, one| Ok(changed | one?))
+}
+
+/// `kubernetes.resume_healers`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Resume(ActionSpec);
+
+impl Resume {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node()],
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.resume_healers",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Takes back `kubernetes.pause_healers` of this run; what others paused stays so.",
+            )
+        })
+    }
+}
+
+impl Action for Resume {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move { resume(on).await.map(done) })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let node = word(on.call, "node", "<node>");
+        vec![format!("resume the healers of {node:?} [that this run paused]")]
+    }
+}

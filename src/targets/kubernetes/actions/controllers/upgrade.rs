@@ -1,0 +1,17 @@
+//! Detects plans of the system upgrade controller. They cannot be paused, and may restart a node without marking it.
+
+use serde_json::Value as Json;
+
+use crate::kubernetes::actions::nodes::subject::{Subject, shown};
+use quorate_domain::rules::action::Failure;
+
+/// The plan that is being applied to a node.
+pub(super) async fn applied_to(node: &Subject) -> Result<Option<String>, Failure> {
+    let (_, plans) = node.server.list_custom("upgrade.cattle.io", "plans").await?;
+    let host = &node.object["metadata"]["labels"]["kubernetes.io/hostname"];
+    let is_applied = |plan: &&Json| {
+        let mut nodes = plan["status"]["applying"].as_array().into_iter().flatten();
+        nodes.any(|one| one == node.name() || one == host)
+    };
+    Ok(plans.iter().find(is_applied).map(|plan| shown("Plan", plan)))
+}

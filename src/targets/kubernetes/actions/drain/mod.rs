@@ -1,0 +1,371 @@
+//! `kubernetes.drain` evicts a node's pods within their disruption budgets.
+//!
+//! Nothing is evicted before every pod was asked about. A budget that refuses is waited for until the step's
+//! time is over, and is then named. Pods whose kubelet nobody hears from never go; they are told, and not forced:
+//! who forces them while their machine runs has two of each.
+//!
+//! All tries of a step are one drain: its time counts from the first, and so does whether the node was cordoned.
+
+pub(super) mod check;
+mod pods;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, Instant},
+};
+
+use futures::{StreamExt as _, stream};
+use jiff::Timestamp;
+use serde_json::json;
+
+use self::pods::{Fate, Pod, WORDS};
+use super::nodes::{
+    cordon::is_cordoned,
+    subject::{Subject, kubectl, node, partly, uid, word},
+};
+use crate::{
+    dispatch::{
+        action::{Action, Doing, On, optional},
+        deadline,
+    },
+    kubernetes::objects::{Refusal, Server, name},
+};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+    },
+    expr::{Type, Value},
+};
+
+/// Evictions at once.
+const AT_ONCE: usize = 8;
+/// Between two looks at the pods that are left; kubectl does the same.
+const POLL: Duration = Duration::from_secs(1);
+/// After this a budget is asked again; kubectl does the same.
+const AGAIN: Duration = Duration::from_secs(5);
+/// Before the step's time is over the drain ends by itself: who cuts it off knows of no budget.
+const MARGIN: Duration = Duration::from_secs(8);
+/// Pods that a failure names.
+const TOLD: usize = 5;
+
+pub(super) const VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] },
+    Verbs { group: "", resource: "pods", name: None, verbs: &["list"] },
+    Verbs { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["get"] },
+];
+
+/// The `allow` argument.
+pub(super) fn allow() -> ArgSpec {
+    let help = "Kinds of pods that may be evicted although something is lost: `unmanaged` (no controller recreates them) and `emptydir` (their local data is deleted).";
+    optional("allow", ArgType::List(Box::new(ArgType::Word(WORDS))), help)
+}
+
+/// `kubernetes.drain`.
+#[derive(Debug)]
+pub(super) struct Drain(ActionSpec);
+
+impl Drain {
+    pub(super) fn new() -> Self {
+        let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
+        let approved = optional("approved", ArgType::List(Box::new(ArgType::Text)), approved);
+        Self(ActionSpec {
+            args: vec![node(), uid(), allow(), approved],
+            output: Type::record([
+                ("uid", Type::Str),
+                ("evicted", Type::Int),
+                ("stuck", Type::list(Type::Str)),
+            ]),
+            verbs: VERBS,
+            timeout: Duration::from_mins(10),
+            stays: true,
+            ..ActionSpec::new(
+                "kubernetes.drain",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Evicts the pods of a node, within their disruption budgets, and waits until they are gone. Those of daemon sets and static ones stay. `stuck` are those that were told to end while nobody hears from the node's kubelet.",
+            )
+        })
+    }
+}
+
+impl Action for Drain {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn before<'a>(&'a self, on: On<'a>) -> Doing<'a, Value> {
+        Box::pin(async move {
+            let cordoned = Value::Bool(is_cordoned(&Subject::of(on).await?.object));
+            let began = Value::Int(Timestamp::now().as_millisecond());
+            Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
+        })
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let spent = spent(before);
+            let subject = Subject::of(on).await.map_err(Failure::before_any_change)?;
+            let drained = Drained::of(&subject, on.call).await;
+            let mut drained = drained.map_err(Failure::before_any_change)?;
+            drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
+            let (all, stuck) = (drained.left.len(), drained.wait(on, spent).await);
+            let stuck = stuck.map_err(|failure| match drained.evicted {
+                0 if drained.is_in_doubt => failure,
+                0 => failure.before_any_change(),
+                some => partly(&format!("{some} pods were evicted"), failure),
+            })?;
+            let count = i64::try_from(all).unwrap_or(i64::MAX);
+            let output = Value::map([
+                ("uid", Value::str(subject.uid())),
+                ("evicted", Value::Int(count)),
+                ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
+            ]);
+            Ok(Done { output, changed: all > 0 })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let allowed = strings(on.call, "allow");
+        let has_approved = !strings(on.call, "approved").is_empty();
+        let flags = [("unmanaged", "--force"), ("emptydir", "--delete-emptydir-data")];
+        let flags = flags.into_iter().filter(|(word, _)| has_approved || allowed.contains(word));
+        let node = word(on.call, "node", "<node>");
+        let words = ["drain", node, "--ignore-daemonsets"];
+        let words: Vec<&str> = words.into_iter().chain(flags.map(|(_, flag)| flag)).collect();
+        vec![kubectl(&words)]
+    }
+}
+
+/// What earlier tries took of the step's time.
+fn spent(before: &Value) -> Duration {
+    let began = before.get("began_ms").and_then(Value::as_int);
+    let spent = began.and_then(|at| u64::try_from(Timestamp::now().as_millisecond() - at).ok());
+    Duration::from_millis(spent.unwrap_or_default())
+}
+
+/// The items of a list argument.
+pub(super) fn strings<'c>(call: &'c Call, argument: &str) -> Vec<&'c str> {
+    let words = call.args.get(argument).and_then(Value::as_list).into_iter().flatten();
+    words.filter_map(Value::as_str).collect()
+}
+
+/// The pods of a node that are on their way.
+struct Drained {
+    server: Server,
+    node: String,
+    was_cordoned: bool,
+    /// By uid: another one may come under the same name.
+    left: BTreeMap<String, Pod>,
+    /// Those whose eviction was taken.
+    told: BTreeSet<String>,
+    /// How many of them by this try.
+    evicted: usize,
+    /// Whether an eviction got no clear answer: it may have been taken.
+    is_in_doubt: bool,
+    /// Why the others are not, and since when that is known.
+    blocked: BTreeMap<String, (String, Instant)>,
+}
+
+/// What came of an eviction.
+pub(super) enum Answer {
+    Taken,
+    Gone,
+    Blocked(String),
+    Unclear(String),
+}
+
+pub(super) async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
+    let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+    let unreadable = |error: serde_json::Error| {
+        Failure::new(ErrorKind::Other, format!("a pod of {node} cannot be read: {error}"))
+    };
+    let pods = server.list(&path).await?.into_iter();
+    pods.map(|pod| serde_json::from_value(pod).map_err(unreadable)).collect()
+}
+
+/// Which of their daemon sets are there.
+pub(super) async fn daemon_sets<'p>(
+    server: &Server,
+    pods: &'p [Pod],
+) -> Result<BTreeSet<(&'p str, &'p str)>, Failure> {
+    let mut there = BTreeSet::new();
+    for (namespace, set) in pods.iter().filter_map(Pod::daemon_set).collect::<BTreeSet<_>>() {
+        let path =
+            format!("/apis/apps/v1/namespaces/{}/daemonsets/{}", name(namespace)?, name(set)?);
+        match server.get(&path).await {
+            Ok(_) => drop(there.insert((namespace, set))),
+            Err(refusal) if refusal.is_absent() => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Ok(there)
+}
+
+impl Drained {
+    /// Those that go. Where one needs a word that was not said, none does.
+    async fn of(subject: &Subject, call: &Call) -> Result<Self, Failure> {
+        let (allowed, approved) = (strings(call, "allow"), strings(call, "approved"));
+        let node = subject.name();
+        let server = subject.server.clone();
+        let pods = pods(&server, name(node)?).await?;
+        let there = daemon_sets(&server, &pods).await?;
+        let (mut left, mut refused) = (BTreeMap::new(), Vec::new());
+        for pod in &pods {
+            let is_approved = approved.contains(&pod.metadata.uid.as_str());
+            match pod.fate(if is_approved { WORDS } else { &allowed }, &there) {
+                Fate::Goes => drop(left.insert(pod.metadata.uid.clone(), pod.clone())),
+                Fate::Stays => {}
+                Fate::NeedsWord(word, why) => {
+                    refused.push(format!("{} ({why}: `allow: [{word}]`)", pod.shown()));
+                }
+            }
+        }
+        if !refused.is_empty() {
+            let message = format!("nothing of {node} was evicted, for {}", some(&refused));
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+        }
+        let told = left.values().filter(|pod| pod.is_ending());
+        let told = told.map(|pod| pod.metadata.uid.clone()).collect();
+        let was_cordoned = is_cordoned(&subject.object);
+        let (node, blocked) = (node.to_owned(), BTreeMap::new());
+        Ok(Self { server, node, was_cordoned, left, told, evicted: 0, is_in_doubt: false, blocked })
+    }
+
+    /// Until all are gone, or only such are left as never will be.
+    async fn wait(&mut self, on: On<'_>, spent: Duration) -> Result<Vec<String>, Failure> {
+        let began = Instant::now();
+        loop {
+            let node = Subject::of(on).await?;
+            if self.was_cordoned && !is_cordoned(&node.object) {
+                let message =
+                    format!("somebody has uncordoned {}: no more is evicted from it", self.node);
+                return Err(Failure::new(ErrorKind::Conflict, message));
+            }
+            self.evict().await?;
+            let there = pods(&self.server, &self.node).await?;
+            let mut ours =
+                there.iter().filter_map(|pod| Some((pod, self.left.get(&pod.metadata.uid)?)));
+            let are_overdue = ours.all(|(pod, at_first)| {
+                pod.is_overdue(Timestamp::now(), (!at_first.is_ending()).then(|| began.elapsed()))
+            });
+            let there: BTreeSet<&str> = there.iter().map(|pod| pod.metadata.uid.as_str()).collect();
+            self.left.retain(|uid, _| there.contains(uid.as_str()));
+            if self.left.is_empty() {
+                return Ok(Vec::new());
+            }
+            let all_told = self.left.keys().all(|uid| self.told.contains(uid));
+            // a kubelet whose runtime is broken lives, and ends no pod either
+            let never_go = node.ready() == "Unknown" || (node.ready() == "False" && are_overdue);
+            if all_told && never_go {
+                return Ok(self.left.values().map(Pod::shown).collect());
+            }
+            // without the controllers a dead kubelet's node reads as ready
+            if are_overdue || deadline::left().is_some_and(|left| left < MARGIN + spent) {
+                return Err(self.late());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Evicts those that are not told yet, as far as their budgets let them go.
+    async fn evict(&mut self) -> Result<(), Failure> {
+        let is_due = |uid: &String| {
+            let blocked = self.blocked.get(uid).is_some_and(|(_, since)| since.elapsed() < AGAIN);
+            !self.told.contains(uid) && !blocked
+        };
+        let due: Vec<Pod> =
+            self.left.iter().filter(|(uid, _)| is_due(uid)).map(|(_, pod)| pod.clone()).collect();
+        let server = &self.server;
+        let answers = stream::iter(due).map(|pod| async move {
+            let answer = evict(server, &pod, Eviction::Real).await;
+            (pod.metadata.uid, answer)
+        });
+        let answers: Vec<_> = answers.buffer_unordered(AT_ONCE).collect().await;
+        self.evicted += answers.iter().filter(|(_, one)| matches!(one, Ok(Answer::Taken))).count();
+        self.is_in_doubt |= answers.iter().any(|(_, one)| match one {
+            Ok(answer) => matches!(answer, Answer::Unclear(_)),
+            Err(failure) => failure.may_pass(),
+        });
+        for (uid, answer) in answers {
+            match answer? {
+                Answer::Taken => drop(self.told.insert(uid)),
+                Answer::Gone => drop(self.left.remove(&uid)),
+                Answer::Blocked(why) | Answer::Unclear(why) => {
+                    self.blocked.insert(uid, (why, Instant::now()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Why it took too long: with the names of the budgets.
+    fn late(&self) -> Failure {
+        let left = self.left.iter().map(|(uid, pod)| match self.blocked.get(uid) {
+            Some((why, _)) if !self.told.contains(uid) => format!("{} ({why})", pod.shown()),
+            Some(_) | None => format!("{} (was told to end, and still runs)", pod.shown()),
+        });
+        let left: Vec<String> = left.collect();
+        let is_blocked = self.left.keys().any(|uid| !self.told.contains(uid));
+        let kind = if is_blocked { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
+        let message = format!("{} pods are still on {}: {}", left.len(), self.node, some(&left));
+        Failure::new(kind, message)
+    }
+}
+
+/// The first of them, and how many more there are.
+fn some(all: &[String]) -> String {
+    let more = all.len().saturating_sub(TOLD);
+    let told = all[..all.len() - more].join("; ");
+    if more == 0 { told } else { format!("{told}; and {more} more") }
+}
+
+/// Whether an eviction takes effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Eviction {
+    Real,
+    /// The server checks permissions and disruption budgets, and changes nothing.
+    DryRun,
+}
+
+/// One eviction, of this very pod.
+pub(super) async fn evict(server: &Server, pod: &Pod, kind: Eviction) -> Result<Answer, Failure> {
+    let meta = &pod.metadata;
+    let (namespace, own) = (name(&meta.namespace)?, name(&meta.name)?);
+    let eviction = json!({
+        "apiVersion": "policy/v1", "kind": "Eviction",
+        "metadata": {"name": own, "namespace": namespace},
+        "deleteOptions": {"preconditions": {"uid": meta.uid}},
+    });
+    let query = if kind == Eviction::DryRun { "?dryRun=All" } else { "" };
+    let path = format!("/api/v1/namespaces/{namespace}/pods/{own}/eviction{query}");
+    let refusal = match server.create(&path, &eviction).await {
+        // two budgets for one pod are refused with the code of a success
+        Ok(said) if said["status"] == "Failure" => {
+            let message = said["message"].as_str().unwrap_or("it was refused").to_owned();
+            let message = format!("{namespace}/{own} cannot be evicted: {message}");
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+        }
+        Ok(_) => return Ok(Answer::Taken),
+        Err(refusal) => refusal,
+    };
+    match refusal.code() {
+        404 => Ok(Answer::Gone),
+        // another one of this name, a budget that changed, or a server that is busy: the next list tells
+        409 => Ok(Answer::Blocked(refusal.failure.message)),
+        0 | 503 | 504 => Ok(Answer::Unclear(refusal.failure.message)),
+        429 => Ok(Answer::Blocked(cause(&refusal, "DisruptionBudget"))),
+        403 if refusal.has_cause("NamespaceTerminating") => {
+            Ok(Answer::Blocked("its namespace is being deleted".into()))
+        }
+        _ => Err(refusal.into()),
+    }
+}
+
+/// The words of a cause: a budget is named nowhere else.
+fn cause(refusal: &Refusal, reason: &str) -> String {
+    let details = refusal.status.as_ref().and_then(|status| status.details.as_ref());
+    let mut causes = details.into_iter().flat_map(|details| &details.causes);
+    let cause = causes.find(|cause| cause.reason == reason);
+    cause.map_or_else(|| refusal.failure.message.clone(), |cause| cause.message.clone())
+}

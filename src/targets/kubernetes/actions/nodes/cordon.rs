@@ -1,0 +1,121 @@
+//! `kubernetes.cordon` and `kubernetes.uncordon` stop and resume scheduling on a node.
+//!
+//! Whether a node takes pods has no owner in Kubernetes. So a cordon of ours says in the same change whose it
+//! is, and only that one is taken back: a person's stays, whatever a repair does.
+
+use serde_json::{Value as Json, json};
+
+use super::subject::{Subject, annotation, kubectl, node, uid, word};
+use crate::dispatch::action::{Action, Doing, On, done};
+use quorate_domain::rules::{
+    action::{ActionSpec, Changes, Done, Failure, OnResume, Verbs},
+    expr::{Type, Value},
+};
+
+/// Whose cordon it is: the run's.
+const OURS: &str = "quorate.dev/cordoned-by";
+const VERBS: &[Verbs] =
+    &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
+
+/// `kubernetes.cordon`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Cordon(ActionSpec);
+
+impl Cordon {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node(), uid()],
+            output: Type::record([("uid", Type::Str)]),
+            undo: Some("kubernetes.uncordon"),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.cordon",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Keeps new pods from a node; one that takes none already is left as it is.",
+            )
+        })
+    }
+}
+
+pub(in crate::kubernetes::actions) fn is_cordoned(node: &Json) -> bool {
+    node["spec"]["unschedulable"] == true
+}
+
+impl Action for Cordon {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let subject = Subject::of(on).await?;
+            let run = on.call.run.to_string();
+            // by an earlier try, whose answer was lost
+            let is_done =
+                is_cordoned(&subject.object) && annotation(&subject.object, OURS) == Some(&run);
+            let change = |node: &Json| {
+                let patch = json!({
+                    "metadata": {"annotations": {OURS: run}}, "spec": {"unschedulable": true},
+                });
+                Ok((!is_cordoned(node)).then_some(patch))
+            };
+            let object = subject.object.clone();
+            let changed = subject.server.change(&subject.path, object, change).await?;
+            Ok(Done { output: subject.output(), changed: changed || is_done })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        vec![kubectl(&["cordon", word(on.call, "node", "<node>")])]
+    }
+}
+
+/// `kubernetes.uncordon`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Uncordon(ActionSpec);
+
+impl Uncordon {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![node()],
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.uncordon",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Takes back `kubernetes.cordon` of this run; anybody else's cordon stays.",
+            )
+        })
+    }
+}
+
+impl Action for Uncordon {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let Some(subject) = Subject::if_there(on).await? else { return Ok(done(false)) };
+            let run = on.call.run.to_string();
+            Ok(done(release(&subject, &run).await?))
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let command = kubectl(&["uncordon", word(on.call, "node", "<node>")]);
+        vec![format!("{command} [only where this run cordoned it]")]
+    }
+}
+
+/// Takes the cordon of this run from a node.
+async fn release(subject: &Subject, run: &str) -> Result<bool, Failure> {
+    let change = |node: &Json| {
+        let patch = json!({
+            "metadata": {"annotations": {OURS: null}}, "spec": {"unschedulable": null},
+        });
+        Ok((annotation(node, OURS) == Some(run)).then_some(patch))
+    };
+    subject.server.change(&subject.path, subject.object.clone(), change).await
+}

@@ -1,0 +1,172 @@
+//! `kubernetes.node` and `kubernetes.forget_node` find and delete the Node of a joining host.
+//!
+//! When a join is planned there is no such node, so no uid pins it. What does is the machine: a node that another one
+//! has registered under that name is never deleted.
+
+use std::time::Duration;
+
+use serde_json::Value as Json;
+
+use super::subject::{annotation, kubectl, word};
+use crate::{
+    dispatch::action::{Action, Doing, On, arg, done, optional},
+    host::remote::{connect, machine},
+    kubernetes::objects::{Server, find, name},
+};
+use quorate_domain::{
+    base::{id::RunId, time::Time},
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+        },
+        expr::{Type, Value},
+    },
+};
+
+/// On a node whose services and certificates stay when its join is taken back.
+const KEEPS: &str = "quorate.dev/keep-services";
+
+const ONLY_NEW: &str = "`new`: refuse a node that was there before this run.";
+/// How far the API server's clock may be behind ours.
+const SKEW: Duration = Duration::from_secs(5);
+
+fn made_at(node: &Json) -> Option<Time> {
+    node["metadata"]["creationTimestamp"].as_str()?.parse().ok()
+}
+
+/// A kubelet takes the node of its name over, whoever's that was, and writes its own machine into it.
+fn is_older(node: &Json, run: RunId) -> bool {
+    let began = run.0.get_timestamp().and_then(|at| i64::try_from(at.to_unix().0).ok());
+    made_at(node).zip(began).is_none_or(|(made, began)| made.after(SKEW) < Time(began * 1000))
+}
+
+fn args() -> Vec<ArgSpec> {
+    vec![
+        arg("host", ArgType::Host, "The host."),
+        arg("name", ArgType::Text, "What its node is called, or will be."),
+    ]
+}
+
+/// The node of this name, where there is one.
+async fn read(on: On<'_>) -> Result<Option<(Server, String, Json)>, Failure> {
+    let path = format!("/api/v1/nodes/{}", name(on.call.text("name").unwrap_or_default())?);
+    match find(on.cluster, &path).await {
+        Ok((server, node)) => Ok(Some((server, path, node))),
+        Err(refusal) if refusal.is_absent() => Ok(None),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// Whether it is on that host: by its machine id where both are known, else by its provider id or address.
+async fn is_on_host(on: On<'_>, node: &Json) -> Result<bool, Failure> {
+    let name = on.host()?;
+    connect(on.cluster, name).await;
+    let told = node["status"]["nodeInfo"]["machineID"].as_str().unwrap_or_default();
+    if let Some((told, own)) = uuid::Uuid::parse_str(told).ok().zip(machine(on.cluster, name)) {
+        return Ok(told == own.id);
+    }
+    let Some(host) = on.cluster.hosts.get(name) else { return Ok(false) };
+    let is = |own: &Option<String>, told: &Json| own.as_deref().is_some_and(|own| told == own);
+    let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+    Ok(is(&host.provider_id, &node["spec"]["providerID"])
+        || addresses.any(|one| is(&host.address, &one["address"])))
+}
+
+/// `kubernetes.node`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Read(ActionSpec);
+
+impl Read {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: args(),
+            output: Type::record([
+                ("there", Type::Bool),
+                ("on_host", Type::Bool),
+                ("ready", Type::Bool),
+                ("keeps_services", Type::Bool),
+                ("made_at", Type::Time),
+            ]),
+            verbs: &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get"] }],
+            ..ActionSpec::new(
+                "kubernetes.node",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Reads whether there is a node of this name, whether it is that host's and ready, and since when it is there.",
+            )
+        })
+    }
+}
+
+impl Action for Read {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let node = read(on).await?.map_or(Json::Null, |(.., node)| node);
+            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+            let facts = [
+                ("there", !node.is_null()),
+                ("on_host", is_on_host(on, &node).await?),
+                ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
+                ("keeps_services", annotation(&node, KEEPS) == Some("true")),
+            ];
+            let made = made_at(&node);
+            let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
+            let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
+            Ok(Done { output, changed: false })
+        })
+    }
+}
+
+/// `kubernetes.forget_node`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Forget(ActionSpec);
+
+impl Forget {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: [args(), vec![optional("only", ArgType::Word(&["new"]), ONLY_NEW)]].concat(),
+            is_final: true,
+            verbs: &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] }],
+            ..ActionSpec::new(
+                "kubernetes.forget_node",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Deletes the node that a host has registered under this name, if there is one; its kubelet is stopped first, or it comes back.",
+            )
+        })
+    }
+}
+
+impl Action for Forget {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let Some((server, path, node)) = read(on).await? else { return Ok(done(false)) };
+            if !is_on_host(on, &node).await? {
+                let message = format!("{path} is not on {}: it was not deleted", on.host()?);
+                return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+            }
+            if on.call.text("only").is_some() && is_older(&node, on.call.run) {
+                let message = format!(
+                    "{path} was there before this run, and was not deleted: look whose it is"
+                );
+                return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+            }
+            match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {
+                Err(refusal) if !refusal.is_absent() => Err(refusal.into()),
+                deleted => Ok(done(deleted.is_ok())),
+            }
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        vec![kubectl(&["delete", "node", word(on.call, "name", "<node>"), "--ignore-not-found"])]
+    }
+}

@@ -1,0 +1,7 @@
+//! Actions that change or delete a Node.
+
+pub(super) mod cordon;
+pub(super) mod delete;
+pub(super) mod joining;
+pub(in crate::kubernetes) mod subject;
+pub(super) mod taint;

@@ -1,0 +1,146 @@
+//! Reads and patches the node that a call names.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value as Json, json};
+
+use crate::{
+    dispatch::action::{On, arg, optional},
+    host::process::command,
+    kubernetes::objects::{Refusal, Server, find, name},
+};
+use quorate_domain::rules::{
+    action::{ArgSpec, ArgType, Call, ErrorKind, Failure},
+    expr::Value,
+};
+
+/// The argument that names the node.
+pub(in crate::kubernetes::actions) fn node() -> ArgSpec {
+    arg("node", ArgType::Node, "The node, by its name in Kubernetes.")
+}
+
+/// The argument that pins it.
+pub(in crate::kubernetes::actions) fn uid() -> ArgSpec {
+    let help = "Its uid, as an earlier step gave it: another node may come under the same name, and is left alone.";
+    optional("uid", ArgType::Text, help)
+}
+
+/// A node, or another object, and the server that told of it.
+pub(in crate::kubernetes) struct Subject {
+    pub(in crate::kubernetes) server: Server,
+    pub(in crate::kubernetes) path: String,
+    pub(in crate::kubernetes) object: Json,
+}
+
+impl Subject {
+    /// The one that a call names, as it is now.
+    pub(in crate::kubernetes::actions) async fn of(on: On<'_>) -> Result<Self, Failure> {
+        Self::sought(on).await?.map_err(Failure::from)
+    }
+
+    /// The same where it may be gone.
+    pub(in crate::kubernetes::actions) async fn if_there(
+        on: On<'_>,
+    ) -> Result<Option<Self>, Failure> {
+        match Self::sought(on).await? {
+            Ok(subject) => Ok(Some(subject)),
+            Err(refusal) if refusal.is_absent() => Ok(None),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+
+    async fn sought(on: On<'_>) -> Result<Result<Self, Refusal>, Failure> {
+        let node = name(on.call.text("node").unwrap_or_default())?;
+        let path = format!("/api/v1/nodes/{node}");
+        let (server, object) = match find(on.cluster, &path).await {
+            Ok(found) => found,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        let subject = Self { server, path, object };
+        match on.call.text("uid") {
+            Some(uid) if uid != subject.uid() => {
+                let message =
+                    format!("another node came under the name {node}: nothing was done to it");
+                Err(Failure::new(ErrorKind::Conflict, message))
+            }
+            Some(_) | None => Ok(Ok(subject)),
+        }
+    }
+
+    /// An object of a list over all namespaces.
+    pub(in crate::kubernetes::actions) fn listed(
+        server: &Server,
+        group: &str,
+        resource: &str,
+        object: Json,
+    ) -> Result<Self, Failure> {
+        let [namespace, own] = ["namespace", "name"]
+            .map(|key| name(object["metadata"][key].as_str().unwrap_or_default()));
+        let path = format!("{group}/namespaces/{}/{resource}/{}", namespace?, own?);
+        Ok(Self { server: server.clone(), path, object })
+    }
+
+    pub(in crate::kubernetes::actions) fn uid(&self) -> &str {
+        self.object["metadata"]["uid"].as_str().unwrap_or_default()
+    }
+
+    pub(in crate::kubernetes::actions) fn name(&self) -> &str {
+        self.object["metadata"]["name"].as_str().unwrap_or_default()
+    }
+
+    /// Its uid, for later steps.
+    pub(in crate::kubernetes::actions) fn output(&self) -> Value {
+        Value::map([("uid", Value::str(self.uid()))])
+    }
+
+    /// The status of its condition `Ready`: `Unknown` where nobody heard from its kubelet.
+    pub(in crate::kubernetes::actions) fn ready(&self) -> &str {
+        let conditions = self.object["status"]["conditions"].as_array().into_iter().flatten();
+        let mut ready = conditions.filter(|one| one["type"] == "Ready");
+        ready.next().and_then(|one| one["status"].as_str()).unwrap_or_default()
+    }
+}
+
+/// An annotation of an object.
+pub(in crate::kubernetes) fn annotation<'o>(object: &'o Json, key: &str) -> Option<&'o str> {
+    object["metadata"]["annotations"][key].as_str()
+}
+
+/// An object of a namespace, for people.
+pub(in crate::kubernetes::actions) fn shown(kind: &str, object: &Json) -> String {
+    let [namespace, name] =
+        ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
+    format!("{kind} {namespace}/{name}")
+}
+
+/// Which parts of a list are of which run, as an annotation tells it: JSON, `{"PART": "RUN"}`.
+pub(in crate::kubernetes::actions) fn owners(object: &Json, key: &str) -> BTreeMap<String, String> {
+    let text = annotation(object, key).unwrap_or_default();
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// The same annotation for a patch; none where nothing is ours any more.
+pub(in crate::kubernetes::actions) fn owned(owners: &BTreeMap<String, String>) -> Json {
+    if owners.is_empty() { Json::Null } else { json!(json!(owners).to_string()) }
+}
+
+/// A command of kubectl about what a call names, as a person would type it.
+pub(in crate::kubernetes) fn kubectl(words: &[&str]) -> String {
+    let words = ["kubectl"].iter().chain(words);
+    command::typed(&words.map(|word| (*word).to_owned()).collect::<Vec<_>>())
+}
+
+/// A text argument, or what stands for it until an earlier step gives it.
+pub(in crate::kubernetes::actions) fn word<'c>(
+    call: &'c Call,
+    name: &str,
+    hole: &'c str,
+) -> &'c str {
+    call.text(name).unwrap_or(hole)
+}
+
+/// A failure after some of the work was done for good. Of a call that was denied it would be thought that none was.
+pub(in crate::kubernetes::actions) fn partly(done: &str, failure: Failure) -> Failure {
+    let kind = if failure.kind == ErrorKind::Denied { ErrorKind::Other } else { failure.kind };
+    Failure { kind, message: format!("{done}, then: {failure}"), did_nothing: false, ..failure }
+}

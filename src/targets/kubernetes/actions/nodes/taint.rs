@@ -1,0 +1,287 @@
+//! `kubernetes.taint` and `kubernetes.untaint`.
+//!
+//! Taints are one list, of which nobody owns a part. It is changed as a whole, and only as it was read; beside
+//! it an annotation says which of them are ours, and only those are taken off.
+
+use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
+
+use futures::future::join_all;
+use serde_json::{Value as Json, json};
+use tokio::{net::TcpStream, time::timeout};
+
+use super::subject::{Subject, kubectl, node, owned, owners, uid, word};
+use crate::dispatch::action::{Action, Doing, On, arg, done, optional};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+    },
+    expr::{Type, Value},
+};
+
+/// Which taints are of which run, as JSON: `{"KEY:EFFECT": "RUN"}`.
+const OURS: &str = "quorate.dev/tainted-by";
+/// It has pods deleted by force and volumes detached from under them: on a machine that still runs that is two
+/// writers on one disk.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// A cloud's word that the machine is off.
+const SHUT_DOWN: &str = "node.cloudprovider.kubernetes.io/shutdown";
+/// Those of sshd and the kubelet: a firewall that lets anything through to a node lets these.
+const PORTS: [u16; 2] = [22, 10250];
+/// A kubelet may write any number of them.
+const ADDRESSES_MAX: usize = 8;
+/// Time for three tries of the kernel.
+const CONNECT: Duration = Duration::from_secs(4);
+const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
+const VERBS: &[Verbs] =
+    &[Verbs { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] }];
+
+fn args() -> Vec<ArgSpec> {
+    vec![
+        node(),
+        arg("key", ArgType::Text, "The taint's key."),
+        optional("value", ArgType::Text, "Its value; none where none is given."),
+        arg("effect", ArgType::Word(EFFECTS), "What it does to pods that do not tolerate it."),
+    ]
+}
+
+/// A taint as a call names it.
+struct Taint<'c> {
+    key: &'c str,
+    value: &'c str,
+    effect: &'c str,
+}
+
+impl<'c> Taint<'c> {
+    fn of(call: &'c Call) -> Self {
+        let text = |name| call.text(name).unwrap_or_default();
+        Self { key: text("key"), value: text("value"), effect: text("effect") }
+    }
+
+    /// Kubernetes has one of these at most.
+    fn is_of(&self, other: &Json) -> bool {
+        other["key"] == self.key && other["effect"] == self.effect
+    }
+
+    fn is(&self, other: &Json) -> bool {
+        self.is_of(other) && other["value"].as_str().unwrap_or_default() == self.value
+    }
+
+    /// Its name in our annotation.
+    fn name(&self) -> String {
+        format!("{}:{}", self.key, self.effect)
+    }
+
+    fn shown(&self) -> String {
+        let value = if self.value.is_empty() { "" } else { "=" };
+        format!("{}{value}{}:{}", self.key, self.value, self.effect)
+    }
+}
+
+fn taints(node: &Json) -> Vec<Json> {
+    node["spec"]["taints"].as_array().cloned().unwrap_or_default()
+}
+
+fn patch(taints: &[Json], ours: &BTreeMap<String, String>) -> Json {
+    json!({"metadata": {"annotations": {OURS: owned(ours)}}, "spec": {"taints": taints}})
+}
+
+/// `kubernetes.taint`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Put(ActionSpec);
+
+impl Put {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        let off = "Who saw that the machine is off, and how; for the taint out-of-service, which is refused without it, or without the cloud's own word.";
+        let mut args = args();
+        args.extend([uid(), optional("off", ArgType::Text, off)]);
+        Self(ActionSpec {
+            args,
+            output: Type::record([("uid", Type::Str)]),
+            undo: Some("kubernetes.untaint"),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.taint",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Puts a taint on a node; refused where it has the same one with another value.",
+            )
+        })
+    }
+}
+
+impl Action for Put {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let subject = Subject::of(on).await?;
+            let taint = Taint::of(on.call);
+            if taint.key == OUT_OF_SERVICE {
+                must_be_off(&subject, on.call.text("off")).await?;
+            }
+            let run = on.call.run.to_string();
+            let is_done = owners(&subject.object, OURS).get(&taint.name()) == Some(&run);
+            let put = |node: &Json| put(node, &taint, &run);
+            let changed = subject.server.change(&subject.path, subject.object.clone(), put).await?;
+            Ok(Done { output: subject.output(), changed: changed || is_done })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let (node, taint) = (word(on.call, "node", "<node>"), Taint::of(on.call).shown());
+        let off = on.call.text("off").map(|off| format!(" [off: {off:?}]")).unwrap_or_default();
+        vec![format!("{}{off}", kubectl(&["taint", "nodes", node, &taint]))]
+    }
+}
+
+/// The node with the taint; nothing where it has it.
+fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failure> {
+    let (mut taints, mut ours) = (taints(node), owners(node, OURS));
+    if let Some(there) = taints.iter().find(|there| taint.is_of(there)) {
+        if taint.is(there) {
+            return Ok(None);
+        }
+        let value = there["value"].as_str().unwrap_or_default();
+        let message = format!("it has {} with the value {value:?} already", taint.name());
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let mut new = json!({"key": taint.key, "effect": taint.effect});
+    if !taint.value.is_empty() {
+        new["value"] = json!(taint.value);
+    }
+    taints.push(new);
+    ours.insert(taint.name(), run.to_owned());
+    Ok(Some(patch(&taints, &ours)))
+}
+
+/// Only for a machine that is off is it harmless to take its volumes away. That nobody hears from it proves
+/// nothing; that its kubelet speaks proves the opposite, and so does any sign of life at its address.
+async fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
+    let refused = |why: &str| {
+        let message =
+            format!("the taint {OUT_OF_SERVICE} is only for a machine that is off: {why}");
+        Err(Failure::new(ErrorKind::RefusedByGuard, message))
+    };
+    if subject.ready() != "Unknown" {
+        return refused("its kubelet answers");
+    }
+    let is_shut_down = taints(&subject.object).iter().any(|taint| taint["key"] == SHUT_DOWN);
+    if is_shut_down {
+        return Ok(());
+    }
+    if off.is_none_or(|off| off.trim().is_empty()) {
+        return refused(
+            "neither its cloud nor anybody else says so. Look at its power, and name in `off` who did",
+        );
+    }
+    sign_of_life(&subject.object).await.map_or(Ok(()), |address| {
+        refused(&format!(
+            "something answers at its address {address}. See whether another one was switched off; where a \
+             firewall answers for it, leave `off` out"
+        ))
+    })
+}
+
+/// An address of the node at which a connection is taken or refused: a kernel does either without any service.
+async fn sign_of_life(node: &Json) -> Option<IpAddr> {
+    let addresses = node["status"]["addresses"].as_array().into_iter().flatten();
+    let own = addresses.filter(|one| one["type"] == "InternalIP");
+    let own: Vec<IpAddr> = own.filter_map(|one| one["address"].as_str()?.parse().ok()).collect();
+    let tries = own.into_iter().take(ADDRESSES_MAX).flat_map(|own| PORTS.map(|port| (own, port)));
+    let tries: Vec<_> = tries.map(answers).collect();
+    join_all(tries).await.into_iter().flatten().next()
+}
+
+async fn answers((address, port): (IpAddr, u16)) -> Option<IpAddr> {
+    let refusal = timeout(CONNECT, TcpStream::connect((address, port))).await.ok()?.err();
+    refusal.is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused).then_some(address)
+}
+
+/// `kubernetes.untaint`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct TakeOff(ActionSpec);
+
+impl TakeOff {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: args(),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.untaint",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Takes off a taint that this run put on a node; anybody else's stays.",
+            )
+        })
+    }
+}
+
+impl Action for TakeOff {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let Some(subject) = Subject::if_there(on).await? else { return Ok(done(false)) };
+            let (taint, run) = (Taint::of(on.call), on.call.run.to_string());
+            let take_off = |node: &Json| Ok(take_off(node, &taint, &run));
+            let object = subject.object.clone();
+            Ok(done(subject.server.change(&subject.path, object, take_off).await?))
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let (node, taint) = (word(on.call, "node", "<node>"), Taint::of(on.call).shown());
+        let command = kubectl(&["taint", "nodes", node, &format!("{taint}-")]);
+        vec![format!("{command} [only where this run put it there]")]
+    }
+}
+
+/// The node without the taint; nothing where it is not this run's.
+fn take_off(node: &Json, taint: &Taint<'_>, run: &str) -> Option<Json> {
+    let (mut taints, mut ours) = (taints(node), owners(node, OURS));
+    if ours.get(&taint.name()).map(String::as_str) != Some(run) {
+        return None;
+    }
+    ours.remove(&taint.name());
+    // one with another value is somebody else's by now
+    taints.retain(|there| !taint.is(there));
+    Some(patch(&taints, &ours))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OUT: Taint<'static> = Taint { key: "a/b", value: "x", effect: "NoExecute" };
+
+    /// Rows: E26. The list is one: what others have in it stays as it is, with all that stands in it.
+    #[test]
+    fn of_the_taints_only_ours_come_and_go() {
+        let foreign =
+            json!({"key": "c", "effect": "NoExecute", "timeAdded": "2026-01-02T03:04:05Z"});
+        let node = json!({"spec": {"taints": [foreign]}});
+        let with = put(&node, &OUT, "r1").unwrap().unwrap();
+        let new = json!({"key": "a/b", "value": "x", "effect": "NoExecute"});
+        assert_eq!(with["spec"]["taints"], json!([foreign, new]));
+        assert!(put(&with, &OUT, "r1").unwrap().is_none(), "it has it");
+        assert!(take_off(&with, &OUT, "r2").is_none(), "another run's");
+        let without = take_off(&with, &OUT, "r1").unwrap();
+        assert_eq!(without["spec"]["taints"], json!([foreign]));
+        assert_eq!(without["metadata"]["annotations"][OURS], Json::Null);
+        // somebody gave it another value
+        let mut theirs = with;
+        theirs["spec"]["taints"][1]["value"] = json!("y");
+        assert_eq!(put(&theirs, &OUT, "r1").unwrap_err().kind, ErrorKind::Conflict);
+        assert_eq!(take_off(&theirs, &OUT, "r1").unwrap()["spec"], theirs["spec"]);
+        // a person's of the same name and value
+        let persons = json!({"spec": {"taints": [new]}});
+        assert!(
+            put(&persons, &OUT, "r1").unwrap().is_none()
+                && take_off(&persons, &OUT, "r1").is_none()
+        );
+    }
+}

@@ -1,0 +1,231 @@
+//! `kubernetes.diff` shows what a pinned manifest would change. `kubernetes.apply` makes exactly that change.
+//!
+//! The server itself says what would come of it, by a dry run. That diff is an argument of the apply, so it stands
+//! among the commands that a person approves. Each object is tried once more, and written only at the version on
+//! which it was tried. Less than was shown may be left to do: that is how a second try finds the work of the first.
+
+use serde_json::Value as Json;
+
+use super::manifest::{self, Wanted};
+use crate::{
+    dispatch::action::{Action, Doing, On, arg, optional},
+    kubernetes::{
+        actions::nodes::subject::{kubectl, partly, word},
+        objects::{Refusal, Server, TRIES, find},
+    },
+};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+    },
+    expr::{Type, Value},
+};
+
+/// Longest diff, as long as a text of an argument may be: a whole new daemon set comes to 40 KB.
+const DIFF_BYTES_MAX: usize = 64 << 10;
+/// A dry run needs the rights of the real one.
+const WRITES: &[&str] = &["get", "create", "patch"];
+const VERBS: &[Verbs] = &[
+    Verbs { group: "", resource: "configmaps", name: None, verbs: WRITES },
+    Verbs { group: "apps", resource: "daemonsets", name: None, verbs: WRITES },
+];
+
+fn args() -> Vec<ArgSpec> {
+    let conflicts = "What becomes of fields that somebody else has set otherwise: `refuse`, as without it, or `overwrite`.";
+    vec![
+        arg("file", ArgType::Text, "A file of daemon sets and config maps, where quorate runs."),
+        arg("sha256", ArgType::Text, "Its digest, as `sha256sum` prints it."),
+        optional("conflicts", ArgType::Word(&["refuse", "overwrite"]), conflicts),
+    ]
+}
+
+fn overwrites(call: &Call) -> bool {
+    call.text("conflicts") == Some("overwrite")
+}
+
+/// `kubernetes.diff`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Diff(ActionSpec);
+
+impl Diff {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: args(),
+            output: Type::record([("diff", Type::Str), ("namespaces", Type::map(Type::Str))]),
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.diff",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Has the API server say what a pinned local manifest would change, a line for each value. `namespaces` are those of its daemon sets that are there already, by name.",
+            )
+        })
+    }
+}
+
+impl Action for Diff {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let all = manifest::read(on.call).await?;
+            let (server, _) = find(on.cluster, "/version").await?;
+            let (mut lines, mut sets) = (Vec::new(), Vec::new());
+            for wanted in &all {
+                let tried = again(|| dry_run(&server, on.call, wanted)).await?;
+                lines.extend(tried.lines);
+                if wanted.is_daemon_set && tried.version.is_some() {
+                    sets.push((wanted.name.as_str(), Value::str(wanted.namespace.as_str())));
+                }
+            }
+            let diff = lines.join("\n");
+            if diff.len() > DIFF_BYTES_MAX {
+                let message = format!(
+                    "a diff of {} bytes is too long to be shown: apply it by hand",
+                    diff.len()
+                );
+                return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+            }
+            let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
+            Ok(Done { output, changed: false })
+        })
+    }
+}
+
+/// `kubernetes.apply`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Apply(ActionSpec);
+
+impl Apply {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        let diff = arg("diff", ArgType::Text, "What it may change, as `kubernetes.diff` gave it.");
+        Self(ActionSpec {
+            args: args().into_iter().chain([diff]).collect(),
+            output: Type::record([("at", Type::Time)]),
+            is_shown: true,
+            stays: true,
+            verbs: VERBS,
+            ..ActionSpec::new(
+                "kubernetes.apply",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Applies a pinned local manifest; refused where that would change anything that `diff` does not show. Nothing takes it back.",
+            )
+        })
+    }
+}
+
+impl Action for Apply {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let all = manifest::read(on.call).await?;
+            let (server, _) = find(on.cluster, "/version").await?;
+            // none is written unless all may be
+            for wanted in &all {
+                let shown = again(|| as_shown(&server, on.call, wanted)).await;
+                shown.map_err(Failure::before_any_change)?;
+            }
+            for (nth, wanted) in all.iter().enumerate() {
+                let written = again(|| write(&server, on.call, wanted)).await;
+                written.map_err(|failure| after(&all[..nth], failure))?;
+            }
+            let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
+            Ok(Done { output, changed: !word(on.call, "diff", "").is_empty() })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let file = word(on.call, "file", "<file>");
+        let mut words = vec!["apply", "--server-side", "--field-manager=quorate", "-f", file];
+        words.extend(overwrites(on.call).then_some("--force-conflicts"));
+        let pin = word(on.call, "sha256", "<sha256>");
+        let command =
+            format!("{} [only with the SHA-256 {pin:?}, and these changes]", kubectl(&words));
+        let diff = word(on.call, "diff", "<diff>").lines().map(|line| format!("#   {line}"));
+        [command].into_iter().chain(diff).collect()
+    }
+}
+
+/// The API has no write of several objects: one may be refused only at its turn.
+fn after(applied: &[Wanted], failure: Failure) -> Failure {
+    if applied.is_empty() {
+        return failure;
+    }
+    let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
+    partly(&format!("a part was applied and stays so ({})", applied.join(", ")), failure)
+}
+
+/// What a dry run said of one object.
+struct Tried {
+    /// The version on which it was tried; none where it is not there.
+    version: Option<String>,
+    lines: Vec<String>,
+}
+
+/// Once more where the object moved on meanwhile: the status of a daemon set does so with each of its pods.
+async fn again<T, F: Future<Output = Result<T, Refusal>>>(
+    work: impl Fn() -> F,
+) -> Result<T, Failure> {
+    for _ in 1..TRIES {
+        match work().await {
+            Err(refusal) if refusal.has_cause("FieldManagerConflict") => {
+                let message =
+                    format!("{}. `conflicts: overwrite` takes such fields over", refusal.failure);
+                return Err(Failure::new(ErrorKind::Conflict, message));
+            }
+            Err(refusal) if refusal.code() == 409 => {}
+            answer => return Ok(answer?),
+        }
+    }
+    Ok(work().await?)
+}
+
+async fn dry_run(server: &Server, call: &Call, wanted: &Wanted) -> Result<Tried, Refusal> {
+    let old = match server.get(&wanted.path).await {
+        Err(refusal) if refusal.is_absent() => Json::Null,
+        answer => answer?,
+    };
+    let version = old["metadata"]["resourceVersion"].as_str();
+    let new = send(server, call, wanted, version, "&dryRun=All").await?;
+    Ok(Tried { version: version.map(str::to_owned), lines: wanted.diff(&old, &new) })
+}
+
+async fn as_shown(server: &Server, call: &Call, wanted: &Wanted) -> Result<Tried, Refusal> {
+    let tried = dry_run(server, call, wanted).await?;
+    let shown: Vec<&str> = word(call, "diff", "").lines().collect();
+    if let Some(line) = tried.lines.iter().find(|line| !shown.contains(&line.as_str())) {
+        let message = format!("by now the manifest would change what was not shown: {line}");
+        return Err(Refusal::ours(Failure::new(ErrorKind::Conflict, message)));
+    }
+    Ok(tried)
+}
+
+async fn write(server: &Server, call: &Call, wanted: &Wanted) -> Result<(), Refusal> {
+    let tried = as_shown(server, call, wanted).await?;
+    if !tried.lines.is_empty() {
+        send(server, call, wanted, tried.version.as_deref(), "").await?;
+    }
+    Ok(())
+}
+
+async fn send(
+    server: &Server,
+    call: &Call,
+    wanted: &Wanted,
+    version: Option<&str>,
+    query: &str,
+) -> Result<Json, Refusal> {
+    let mut object = wanted.object.clone();
+    object["metadata"]["resourceVersion"] = version.unwrap_or_default().into();
+    // nothing is taken from one that somebody makes at this moment
+    let force = overwrites(call) && version.is_some();
+    let path =
+        format!("{}?fieldManager=quorate&fieldValidation=Strict&force={force}{query}", wanted.path);
+    server.apply(&path, &object).await
+}

@@ -1,0 +1,257 @@
+//! Reads a local manifest that is pinned by its SHA-256, and compares objects.
+//!
+//! It holds what a node's network is made of, daemon sets and their config maps, and nothing else: who may write
+//! roles may do anything. One with more is refused whole, since half of another version is worse than none.
+
+use std::{collections::BTreeSet, fs::File, io::Read as _, path::PathBuf};
+
+use granit_parser::{Event, Parser};
+use serde::Deserialize as _;
+use serde_json::Value as Json;
+use sha2::{Digest as _, Sha256};
+
+use crate::{
+    host::storage::files::{blocking, failure},
+    kubernetes::objects::name,
+};
+use quorate_domain::rules::action::{Call, ErrorKind, Failure};
+
+/// The daemon set and config map of the largest network plugin have 30 KB.
+const BYTES_MAX: u64 = 1 << 20;
+/// What the server and its controllers keep for themselves.
+const UNTOLD: [&str; 7] = [
+    ".metadata.annotations.deprecated.daemonset.template.generation",
+    ".metadata.creationTimestamp",
+    ".metadata.generation",
+    ".metadata.managedFields",
+    ".metadata.resourceVersion",
+    ".metadata.uid",
+    ".status",
+];
+
+/// One object of a manifest.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Wanted {
+    pub(in crate::kubernetes::actions) is_daemon_set: bool,
+    pub(in crate::kubernetes::actions) namespace: String,
+    pub(in crate::kubernetes::actions) name: String,
+    /// Where the API has it.
+    pub(in crate::kubernetes::actions) path: String,
+    pub(in crate::kubernetes::actions) object: Json,
+}
+
+fn invalid(message: impl Into<String>) -> Failure {
+    Failure::new(ErrorKind::Invalid, message)
+}
+
+/// The objects of the file that a call names; config maps first, for new pods read them.
+pub(in crate::kubernetes::actions) async fn read(call: &Call) -> Result<Vec<Wanted>, Failure> {
+    let file = PathBuf::from(call.text("file").unwrap_or_default());
+    let pin = call.text("sha256").unwrap_or_default().to_owned();
+    blocking(move |_| {
+        let shown = file.display();
+        if !file.metadata().is_ok_and(|it| it.is_file() && it.len() <= BYTES_MAX) {
+            return Err(invalid(format!(
+                "{shown} is not a file of at most {BYTES_MAX} bytes where quorate runs; nothing is fetched"
+            )));
+        }
+        let mut bytes = Vec::new();
+        let read = File::open(&file).and_then(|it| it.take(BYTES_MAX).read_to_end(&mut bytes));
+        read.map_err(|error| failure("reading", &file, &error))?;
+        // the digest that it has is not told: whoever orders a run may name any file
+        if !sha256(&bytes).eq_ignore_ascii_case(&pin) {
+            let message = format!("{shown} is not what was pinned: its SHA-256 is another");
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+        }
+        parse(&bytes).map_err(|wrong| invalid(format!("{shown}: {wrong}")))
+    })
+    .await
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
+}
+
+fn parse(bytes: &[u8]) -> Result<Vec<Wanted>, Failure> {
+    must_have_no_aliases(&String::from_utf8_lossy(bytes))?;
+    let mut all: Vec<Wanted> = Vec::new();
+    for document in serde_yaml::Deserializer::from_slice(bytes) {
+        let object = Json::deserialize(document).map_err(|error| invalid(error.to_string()))?;
+        if object.is_null() {
+            continue;
+        }
+        let one = Wanted::of(object)?;
+        if all
+            .iter()
+            .any(|other| (other.is_daemon_set, &other.name) == (one.is_daemon_set, &one.name))
+        {
+            return Err(invalid(format!("two of a kind are called {}", one.name)));
+        }
+        all.push(one);
+    }
+    all.sort_by_key(|one| one.is_daemon_set);
+    Ok(all)
+}
+
+/// Each is a copy: half a megabyte of them comes to gigabytes.
+fn must_have_no_aliases(text: &str) -> Result<(), Failure> {
+    for event in Parser::new_from_str(text) {
+        if let (Event::Alias(..), span) = event.map_err(|error| invalid(error.to_string()))? {
+            let line = span.start.line();
+            return Err(invalid(format!(
+                "aliases are not supported: write the one in line {line} out"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// `defaultMode: 0400` is a number to kubectl, whose YAML is older than ours.
+fn read_octal_modes(volumes: &mut Json) {
+    volumes.as_array_mut().into_iter().flatten().for_each(read_octal_modes);
+    let is_item = volumes.get("path").is_some();
+    for (key, value) in volumes.as_object_mut().into_iter().flatten() {
+        let text = value.as_str().filter(|_| key == "defaultMode" || (is_item && key == "mode"));
+        match text.and_then(|text| u32::from_str_radix(text.strip_prefix('0')?, 8).ok()) {
+            Some(mode) => *value = mode.into(),
+            None => read_octal_modes(value),
+        }
+    }
+}
+
+impl Wanted {
+    fn of(mut object: Json) -> Result<Self, Failure> {
+        if let Some(volumes) = object.pointer_mut("/spec/template/spec/volumes") {
+            read_octal_modes(volumes);
+        }
+        let kind = &object["kind"];
+        let (group, resource) = match kind.as_str() {
+            Some("ConfigMap") => ("/api/v1", "configmaps"),
+            Some("DaemonSet") => ("/apis/apps/v1", "daemonsets"),
+            Some(_) | None => {
+                return Err(invalid(format!(
+                    "only DaemonSet and ConfigMap are applied, not {kind}"
+                )));
+            }
+        };
+        let named = |key: &str| {
+            let text = object["metadata"][key].as_str();
+            name(text.ok_or_else(|| invalid(format!("a {kind} has no {key}")))?).map(str::to_owned)
+        };
+        let (namespace, name) = (named("namespace")?, named("name")?);
+        let path = format!("{group}/namespaces/{namespace}/{resource}/{name}");
+        Ok(Self { is_daemon_set: kind == "DaemonSet", namespace, name, path, object })
+    }
+
+    /// A line for each value that differs. Each says all by itself: object, field, old and new.
+    pub(super) fn diff(&self, old: &Json, new: &Json) -> Vec<String> {
+        let kind = self.object["kind"].as_str().unwrap_or_default();
+        let lines = diff("", old, new).into_iter();
+        lines.map(|line| format!("{kind} {}/{} {line}", self.namespace, self.name)).collect()
+    }
+}
+
+fn diff(at: &str, old: &Json, new: &Json) -> Vec<String> {
+    if old == new || UNTOLD.contains(&at) {
+        return Vec::new();
+    }
+    if let Some((old, new)) = by_name(old).zip(by_name(new)) {
+        return diff(at, &old, &new);
+    }
+    let both = [old, new].into_iter();
+    let keys: BTreeSet<_> =
+        both.clone().filter_map(Json::as_object).flat_map(|it| it.keys()).collect();
+    let items = both.filter_map(Json::as_array).map(Vec::len).max().unwrap_or_default();
+    if keys.is_empty() && items == 0 {
+        return vec![format!("{at}: {old} -> {new}")];
+    }
+    let fields =
+        keys.into_iter().flat_map(|key| diff(&format!("{at}.{key}"), &old[key], &new[key]));
+    fields
+        .chain((0..items).flat_map(|nth| diff(&format!("{at}[{nth}]"), &old[nth], &new[nth])))
+        .collect()
+}
+
+/// A list of things with names as a map, with their order. By their places, all behind a new one would seem to
+/// change, and their values be shown: also a password that somebody has put into a variable.
+fn by_name(list: &Json) -> Option<Json> {
+    let items = list.as_array()?;
+    let names: Vec<&str> = items.iter().map(|item| item["name"].as_str()).collect::<Option<_>>()?;
+    let order = ("(order)", Json::from(names.join(" ")));
+    let map: Json = names.into_iter().zip(items.iter().cloned()).chain([order]).collect();
+    (map.as_object()?.len() > items.len()).then_some(map)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::mk_call;
+    use quorate_domain::rules::expr::Value;
+
+    const SET: &str = "---\nkind: DaemonSet\nmetadata: {name: a, namespace: b}\n";
+
+    /// Rows: C14, C(k).
+    #[tokio::test]
+    async fn only_a_local_file_that_is_what_was_pinned_is_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, SET).unwrap();
+        let of = async |file: &str, pinned: &str| {
+            let args =
+                [("file", Value::str(file)), ("sha256", Value::str(sha256(pinned.as_bytes())))];
+            let all = read(&mk_call("kubernetes.diff", &args)).await;
+            all.map(|all| all.len()).map_err(|failure| failure.kind)
+        };
+        let path = file.path().to_str().unwrap();
+        assert_eq!(of(path, SET).await, Ok(1));
+        assert_eq!(of(path, "another").await, Err(ErrorKind::RefusedByGuard));
+        for other in ["https://example.com/net.yaml", "/dev/zero"] {
+            assert_eq!(of(other, SET).await, Err(ErrorKind::Invalid));
+        }
+    }
+
+    #[test]
+    fn a_manifest_is_taken_whole_or_not_at_all() {
+        let with = |from, to| parse(format!("{SET}---\n{}", SET.replace(from, to)).as_bytes());
+        assert_eq!(
+            with("DaemonSet", "ConfigMap").unwrap()[0].path,
+            "/api/v1/namespaces/b/configmaps/a"
+        );
+        for (from, to, told) in [
+            ("DaemonSet", "ClusterRole", "not \"ClusterRole\""),
+            (", namespace: b", "", "no namespace"),
+            ("name: a", "name: ../a", "not a valid name"),
+            ("b}", "c}", "two of a kind"),
+            ("}", "", "line"),
+            ("a, namespace: b", "&x c, namespace: *x", "the one in line 7"),
+        ] {
+            let refused = with(from, to).unwrap_err();
+            assert!(refused.message.contains(told), "{refused}");
+        }
+    }
+
+    #[test]
+    fn modes_are_read_as_kubectl_reads_them() {
+        let volume = "{defaultMode: 0400, items: [{path: '017', mode: 0644}]}";
+        let text = format!("{SET}spec: {{template: {{spec: {{volumes: [{volume}]}}}}}}");
+        let read = parse(text.as_bytes()).unwrap().remove(0).object;
+        let volume = json!({"defaultMode": 0o400, "items": [{"path": "017", "mode": 0o644}]});
+        assert_eq!(read["spec"]["template"]["spec"]["volumes"][0], volume);
+    }
+
+    #[test]
+    fn a_value_that_only_moves_in_its_list_is_not_shown() {
+        let secret = json!({"name": "B", "value": "secret"});
+        let lines = diff("", &json!([secret]), &json!([{"name": "A"}, secret]));
+        assert_eq!(lines, [r#".(order): "B" -> "A B""#, r#".A.name: null -> "A""#]);
+    }
+
+    #[test]
+    fn a_diff_has_what_changes_comes_and_goes_and_nothing_of_the_servers_own() {
+        let old = json!({"spec": {"a": [1, 2], "b": "x", "same": 1}, "status": {"ready": 1}});
+        let new = json!({"spec": {"a": [1], "b": "y\n", "c": {"d": {}}, "same": 1}});
+        let lines = [".spec.a[1]: 2 -> null", r#".spec.b: "x" -> "y\n""#, ".spec.c.d: null -> {}"];
+        assert_eq!(diff("", &old, &new), lines);
+    }
+}

@@ -1,0 +1,6 @@
+//! Actions that apply manifests and restart workloads.
+
+pub(super) mod apply;
+mod manifest;
+pub(super) mod rollout;
+pub(super) mod workload;

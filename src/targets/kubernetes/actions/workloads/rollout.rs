@@ -1,0 +1,248 @@
+//! `kubernetes.rollout_restart` restarts a workload. `kubernetes.network` finds the workloads of the pod network.
+//!
+//! What is there is restarted as it is. Nothing is fetched and no manifest applied: another version of a network
+//! than the one that stands can cut off more nodes than were lost.
+
+use serde_json::{Value as Json, json};
+
+use super::workload;
+use crate::{
+    dispatch::action::{Action, Doing, On, optional},
+    kubernetes::{
+        actions::nodes::subject::{kubectl, word},
+        objects::find,
+    },
+};
+use quorate_domain::{
+    base::time::Time,
+    rules::{
+        action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs},
+        expr::{Type, Value},
+    },
+};
+
+/// What kubectl notes there, too.
+const RESTARTED: &str = "kubectl.kubernetes.io/restartedAt";
+
+/// `kubernetes.rollout_restart`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Restart(ActionSpec);
+
+impl Restart {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(ActionSpec {
+            args: workload::args(),
+            stays: true,
+            verbs: &[
+                Verbs {
+                    group: "apps",
+                    resource: "daemonsets",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
+                Verbs {
+                    group: "apps",
+                    resource: "deployments",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
+                Verbs {
+                    group: "apps",
+                    resource: "statefulsets",
+                    name: None,
+                    verbs: &["get", "patch"],
+                },
+            ],
+            ..ActionSpec::new(
+                "kubernetes.rollout_restart",
+                Changes::Nodes,
+                OnResume::Rerun,
+                "Has the pods of a daemon set, deployment or stateful set made anew, a few at a time, as they are.",
+            )
+        })
+    }
+}
+
+impl Action for Restart {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(restart(on))
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let what = workload::shown(on.call);
+        vec![kubectl(&[
+            "-n",
+            word(on.call, "namespace", "<namespace>"),
+            "rollout",
+            "restart",
+            &what,
+        ])]
+    }
+}
+
+async fn restart(on: On<'_>) -> Result<Done, Failure> {
+    let path = workload::path(on.call)?;
+    let (server, object) = find(on.cluster, &path).await?;
+    // the time of the step: once more is no second restart
+    let at = on.call.started_at.to_string();
+    let change = |object: &Json| {
+        must_roll(object).map_err(Failure::before_any_change)?;
+        let annotations = &object["spec"]["template"]["metadata"]["annotations"];
+        let wanted = json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED: at}}}}});
+        Ok((annotations[RESTARTED] != at.as_str()).then_some(wanted))
+    };
+    server.change(&path, object, change).await?;
+    Ok(Done { output: Value::map::<&str>([]), changed: true })
+}
+
+/// Whether a change of its template replaces pods.
+fn must_roll(object: &Json) -> Result<(), Failure> {
+    let spec = &object["spec"];
+    let waits = ["updateStrategy", "strategy"].iter().any(|key| spec[*key]["type"] == "OnDelete");
+    let why = match (waits, spec["paused"] == true) {
+        (true, _) => "its pods are made anew only where somebody deletes them (OnDelete)",
+        (false, true) => "it is paused",
+        (false, false) => return Ok(()),
+    };
+    Err(Failure::new(ErrorKind::Invalid, format!("it cannot be restarted: {why}")))
+}
+
+/// The daemon sets by which nodes reach each other, as their makers name them.
+const NETWORKS: &[&str] = &[
+    "antrea-agent",
+    "aws-node",
+    "azure-cns",
+    "calico-node",
+    "canal",
+    "cilium",
+    "kindnet",
+    "kube-flannel",
+    "kube-flannel-ds",
+    "kube-ovn-cni",
+    "kube-router",
+    "ovnkube-node",
+    "rke2-canal",
+    "weave-net",
+];
+/// Where their makers put them. Elsewhere anybody may call a daemon set so.
+const NAMESPACES: &[&str] = &[
+    "calico-system",
+    "cilium",
+    "cilium-system",
+    "kube-flannel",
+    "kube-ovn",
+    "kube-system",
+    "openshift-ovn-kubernetes",
+    "ovn-kubernetes",
+];
+const PROXY: &str = "kube-proxy";
+
+/// `kubernetes.network`.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct Network(ActionSpec);
+
+impl Network {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        let also = "Names of more daemon sets that are part of it, in whatever namespace.";
+        Self(ActionSpec {
+            args: vec![optional("also", ArgType::List(Box::new(ArgType::Text)), also)],
+            output: Type::record([
+                ("names", Type::list(Type::Str)),
+                ("namespaces", Type::map(Type::Str)),
+                ("at", Type::Time),
+            ]),
+            verbs: &[Verbs { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }],
+            ..ActionSpec::new(
+                "kubernetes.network",
+                Changes::Nothing,
+                OnResume::Rerun,
+                "Finds the daemon sets by which nodes and pods reach each other: those of the usual networks, and kube-proxy, last.",
+            )
+        })
+    }
+}
+
+impl Action for Network {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let (_, mut sets) = find(on.cluster, "/apis/apps/v1/daemonsets").await?;
+            let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+            Ok(Done { output: network(&sets, &also(on.call), on.call.started_at)?, changed: false })
+        })
+    }
+}
+
+fn also(call: &Call) -> Vec<&str> {
+    let names = call.args.get("also").and_then(Value::as_list).into_iter().flatten();
+    names.filter_map(Value::as_str).collect()
+}
+
+/// Those of the network, each with its namespace.
+fn network(sets: &[Json], also: &[&str], at: Time) -> Result<Value, Failure> {
+    let found = sets.iter().filter_map(|set| {
+        let name = set["metadata"]["name"].as_str()?;
+        let space = set["metadata"]["namespace"].as_str()?;
+        let is_usual = (NETWORKS.contains(&name) || name == PROXY) && NAMESPACES.contains(&space);
+        (is_usual || also.contains(&name)).then_some((name, space))
+    });
+    let mut found: Vec<(&str, &str)> = found.collect();
+    found.sort_unstable_by_key(|(name, _)| (*name == PROXY, *name));
+    if let Some([(name, one), (_, other)]) = found.windows(2).find(|two| two[0].0 == two[1].0) {
+        let message = format!(
+            "both {one} and {other} have a daemon set {name}: restart the right one by hand"
+        );
+        return Err(Failure::new(ErrorKind::Conflict, message));
+    }
+    let names = found.iter().map(|(name, _)| Value::str(*name)).collect();
+    let namespaces = Value::map(found.iter().map(|(name, space)| (*name, Value::str(*space))));
+    Ok(Value::map([
+        ("names", Value::list(names)),
+        ("namespaces", namespaces),
+        ("at", Value::Time(at.0)),
+    ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: C14, C(k). Only what is there, and nothing that only looks like it.
+    #[test]
+    fn a_network_is_what_stands_there() {
+        let set = |name: &str, space: &str| json!({"metadata": {"name": name, "namespace": space}});
+        let sets = [
+            set("kube-proxy", "kube-system"),
+            set("node-exporter", "monitoring"),
+            set("calico-node", "calico-system"),
+            set("calico-node-logs", "x"),
+            set("own-cni", "net"),
+            set("calico-node", "tenant"),
+        ];
+        assert_eq!(
+            network(&sets, &["calico-node"], Time(0)).unwrap_err().kind,
+            ErrorKind::Conflict
+        );
+        let names = |also: &[&str]| {
+            let network = network(&sets, also, Time(0)).unwrap().to_json();
+            (network["names"].clone(), network["namespaces"]["calico-node"].clone())
+        };
+        assert_eq!(names(&[]), (json!(["calico-node", "kube-proxy"]), json!("calico-system")));
+        assert_eq!(names(&["own-cni"]).0, json!(["calico-node", "own-cni", "kube-proxy"]));
+    }
+
+    #[test]
+    fn what_would_replace_no_pod_is_refused() {
+        assert!(must_roll(&json!({"spec": {"updateStrategy": {"type": "RollingUpdate"}}})).is_ok());
+        for spec in [json!({"updateStrategy": {"type": "OnDelete"}}), json!({"paused": true})] {
+            assert!(must_roll(&json!({"spec": spec})).unwrap_err().message.contains("restarted"));
+        }
+    }
+}

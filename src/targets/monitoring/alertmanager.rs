@@ -1,0 +1,214 @@
+//! Reads the firing and suppressed alerts from Alertmanager.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use futures::future::join_all;
+use serde::Deserialize;
+
+use crate::{
+    AlertState,
+    net::http::{self, get_api},
+};
+use quorate_domain::{
+    alert::labels::{Labels, Matchers},
+    base::time::Time,
+    inventory::Endpoint,
+    rules::action::{ErrorKind, Failure},
+};
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Alert {
+    labels: BTreeMap<String, String>,
+    starts_at: Time,
+    status: Status,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    #[serde(default)]
+    state: String,
+    #[serde(default)]
+    silenced_by: Vec<String>,
+    #[serde(default)]
+    inhibited_by: Vec<String>,
+    /// By a time interval of its route; since 0.28.
+    #[serde(default)]
+    muted_by: Vec<String>,
+}
+
+impl Status {
+    /// Whether Alertmanager keeps it from people, for whatever reason: then it repairs nothing.
+    fn is_suppressed(&self) -> bool {
+        let by = [&self.silenced_by, &self.inhibited_by, &self.muted_by];
+        self.state == "suppressed" || by.iter().any(|by| !by.is_empty())
+    }
+}
+
+/// The cluster's alerts, including suppressed ones, merged over all instances that answer.
+pub(crate) async fn alerts(
+    endpoint: &Endpoint,
+    matches: &Matchers,
+    timeout: Duration,
+) -> Result<Vec<AlertState>, Failure> {
+    let lists = join_all(endpoint.urls().map(|url| alerts_at(endpoint, url, matches, timeout)));
+    let mut merged = BTreeMap::<Labels, AlertState>::new();
+    for alert in concatenate(lists.await)? {
+        if let Some(known) = merged.get_mut(&alert.labels) {
+            known.starts_at = known.starts_at.min(alert.starts_at);
+            known.silenced |= alert.silenced;
+        } else {
+            merged.insert(alert.labels.clone(), alert);
+        }
+    }
+    Ok(merged.into_values().collect())
+}
+
+/// The cluster's alerts at one instance. Only plain equalities filter on the server: every version reads them alike.
+pub(crate) async fn alerts_at(
+    endpoint: &Endpoint,
+    url: &str,
+    matches: &Matchers,
+    timeout: Duration,
+) -> Result<Vec<AlertState>, Failure> {
+    let is_plain = |(name, value): &(&str, &str)| {
+        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            && !value.contains(['"', '\\', '\n'])
+    };
+    let filters = matches.equalities().filter(is_plain);
+    let query: Vec<_> =
+        filters.map(|(name, value)| ("filter", format!("{name}=\"{value}\""))).collect();
+    get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, read).await
+}
+
+/// The matchers of each silence that is active at any instance.
+pub(crate) async fn active_silences(
+    endpoint: &Endpoint,
+    timeout: Duration,
+) -> Result<Vec<Matchers>, Failure> {
+    let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/silences")).collect();
+    concatenate(
+        join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, read_silences))).await,
+    )
+}
+
+/// Joins the lists of the instances that answered. Fails only if none did.
+fn concatenate<T>(mut lists: Vec<Result<Vec<T>, Failure>>) -> Result<Vec<T>, Failure> {
+    if lists.iter().any(Result::is_ok) {
+        return Ok(lists.into_iter().flatten().flatten().collect());
+    }
+    lists.pop().unwrap_or(Ok(Vec::new()))
+}
+
+async fn get<T>(
+    endpoint: &Endpoint,
+    url: &str,
+    query: &[(&str, String)],
+    timeout: Duration,
+    parse: fn(&[u8]) -> Result<T, serde_json::Error>,
+) -> Result<T, Failure> {
+    let what = format!("asking the Alertmanager {}", http::authority(url));
+    let client = http::client_for(endpoint, timeout).await.map_err(|error| error.failure(&what))?;
+    let body =
+        get_api(&client, endpoint, url, query).await.map_err(|error| error.failure(&what))?;
+    parse(&body).map_err(|error| {
+        Failure::new(ErrorKind::Other, format!("{what}: its answer cannot be read: {error}"))
+    })
+}
+
+#[derive(Deserialize)]
+struct Silence {
+    matchers: Vec<SilenceMatcher>,
+    status: Status,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SilenceMatcher {
+    name: String,
+    value: String,
+    is_regex: bool,
+    is_equal: Option<bool>,
+}
+
+impl SilenceMatcher {
+    fn text(&self) -> String {
+        let operator = match (self.is_equal.unwrap_or(true), self.is_regex) {
+            (true, false) => "=",
+            (true, true) => "=~",
+            (false, false) => "!=",
+            (false, true) => "!~",
+        };
+        let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"");
+        format!(r#""{}"{operator}"{}""#, escape(&self.name), escape(&self.value))
+    }
+}
+
+fn read_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
+    let silences: Vec<Silence> = serde_json::from_slice(body)?;
+    let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
+    let matchers = |silence: &Silence| {
+        // A pattern that does not compile here is dropped, so the silence covers more alerts, never fewer.
+        let texts = silence.matchers.iter().map(SilenceMatcher::text);
+        parse(&texts.filter(|text| parse(text).is_some()).collect::<Vec<_>>().join(","))
+    };
+    Ok(silences.iter().filter(|one| one.status.state == "active").filter_map(matchers).collect())
+}
+
+fn read(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
+    let alerts: Vec<Alert> = serde_json::from_slice(body)?;
+    let state = |alert: Alert| AlertState {
+        labels: Labels::new(alert.labels),
+        starts_at: alert.starts_at,
+        silenced: alert.status.is_suppressed(),
+    };
+    Ok(alerts.into_iter().map(state).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silenced_alerts_are_told_from_firing_ones() {
+        let body = br#"[
+            {"annotations":{},"endsAt":"2026-11-21T03:40:00.000Z","fingerprint":"a","receivers":[{"name":"q"}],
+             "startsAt":"2026-11-21T03:33:52.240Z","status":{"inhibitedBy":[],"silencedBy":[],"mutedBy":[],"state":"active"},
+             "updatedAt":"2026-11-21T03:35:52.240Z","generatorURL":"","labels":{"alertname":"etcdNoLeader","cluster":"c1"}},
+            {"startsAt":"2026-11-21T03:33:52Z","status":{"silencedBy":["x"],"state":"suppressed"},"labels":{"alertname":"b"}}]"#;
+        let alerts = read(body).unwrap();
+        assert_eq!(alerts[0].labels.get("cluster"), "c1");
+        assert_eq!(alerts[0].starts_at, "2026-11-21T03:33:52.240Z".parse().unwrap());
+        assert_eq!((alerts[0].silenced, alerts[1].silenced), (false, true));
+    }
+
+    #[test]
+    fn active_silences_match_like_alertmanager() {
+        let body = br#"[{"status":{"state":"expired"},"matchers":[]}, {"status":{"state":"active"},"matchers":[
+            {"name":"a","value":"x\"\\n","isRegex":false},
+            {"name":"b","value":"m\\d","isRegex":true,"isEqual":false},
+            {"name":"c","value":"(","isRegex":true}]}]"#;
+        let [silence]: [Matchers; 1] = read_silences(body).unwrap().try_into().unwrap();
+        let covers = |a, b| silence.matches(&Labels::new([("a", a), ("b", b)]));
+        assert!(covers("x\"\\n", "m12") && !covers("x\"\\n", "m1") && !covers("x", "m12"));
+    }
+
+    /// Rows: C4.
+    #[test]
+    fn whatever_suppresses_an_alert_is_told() {
+        for (status, suppressed) in [
+            (r#"{"state":"active","silencedBy":[],"inhibitedBy":[]}"#, false),
+            (r#"{"state":"suppressed","silencedBy":[],"inhibitedBy":["966e533cb049df0b"]}"#, true),
+            (r#"{"state":"suppressed","inhibitedBy":[],"mutedBy":["maintenance-window"]}"#, true),
+            (r#"{"state":"suppressed"}"#, true),
+            (r#"{"state":"active","mutedBy":["night"]}"#, true),
+            ("{}", false),
+        ] {
+            let body = format!(
+                r#"[{{"startsAt":"2026-11-24T10:00:00Z","labels":{{"a":"b"}},"status":{status}}}]"#
+            );
+            assert_eq!(read(body.as_bytes()).unwrap()[0].silenced, suppressed, "{status}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Clients for Prometheus, Alertmanager and notification channels.
+
+pub(crate) mod alertmanager;
+pub mod notice;
+pub mod notify;
+pub(crate) mod prometheus;

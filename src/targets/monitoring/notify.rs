@@ -1,0 +1,406 @@
+//! Sends notifications to Alertmanager, a chat webhook or `PagerDuty`.
+//!
+//! It sends one notification once, and keeps nothing. A chat's URL is a secret, so no error repeats one.
+
+use std::{path::PathBuf, time::Duration};
+
+use futures::future::join_all;
+use reqwest::{Method, Url};
+use serde_json::{Value as Json, json};
+
+use crate::net::http::{self, Reply, secret};
+use quorate_domain::{
+    base::{id::ClusterName, time::Time},
+    inventory::Endpoint,
+};
+
+/// For one request.
+const LIMIT: Duration = Duration::from_secs(10);
+/// How long an Alertmanager keeps one that is not sent again: four repeats, as with Prometheus.
+const LASTS: Duration = Duration::from_mins(4);
+/// `PagerDuty` refuses a longer summary.
+const SUMMARY_BYTES_MAX: usize = 1024;
+
+/// How much of an error response is logged.
+const REPLY_BYTES_MAX: usize = 300;
+
+/// Where the Debian package installs the runbooks. The shipped alert rules link there too.
+#[doc(hidden)]
+pub const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
+
+/// The kind of what a playbook says: it happens, and is never over.
+pub const NOTE: &str = "note";
+
+/// The kind of a run that succeeded or was cancelled. It needs no action, and is never resolved.
+#[doc(hidden)]
+pub const FINISHED: &str = "finished";
+
+/// Each kind of notification, and what it is sent for.
+pub const KINDS: [(&str, &str); 12] = [
+    ("ask", "A run waits for a yes or a no."),
+    ("park", "A run can neither go on nor back until a person has looked."),
+    ("loss", "Writes may be missing, and nobody has acknowledged that."),
+    ("escalate", "quorate has given an incident up."),
+    ("down", "No quorum for five minutes; for 30 beside a rebuild that goes well."),
+    ("split", "Members of two clusters have a leader each, and clients may write to both."),
+    ("capability", "Something is missing that a repair needs: `quorate doctor` says what."),
+    ("blind", "quorate reaches no control target, and judges nothing."),
+    ("deaf", "No heartbeat of a cluster has come for 15 minutes: its alerts may not get here."),
+    (NOTE, "A playbook says something by `notify`."),
+    ("failed", "A run failed, was rolled back or was abandoned."),
+    (FINISHED, "A run succeeded or was cancelled."),
+];
+
+/// Something that a person has to see to, for as long as it stands.
+#[derive(Clone, Debug)]
+pub struct Notification {
+    /// The same for as long as it is the same thing, also after a restart.
+    pub key: String,
+    /// One of [`KINDS`].
+    pub kind: &'static str,
+    /// Whether it cannot wait for the morning.
+    pub is_critical: bool,
+    /// Which cluster it is about.
+    pub cluster: ClusterName,
+    /// That cluster's Alertmanager.
+    pub alertmanager: Option<Endpoint>,
+    /// What is the matter.
+    pub text: String,
+    /// What to type.
+    pub command: String,
+}
+
+/// Where notifications go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Channel {
+    /// As alerts, to the Alertmanager of their cluster.
+    Alertmanager,
+    /// As Slack takes them, to the URL in this file.
+    Webhook(PathBuf),
+    /// As events of its API v2.
+    PagerDuty {
+        /// Where events are posted.
+        url: String,
+        /// The file that holds the routing key.
+        key_file: PathBuf,
+    },
+}
+
+impl Channel {
+    /// Its key in the configuration.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Alertmanager => "alertmanager",
+            Self::Webhook(_) => "webhook",
+            Self::PagerDuty { .. } => "pagerduty",
+        }
+    }
+
+    /// How often what still stands has to be sent again.
+    pub fn repeats(&self) -> Option<Duration> {
+        (*self == Self::Alertmanager).then_some(LASTS / 4)
+    }
+
+    /// The shortest time between two requests. Alertmanagers belong to single clusters and are not paced.
+    #[doc(hidden)]
+    pub fn spacing(&self) -> Option<Duration> {
+        match self {
+            Self::Alertmanager => None,
+            // Slack accepts one message a second, and PagerDuty 120 events a minute.
+            Self::Webhook(_) => Some(Duration::from_secs(1)),
+            Self::PagerDuty { .. } => Some(Duration::from_millis(500)),
+        }
+    }
+
+    /// Tells that it stands, or that it is over.
+    pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
+        let sent = self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL).await;
+        sent.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::send`], with a link to the given runbook page.
+    #[doc(hidden)]
+    pub async fn deliver(
+        &self,
+        told: &Notification,
+        stands: bool,
+        now: Time,
+        runbook_url: &str,
+    ) -> Result<(), DeliveryError> {
+        match self {
+            Self::Alertmanager => match &told.alertmanager {
+                Some(at) => post_alert(at, &told.alert(stands, now, runbook_url)).await,
+                None if stands => Err(told.has_nowhere_to_go().into()),
+                None => Ok(()),
+            },
+            Self::Webhook(_) | Self::PagerDuty { .. } if told.is_event() && !stands => Ok(()),
+            Self::Webhook(file) => {
+                let url = secret(file).await?;
+                let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
+                post_outward(&url, &told.message(stands), &path).await
+            }
+            Self::PagerDuty { url, key_file } => {
+                let key = secret(key_file).await?;
+                if told.kind == FINISHED {
+                    // A change event appears on the service without paging anyone.
+                    let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
+                    return post_outward(&url, &told.change_event(&key), &key).await;
+                }
+                post_outward(url, &told.event(&key, stands), &key).await
+            }
+        }
+    }
+}
+
+/// Why a channel did not accept a notification.
+#[derive(Clone, Debug, thiserror::Error)]
+#[doc(hidden)]
+pub enum DeliveryError {
+    /// There was no response, or a server error.
+    #[error("{0}")]
+    Failed(String),
+    /// The channel asked for a pause.
+    #[error("{0}")]
+    Throttled(String, Option<Duration>),
+    /// The channel refused the request, and would refuse it again.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl From<String> for DeliveryError {
+    fn from(message: String) -> Self {
+        Self::Failed(message)
+    }
+}
+
+/// Posts to every instance of an HA set, and succeeds if one accepts. The next repeat reaches the others.
+async fn post_alert(endpoint: &Endpoint, body: &Json) -> Result<(), DeliveryError> {
+    let client = http::client_for(endpoint, LIMIT).await.map_err(|it| it.detail)?;
+    let each = endpoint.urls().map(async |url| {
+        let request = client.request(Method::POST, parse(&format!("{url}/api/v2/alerts"))?);
+        let request = http::admitted(request.json(body), endpoint).await?;
+        check(&http::exchange(request, REPLY_BYTES_MAX).await.map_err(|it| it.detail)?, "")
+    });
+    join_all(each).await.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+}
+
+async fn post_outward(url: &str, body: &Json, secret: &str) -> Result<(), DeliveryError> {
+    let url = parse(url)?;
+    let client = http::outward(&url, LIMIT).await.map_err(|it| it.detail)?;
+    let request = client.request(Method::POST, url).json(body);
+    let reply = http::exchange(request, REPLY_BYTES_MAX + secret.len()).await;
+    check(&reply.map_err(|it| it.detail)?, secret)
+}
+
+fn parse(url: &str) -> Result<Url, String> {
+    Url::parse(url).map_err(|error| format!("that is not a URL: {error}"))
+}
+
+/// Classifies a response. An error quotes its body, without `secret`.
+fn check(reply: &Reply, secret: &str) -> Result<(), DeliveryError> {
+    let mut body = String::from_utf8_lossy(&reply.body).replace(char::is_control, " ");
+    if secret.len() > 1 {
+        body = body.replace(secret, "[redacted]");
+    }
+    body.truncate(body.floor_char_boundary(REPLY_BYTES_MAX));
+    let message = format!("it answers {} {}", reply.status, body.trim()).trim_end().to_owned();
+    match (reply.status, reply.retry_after) {
+        (200..300, _) => Ok(()),
+        (429, after) | (_, after @ Some(_)) => Err(DeliveryError::Throttled(message, after)),
+        (408 | 500.., None) => Err(DeliveryError::Failed(message)),
+        (_, None) => Err(DeliveryError::Rejected(message)),
+    }
+}
+
+impl Notification {
+    /// Whether it reports something that happened, as opposed to a condition that is resolved later.
+    #[doc(hidden)]
+    pub fn is_event(&self) -> bool {
+        [NOTE, FINISHED].contains(&self.kind)
+    }
+
+    fn severity(&self) -> &'static str {
+        match (self.kind, self.is_critical) {
+            (FINISHED, _) => "info",
+            (_, true) => "critical",
+            (_, false) => "warning",
+        }
+    }
+
+    /// With all that it says: the log is the only place where that stands then.
+    fn has_nowhere_to_go(&self) -> String {
+        let Self { cluster, text, command, .. } = self;
+        format!(
+            "cluster {cluster} names no `alertmanager`: add one to its entry. Not told: {text} `{command}`"
+        )
+    }
+
+    fn alert(&self, stands: bool, now: Time, runbook_url: &str) -> Json {
+        let labels = json!({
+            "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
+            "severity": self.severity(),
+            // Common inhibit rules compare these labels. Unique values keep one notification from muting another.
+            "namespace": self.key, "instance": self.key, "service": self.key,
+        });
+        let link = format!("{runbook_url}#quoratenotice");
+        let annotations =
+            json!({"summary": self.text, "description": self.command, "runbook_url": link});
+        // Alertmanager keeps the earliest start of an alert that it has
+        json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(LASTS) } else { now }}])
+    }
+
+    fn message(&self, stands: bool) -> Json {
+        let Self { cluster, kind, text, command, .. } = self;
+        let text = if stands {
+            format!("[{kind}] {cluster}: {text}\n`{command}`")
+        } else {
+            format!("[{kind}, resolved] {cluster}: {text}")
+        };
+        // what a host has said calls nobody, and links nowhere
+        json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
+    }
+
+    fn summary(&self) -> String {
+        let mut summary = format!("{}: {}", self.cluster, self.text);
+        summary.truncate(summary.floor_char_boundary(SUMMARY_BYTES_MAX));
+        summary
+    }
+
+    fn change_event(&self, routing_key: &str) -> Json {
+        let details = json!({"command": self.command});
+        let payload =
+            json!({"summary": self.summary(), "source": self.cluster, "custom_details": details});
+        json!({"routing_key": routing_key, "payload": payload})
+    }
+
+    fn event(&self, routing_key: &str, stands: bool) -> Json {
+        let payload = json!({
+            "summary": self.summary(), "source": self.cluster, "severity": self.severity(), "class": self.kind,
+            "custom_details": {"command": self.command, "text": self.text},
+        });
+        let action = if stands { "trigger" } else { "resolve" };
+        json!({"routing_key": routing_key, "dedup_key": self.key, "event_action": action, "payload": payload})
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+    use super::*;
+    use crate::net::http::Trust;
+    use quorate_domain::inventory::Credentials;
+
+    #[tokio::test]
+    async fn what_has_no_alertmanager_to_go_to_is_not_taken_for_told() {
+        let told = Notification {
+            key: "k".into(),
+            kind: "ask",
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: None,
+            text: "it asks".into(),
+            command: "quorate approve".into(),
+        };
+        let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
+        assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
+        assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn an_alertmanager_with_tenants_is_told_whose_it_is_and_who_calls() {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let password = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&password, "the old one\n#open sesame\n").unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let alertmanager = Some(Endpoint {
+            auth: Some(Credentials::Basic("ann".into(), password.path().into())),
+            tenant_id: Some("team-a".into()),
+            ..Endpoint::open(format!("http://{}/alertmanager", listener.local_addr().unwrap()))
+        });
+        let (key, text, command) = ("k".into(), String::new(), String::new());
+        let (kind, is_critical, cluster) = ("ask", true, "c1".into());
+        let told = Notification { key, kind, is_critical, cluster, alertmanager, text, command };
+        let listening = async {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            let mut head = Vec::new();
+            while let Some(line) = lines.next_line().await.unwrap().filter(|it| !it.is_empty()) {
+                head.push(line);
+            }
+            head
+        };
+        let (_, head) = tokio::join!(Channel::Alertmanager.send(&told, true, Time(0)), listening);
+        for line in [
+            "POST /alertmanager/api/v2/alerts HTTP/1.1",
+            "x-scope-orgid: team-a",
+            "authorization: Basic YW5uOiNvcGVuIHNlc2FtZQ==",
+        ] {
+            assert!(head.iter().any(|it| it == line), "no {line} in {head:?}");
+        }
+    }
+
+    /// It starts itself once more, with the variables: no process may change its own.
+    #[tokio::test]
+    async fn a_pager_is_called_by_the_proxy_of_the_environment_and_no_question_is_put_by_it() {
+        const INSIDE: &str = "QUORATE_TEST_BEHIND_PROXY";
+        if std::env::var_os(INSIDE).is_some() {
+            return call_and_ask().await;
+        }
+        let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut again = tokio::process::Command::new(std::env::current_exe().unwrap());
+        again.arg("a_pager_is_called_by_the_proxy").env_clear().env(INSIDE, "1");
+        again.env("HTTPS_PROXY", format!("http://{}", proxy.local_addr().unwrap()));
+        let mut ended = std::pin::pin!(again.env("NO_PROXY", "127.0.0.3").output());
+        let mut asked = Vec::new();
+        let ended = loop {
+            tokio::select! {
+                ended = &mut ended => break ended.unwrap(),
+                Ok((stream, _)) = proxy.accept() => {
+                    asked.extend(BufReader::new(stream).lines().next_line().await.unwrap());
+                }
+            }
+        };
+        assert!(ended.status.success(), "{ended:?}");
+        assert_eq!(asked, ["CONNECT 127.0.0.2:1 HTTP/1.1"]);
+    }
+
+    async fn call_and_ask() {
+        drop(rustls::crypto::ring::default_provider().install_default());
+        let key = tempfile::NamedTempFile::new().unwrap();
+        let told = Notification {
+            key: "k".into(),
+            kind: "ask",
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: Some(Endpoint::open("https://127.0.0.4:1")),
+            text: String::new(),
+            command: String::new(),
+        };
+        let pager = |url: &str| Channel::PagerDuty { url: url.into(), key_file: key.path().into() };
+        for channel in
+            [pager("https://127.0.0.2:1"), pager("https://127.0.0.3:1"), Channel::Alertmanager]
+        {
+            channel.send(&told, true, Time(0)).await.unwrap_err();
+        }
+        let client = http::client(Trust::System, LIMIT).await.unwrap();
+        http::get(&client, "https://127.0.0.5:1", &[]).await.unwrap_err();
+    }
+
+    /// It is told for ten minutes, and nobody has seen to it by then.
+    #[tokio::test]
+    async fn a_playbook_s_word_does_not_resolve_its_own_page() {
+        let (key, text, command) = ("k".into(), String::new(), String::new());
+        let note = Notification {
+            key,
+            kind: NOTE,
+            is_critical: true,
+            cluster: "c1".into(),
+            alertmanager: None,
+            text,
+            command,
+        };
+        let pager = Channel::PagerDuty { url: String::new(), key_file: "/nowhere".into() };
+        assert!(pager.send(&note, true, Time(0)).await.is_err(), "whatever is sent fails here");
+        assert_eq!(pager.send(&note, false, Time(0)).await, Ok(()));
+    }
+}

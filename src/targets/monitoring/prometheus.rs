@@ -1,0 +1,304 @@
+//! Reads the members' `up` series and their highest revision from Prometheus.
+//!
+//! A sample counts only while it is fresher than three scrape intervals; the interval is read off
+//! the samples themselves. A missing series is no evidence. Neither are several series with one `instance`, which may
+//! belong to different clusters, nor a partial response.
+//!
+//! Samples bear the time of Prometheus, which may be another one than ours: it is asked for its own.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use futures::future::try_join;
+use serde::Deserialize;
+
+use crate::net::http::{Client, Silence, authority, get_api};
+use quorate_domain::{
+    base::{id::MemberName, time::Time},
+    etcd::probe::reading::Cause,
+    inventory::{Cluster, Endpoint, Member},
+};
+
+/// How much of a response's warnings is shown.
+const WARNING_CHARS_MAX: usize = 300;
+
+/// Scrape intervals that a sample may be old.
+const FRESH_INTERVALS: f64 = 3.0;
+
+/// Labels that tell apart the replicas of an HA Prometheus, which scrape the same target.
+const REPLICA_LABELS: [&str; 3] = ["prometheus_replica", "replica", "__replica__"];
+
+#[derive(Deserialize)]
+struct Answer {
+    data: Results,
+    /// Thanos and Mimir report a partial response here.
+    #[serde(default)]
+    warnings: Vec<String>,
+    /// `VictoriaMetrics` does so here.
+    #[serde(default, rename = "isPartial")]
+    is_partial: bool,
+}
+
+#[derive(Deserialize)]
+struct Results {
+    result: Vec<Series>,
+}
+
+#[derive(Deserialize)]
+struct Series {
+    #[serde(default)]
+    metric: BTreeMap<String, String>,
+    #[serde(default)]
+    values: Vec<(f64, String)>,
+    value: Option<(f64, String)>,
+}
+
+/// `up` of each member's targets: true if any fresh one is up.
+pub(crate) async fn up(
+    client: &Client,
+    endpoint: &Endpoint,
+    cluster: &Cluster,
+) -> Result<BTreeMap<MemberName, Result<bool, Silence>>, Silence> {
+    let query = [("query", format!("up{}[5m]", selector(endpoint, cluster)))];
+    let (series, now) = try_join(ask(client, endpoint, &query), clock(client, endpoint)).await?;
+    let of = |member: &Member| {
+        let ours = || series.iter().filter(|series| series.is_of(member));
+        let current: Vec<&Series> = ours().filter(|one| fresh(&one.values, now).is_ok()).collect();
+        if let Some(label) = ambiguity(&current) {
+            let detail = format!(
+                "several series have its `instance` and differ in `{label}`, so they are ignored. Set \
+                 `prometheus.selector` to select one"
+            );
+            return (member.name.clone(), Err(Silence { cause: Cause::Unsupported, detail }));
+        }
+        let wanted = instances(member).collect::<Vec<_>>().join(" or ");
+        let selector =
+            if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
+        let detail = format!(
+            "Prometheus has no such target (instance {wanted}). {selector}If it is scraped under another address, \
+             set the member's `instance`"
+        );
+        let mut answer = Err(Silence { cause: Cause::Vanished, detail });
+        for one in ours() {
+            answer = match (answer, fresh(&one.values, now)) {
+                (Ok(true), _) | (_, Ok(true)) => Ok(true),
+                (_, Ok(false)) | (Ok(false), _) => Ok(false),
+                (Err(_), Err(stale)) => Err(stale),
+            };
+        }
+        (member.name.clone(), answer)
+    };
+    Ok(cluster.etcd.members.iter().map(of).collect())
+}
+
+impl Series {
+    fn label(&self, name: &str) -> Option<&str> {
+        self.metric.get(name).map(String::as_str)
+    }
+
+    fn is_of(&self, member: &Member) -> bool {
+        instances(member).any(|instance| self.label("instance") == Some(instance))
+    }
+}
+
+/// A label in which two series with the same `instance` differ.
+fn ambiguity<'s>(series: &[&'s Series]) -> Option<&'s str> {
+    let names: BTreeSet<&str> =
+        series.iter().flat_map(|one| one.metric.keys()).map(String::as_str).collect();
+    names.into_iter().filter(|name| !REPLICA_LABELS.contains(name)).find(|name| {
+        let differs = |a: &Series, b: &Series| {
+            a.label("instance") == b.label("instance") && a.label(name) != b.label(name)
+        };
+        series.iter().any(|a| series.iter().any(|b| differs(a, b)))
+    })
+}
+
+/// The last sample, if it is fresh at `now` (seconds).
+fn fresh(samples: &[(f64, String)], now: f64) -> Result<bool, Silence> {
+    let stale = |detail: String| Silence { cause: Cause::Stale, detail };
+    let Some((at, value)) = samples.last() else { return Err(stale("no sample".into())) };
+    let mut gaps: Vec<f64> = samples.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
+    gaps.sort_by(f64::total_cmp);
+    let Some(interval) = gaps.get(gaps.len() / 2) else {
+        return Err(stale("a single sample: its scrape interval is not known".into()));
+    };
+    let age = now - at;
+    if age > interval * FRESH_INTERVALS {
+        return Err(stale(format!(
+            "the last sample is {age:.0} s old, scraped every {interval:.0} s"
+        )));
+    }
+    Ok(value == "1")
+}
+
+/// The highest revision any member showed in `[from, until]`.
+pub(crate) async fn revision_max(
+    client: &Client,
+    endpoint: &Endpoint,
+    cluster: &Cluster,
+    from: Time,
+    until: Time,
+) -> Option<i64> {
+    let span = until.since(from).as_millis().max(1);
+    let selector = selector(endpoint, cluster);
+    let query = format!("max_over_time(etcd_debugging_mvcc_current_revision{selector}[{span}ms])");
+    let ours = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
+    let ahead = clock(client, endpoint).await.ok()? - ours;
+    #[expect(clippy::cast_precision_loss, reason = "a time in milliseconds has 41 bits")]
+    let at = format!("{:.3}", until.0 as f64 / 1000.0 + ahead);
+    let series = ask(client, endpoint, &[("query", query), ("time", at)]).await.ok()?;
+    let unambiguous = cluster.etcd.members.iter().flat_map(|member| {
+        let own: Vec<&Series> = series.iter().filter(|one| one.is_of(member)).collect();
+        if ambiguity(&own).is_some() { Vec::new() } else { own }
+    });
+    unambiguous.filter_map(|one| crate::etcd::probe::metrics::whole(&one.value.as_ref()?.1)).max()
+}
+
+/// What time it is there, in seconds.
+async fn clock(client: &Client, endpoint: &Endpoint) -> Result<f64, Silence> {
+    let series = ask(client, endpoint, &[("query", "vector(time())".into())]).await?;
+    let told = series.first().and_then(|one| one.value.as_ref()?.1.parse().ok());
+    told.ok_or_else(|| Silence {
+        cause: Cause::Unsupported,
+        detail: "it does not say what time it is there".into(),
+    })
+}
+
+async fn ask(
+    client: &Client,
+    endpoint: &Endpoint,
+    query: &[(&str, String)],
+) -> Result<Vec<Series>, Silence> {
+    let query = [query, &[("partial_response", "false".to_owned())]].concat();
+    let body = get_api(client, endpoint, &format!("{}/api/v1/query", endpoint.url), &query).await?;
+    let answer: Answer = serde_json::from_slice(&body).map_err(|error| Silence {
+        cause: Cause::Unsupported,
+        detail: format!("its answer cannot be read: {error}"),
+    })?;
+    if answer.is_partial || !answer.warnings.is_empty() {
+        let warnings: String = answer.warnings.join("; ").chars().take(WARNING_CHARS_MAX).collect();
+        let detail = format!("the response may be partial, so it is ignored: {warnings}");
+        return Err(Silence { cause: Cause::Unsupported, detail });
+    }
+    Ok(answer.data.result)
+}
+
+fn instances(member: &Member) -> impl Iterator<Item = &str> {
+    let addresses =
+        std::iter::once(&member.client).chain(&member.metrics).map(|url| authority(url));
+    member.instance.as_deref().into_iter().chain(addresses.filter(|_| member.instance.is_none()))
+}
+
+/// The `PromQL` selector of all members' series.
+fn selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
+    let configured =
+        endpoint.selector.iter().flat_map(quorate_domain::alert::labels::Matchers::written);
+    let configured = configured.map(|(name, value, is_pattern, is_negated)| {
+        let operator = match (is_negated, is_pattern) {
+            (false, false) => "=",
+            (false, true) => "=~",
+            (true, false) => "!=",
+            (true, true) => "!~",
+        };
+        format!("{name}{operator}{}", serde_json::json!(value))
+    });
+    let all: Vec<_> = configured.chain([format!("instance=~\"{}\"", pattern(cluster))]).collect();
+    format!("{{{}}}", all.join(","))
+}
+
+/// A pattern of all members' instances, as a string of a query holds it.
+fn pattern(cluster: &Cluster) -> String {
+    let all: Vec<String> =
+        cluster.etcd.members.iter().flat_map(instances).map(regex::escape).collect();
+    all.join("|").replace('\\', "\\\\").replace('"', "\\\"")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{path::Path, time::Duration};
+
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::{TcpListener, TcpStream},
+    };
+
+    use super::*;
+    use crate::{
+        net::http::{self, Trust},
+        testing::{mk_cluster, no_tools},
+    };
+
+    /// A Prometheus whose clock is an hour ahead: it scraped m1 a moment ago and m2 long ago.
+    async fn answer(mut tcp: TcpStream) {
+        let mut question = Vec::new();
+        while !question.ends_with(b"\r\n\r\n") {
+            question.push(tcp.read_u8().await.unwrap());
+        }
+        let question = String::from_utf8(question).unwrap();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64() + 3600.0;
+        let up = |port: u16, age: f64| {
+            let values = [30.0, 15.0, 0.0].map(|before| format!("[{}, \"1\"]", now - age - before));
+            let metric = format!(r#"{{"instance": "127.0.0.1:{port}"}}"#);
+            format!(r#"{{"metric": {metric}, "values": [{}]}}"#, values.join(", "))
+        };
+        let result = if question.contains("vector") {
+            format!(r#"{{"value": [{now}, "{now}"]}}"#)
+        } else if let Some((_, at)) = question.split_once("time=") {
+            let at: f64 = at.split([' ', '&']).next().unwrap().parse().unwrap();
+            let revision = if (now - at).abs() < 60.0 { 7 } else { 1 };
+            format!(r#"{{"metric": {{"instance": "127.0.0.1:1"}}, "value": [{at}, "{revision}"]}}"#)
+        } else {
+            [up(1, 5.0), up(4, 100.0)].join(", ")
+        };
+        let body = format!(r#"{{"data": {{"result": [{result}]}}}}"#);
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
+        tcp.write_all((head + &body).as_bytes()).await.unwrap();
+    }
+
+    /// Rows: E9.
+    #[tokio::test]
+    async fn samples_are_as_old_as_the_clock_of_prometheus_says() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let served = tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                answer(tcp).await;
+            }
+        });
+        let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], no_tools());
+        let endpoint = Endpoint::open(url);
+        let client = http::client(Trust::Nobody, Duration::from_secs(20)).await.unwrap();
+        let up = up(&client, &endpoint, &cluster).await.unwrap();
+        assert_eq!(up["m1"], Ok(true));
+        assert_eq!(up["m2"].as_ref().unwrap_err().cause, Cause::Stale, "it only looks fresh");
+        let now = Time(jiff::Timestamp::now().as_millisecond());
+        let seen = revision_max(&client, &endpoint, &cluster, now, now).await;
+        assert_eq!(seen, Some(7), "the latest samples bear a time that is still to come here");
+        served.abort();
+    }
+
+    fn samples(times: &[f64], value: &str) -> Vec<(f64, String)> {
+        times.iter().map(|at| (*at, value.to_owned())).collect()
+    }
+
+    /// Rows: E9.
+    #[test]
+    fn a_sample_older_than_three_intervals_says_nothing() {
+        assert!(!fresh(&samples(&[70.0, 85.0, 100.0], "0"), 130.0).unwrap());
+        assert!(fresh(&samples(&[70.0, 85.0, 100.0], "1"), 130.0).unwrap());
+        assert_eq!(
+            fresh(&samples(&[70.0, 85.0, 100.0], "1"), 146.0).unwrap_err().cause,
+            Cause::Stale
+        );
+        assert_eq!(fresh(&samples(&[100.0], "1"), 101.0).unwrap_err().cause, Cause::Stale);
+        assert_eq!(fresh(&[], 1.0).unwrap_err().cause, Cause::Stale);
+    }
+
+    #[test]
+    fn instances_are_matched_literally() {
+        let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3], no_tools());
+        assert_eq!(pattern(&cluster), r"127\\.0\\.0\\.1:1|127\\.0\\.0\\.1:3");
+    }
+}

@@ -1,0 +1,124 @@
+//! Resolves host names for probes.
+//!
+//! Nothing ends a question to the system's resolver. Where that is silent, each look would leave a dozen threads behind,
+//! until none is left to read a file for clusters that need no names. So a name is asked for once at a time, on a thread
+//! of its own. No answer is kept.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr, ToSocketAddrs as _},
+    sync::{Mutex, MutexGuard, PoisonError},
+    task::{Context, Poll},
+    thread, vec,
+};
+
+use futures::{
+    FutureExt as _,
+    channel::oneshot,
+    future::{BoxFuture, Shared},
+};
+use hyper_util::client::legacy::connect::{HttpConnector, dns::Name};
+use tokio::net::TcpStream;
+
+/// Names that may wait for the resolver at once.
+const WAITING_MAX: usize = 1024;
+
+type Found = Result<Vec<IpAddr>, String>;
+type Lookup = Shared<oneshot::Receiver<Found>>;
+
+fn under_way() -> MutexGuard<'static, BTreeMap<String, Lookup>> {
+    static ALL: Mutex<BTreeMap<String, Lookup>> = Mutex::new(BTreeMap::new());
+    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The question for this name that is under way, or a new one.
+fn lookup(name: &str, ask: impl FnOnce(&str) -> Found + Send + 'static) -> io::Result<Lookup> {
+    let mut all = under_way();
+    if let Some(lookup) = all.get(name) {
+        return Ok(lookup.clone());
+    }
+    if all.len() >= WAITING_MAX {
+        return Err(io::Error::other(format!("{WAITING_MAX} names wait for the resolver")));
+    }
+    let ((tell, answer), own) = (oneshot::channel(), name.to_owned());
+    thread::Builder::new().name("dns".into()).spawn(move || {
+        let found = ask(&own);
+        under_way().remove(&own);
+        tell.send(found).ok();
+    })?;
+    Ok(all.entry(name.to_owned()).or_insert(answer.shared()).clone())
+}
+
+fn ask_system(name: &str) -> Found {
+    let all = (name, 0).to_socket_addrs().map_err(|error| error.to_string())?;
+    Ok(all.map(|one| one.ip()).collect())
+}
+
+/// Where a name or an address leads.
+pub(crate) async fn resolve((host, port): (&str, u16)) -> io::Result<vec::IntoIter<SocketAddr>> {
+    let found = match host.trim_matches(['[', ']']).parse() {
+        Ok(address) => vec![address],
+        Err(_) => {
+            lookup(host, ask_system)?.await.map_err(io::Error::other)?.map_err(io::Error::other)?
+        }
+    };
+    let all: Vec<_> = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
+    Ok(all.into_iter())
+}
+
+/// A connection to the first of its addresses that takes one.
+pub(crate) async fn connect(at: (&str, u16)) -> io::Result<TcpStream> {
+    TcpStream::connect(resolve(at).await?.as_slice()).await
+}
+
+/// Makes the connections of a client that speaks TLS itself, if at all.
+pub(crate) fn connector() -> HttpConnector<Resolver> {
+    let mut connector = HttpConnector::new_with_resolver(Resolver);
+    connector.enforce_http(false);
+    connector.set_nodelay(true); // else a request waits 40 ms behind the end of its handshake
+    connector
+}
+
+/// [`resolve`], as HTTP clients want it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Resolver;
+
+impl tower::Service<Name> for Resolver {
+    type Response = vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        Box::pin(async move { resolve((name.as_str(), 0)).await })
+    }
+}
+
+impl reqwest::dns::Resolve for Resolver {
+    fn resolve(&self, name: reqwest::dns::Name) -> reqwest::dns::Resolving {
+        Box::pin(
+            async move { Ok(Box::new(resolve((name.as_str(), 0)).await?) as reqwest::dns::Addrs) },
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_name_that_hangs_takes_one_thread_and_holds_up_no_other() {
+        let (answer, silence) = std::sync::mpsc::channel();
+        drop(lookup("silent.test", move |_| silence.recv().unwrap()).unwrap());
+        let again = || lookup("silent.test", |_| Ok(Vec::new())).unwrap();
+        let meanwhile = again();
+        assert!(resolve(("localhost", 7)).await.unwrap().any(|at| at.ip().is_loopback()));
+        answer.send(Err("late".into())).unwrap();
+        assert_eq!(meanwhile.await.unwrap(), Err("late".into()));
+        assert_eq!(again().await.unwrap(), Ok(Vec::new()), "no answer is kept");
+    }
+}

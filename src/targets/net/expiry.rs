@@ -1,0 +1,215 @@
+//! Checks when quorate's certificates and those of the members expire.
+//!
+//! They are read now and then, for warnings before they end. Nothing is verified here: peers may have an
+//! authority of their own, and one that has expired is to be told as well. So nothing but the dates is
+//! taken from a port, and nothing is asked there.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures::future::join_all;
+use rustls::{
+    ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
+    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    crypto::ring,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::{
+    certificate::Validity,
+    tls_files::{self, TlsFiles},
+};
+use quorate_domain::{etcd::health::certificate::Certificate, inventory::Cluster};
+
+/// Between two readings: a certificate ends at a known time, and one that was renewed is seen soon
+/// enough.
+const AGAIN: Duration = Duration::from_mins(10);
+
+/// What was read last of a cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Certificates {
+    known: Arc<Mutex<(Option<Instant>, Vec<Certificate>)>>,
+}
+
+impl Certificates {
+    /// The certificates that a cluster rests on; what does not answer stays as it was last read.
+    pub(crate) async fn of(&self, cluster: &Cluster) -> Vec<Certificate> {
+        {
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            if known.0.is_some_and(|at| at.elapsed() < AGAIN) {
+                return known.1.clone();
+            }
+            known.0 = Some(Instant::now());
+        }
+        let read = read(cluster).await;
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        known.1.retain(|old| read.iter().all(|new| new.whose != old.whose));
+        known.1.extend(read);
+        known.1.clone()
+    }
+}
+
+async fn read(cluster: &Cluster) -> Vec<Certificate> {
+    let papers = match &cluster.etcd.tls {
+        Some(tls) => TlsFiles::of(tls).await.ok(),
+        None => None,
+    };
+    let mut all: Vec<Certificate> = papers.iter().flat_map(|papers| ours(papers)).collect();
+    let config = papers.and_then(|papers| papers.config.clone().ok());
+    let Some(config) = config.or_else(|| tls_files::config(None, None).ok()) else { return all };
+    let ports = cluster.etcd.members.iter().flat_map(|member| {
+        let name = &member.name;
+        let port = |url: &String, port: &str| (url.clone(), format!("the {port} port of {name}"));
+        [port(&member.client, "client"), port(&member.peer, "peer")]
+    });
+    let ports = ports.filter(|(url, _)| url.starts_with("https://")).map(async |(url, whose)| {
+        let der = timeout(cluster.probe_timeout, shown(&url, config.clone())).await.ok()??;
+        let Validity { from, until } = Validity::of_der(&der)?;
+        Some(Certificate { whose, from, until })
+    });
+    all.extend(join_all(ports).await.into_iter().flatten());
+    all
+}
+
+/// Those in quorate's own files.
+fn ours(papers: &TlsFiles) -> Vec<Certificate> {
+    let own = papers.files.cert_file.iter().zip(papers.own.iter().map(|(cert, _)| cert));
+    let all = own.chain([(&papers.files.ca_file, &papers.authorities)]);
+    let read = |(path, pem): (&PathBuf, &Vec<u8>)| {
+        in_pem(pem, &format!("{} (quorate's file)", path.display()))
+    };
+    all.filter_map(read).collect()
+}
+
+/// The certificate that a port shows, whoever signed it.
+async fn shown(url: &str, mut config: ClientConfig) -> Option<Vec<u8>> {
+    let url = reqwest::Url::parse(url).ok()?;
+    let host = url.host_str()?.trim_matches(['[', ']']);
+    let name = ServerName::try_from(host).ok()?.to_owned();
+    let shown = Arc::new(Shown::default());
+    config.dangerous().set_certificate_verifier(shown.clone());
+    let connector = TlsConnector::from(Arc::new(config));
+    // a port that then refuses us has shown its own before
+    if let Some(port) = crate::kubernetes::forward::to(url.as_str()) {
+        connector.connect(name, Box::pin(port.open()).await.ok()?).await.ok();
+    } else {
+        let tcp = super::dns::connect((host, url.port_or_known_default()?)).await.ok()?;
+        connector.connect(name, tcp).await.ok();
+    }
+    shown.0.get().cloned()
+}
+
+/// Keeps what a server shows and believes anybody: for connections on which nothing is said.
+#[derive(Debug, Default)]
+pub(crate) struct Shown(OnceLock<Vec<u8>>);
+
+impl ServerCertVerifier for Shown {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.0.get_or_init(|| own.to_vec());
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        let mut all =
+            ring::default_provider().signature_verification_algorithms.supported_schemes();
+        // the keys that etcd makes for itself (`--peer-auto-tls`)
+        all.push(SignatureScheme::ECDSA_NISTP521_SHA512);
+        all
+    }
+}
+
+/// The first certificate of a PEM file; `None` where there is none that can be read.
+pub fn in_file(path: &Path, whose: &str) -> Option<Certificate> {
+    in_pem(&std::fs::read(path).ok()?, whose)
+}
+
+fn in_pem(pem: &[u8], whose: &str) -> Option<Certificate> {
+    let Validity { from, until } = Validity::of_pem(pem)?;
+    Some(Certificate { whose: whose.to_owned(), from, until })
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use rustls::{
+        RootCertStore, ServerConfig, pki_types::PrivateKeyDer, server::WebPkiClientVerifier,
+        version,
+    };
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    use super::*;
+    use crate::testing::{mk_cluster, no_tools};
+    use quorate_domain::base::time::Time;
+
+    /// A port that wants a certificate of its clients, and shows one that has expired and that nobody
+    /// here trusts.
+    async fn serve(version: &'static rustls::SupportedProtocolVersion) -> u16 {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::default();
+        params.not_after = date_time_ymd(2020, 1, 2);
+        let cert = params.self_signed(&key).unwrap().der().clone();
+        let provider = Arc::new(ring::default_provider());
+        let mut roots = RootCertStore::empty();
+        roots.add(cert.clone()).unwrap();
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[version])
+            .unwrap()
+            .with_client_cert_verifier(clients.build().unwrap())
+            .with_single_cert(vec![cert], PrivateKeyDer::try_from(key.serialize_der()).unwrap());
+        let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                acceptor.accept(tcp).await.ok();
+            }
+        });
+        port
+    }
+
+    /// Peers have an authority of their own, and clients speak plain HTTP.
+    /// Rows: E10, E16.
+    #[tokio::test]
+    async fn a_peer_certificate_is_read_whoever_signed_it_and_however_old_it_is() {
+        for version in [&version::TLS12, &version::TLS13] {
+            let mut cluster = mk_cluster(Path::new("/x"), &[1, 2, 3], no_tools());
+            cluster.etcd.members[0].peer = format!("https://127.0.0.1:{}", serve(version).await);
+            let read = Certificates::default().of(&cluster).await;
+            let [one] = read.as_slice() else { panic!("{version:?}: {read:?}") };
+            let until = Time(date_time_ymd(2020, 1, 2).unix_timestamp() * 1000);
+            assert_eq!((one.whose.as_str(), one.until), ("the peer port of m1", until));
+        }
+    }
+}

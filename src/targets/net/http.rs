@@ -1,0 +1,414 @@
+//! Read-only HTTP requests to peer ports, metrics listeners, Prometheus and Alertmanager.
+//!
+//! No proxy of the environment is used: a question to a member must take the member's route. Only what calls people
+//! goes [`outward`].
+
+use std::{
+    error::Error,
+    io,
+    path::Path,
+    sync::{Mutex, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+
+use reqwest::{
+    ClientBuilder, Method, RequestBuilder, Url,
+    header::{HeaderMap, RETRY_AFTER},
+    redirect,
+};
+
+use super::tls_files::{self, TlsFiles};
+use quorate_domain::{
+    etcd::probe::reading::Cause,
+    inventory::{Credentials, Endpoint, Tls},
+    rules::action::{ErrorKind, Failure},
+};
+
+/// Most bytes of one answer that are read.
+const BODY_MAX: usize = 32 * 1024 * 1024;
+
+/// How every silence until the limit begins.
+pub(crate) const LATE: &str = "no answer within";
+
+/// Why there is no answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Silence {
+    pub(crate) cause: Cause,
+    pub(crate) detail: String,
+}
+
+impl Silence {
+    fn new(cause: Cause, detail: impl Into<String>) -> Self {
+        Self { cause, detail: detail.into() }
+    }
+
+    /// Whether a connection stood and broke: that is how a refusal looks that was lost on its way. One
+    /// that was never made, or on which nothing came, refuses nobody.
+    pub(crate) fn may_be_refusal(&self) -> bool {
+        let reached_nobody =
+            ["Connection refused", "No route to host", "unreachable", LATE, "reading "];
+        matches!(self.cause, Cause::Refused | Cause::Tls | Cause::Timeout)
+            && !reached_nobody.iter().any(|words| self.detail.contains(words))
+    }
+
+    /// The failure of what was asked.
+    pub(crate) fn failure(&self, what: &str) -> Failure {
+        let kind = match self.cause {
+            Cause::Timeout => ErrorKind::Timeout,
+            Cause::Auth => ErrorKind::Denied,
+            _ => ErrorKind::Unavailable,
+        };
+        Failure::new(kind, format!("{what}: {}", self.detail))
+    }
+}
+
+/// Which servers a client believes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Trust<'a> {
+    /// None: for `http://` only. Nothing of the system is loaded, so a machine without any
+    /// authorities can still ask.
+    Nobody,
+    /// Those whose authority the system trusts.
+    System,
+    /// Those of the members' authority; we show our own certificate.
+    Files(&'a Tls),
+}
+
+impl Trust<'_> {
+    /// What the APIs around a cluster need.
+    pub(crate) fn of<'u>(urls: impl IntoIterator<Item = &'u String>) -> Self {
+        let https = urls.into_iter().any(|url| url.starts_with("https://"));
+        if https { Self::System } else { Self::Nobody }
+    }
+}
+
+/// Puts questions, each with a limit.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    http: reqwest::Client,
+    limit: Duration,
+}
+
+impl Client {
+    fn get(&self, url: &str) -> RequestBuilder {
+        self.http.get(url).timeout(self.limit)
+    }
+
+    /// Any request, within the limit.
+    pub(crate) fn request(&self, method: Method, url: Url) -> RequestBuilder {
+        self.http.request(method, url).timeout(self.limit)
+    }
+}
+
+/// How long the authorities of the system are taken as they were read.
+const SYSTEM: Duration = Duration::from_mins(10);
+
+/// A client. What it is made of is read when it has changed.
+pub(crate) async fn client(trust: Trust<'_>, limit: Duration) -> Result<Client, Silence> {
+    static KNOWN: Known = Mutex::new(None);
+    let http = match trust {
+        Trust::Nobody => plain()?,
+        Trust::System => system(&KNOWN, builder).await?,
+        Trust::Files(files) => {
+            let papers = TlsFiles::of(files).await;
+            let papers = papers.map_err(|why| Silence::new(Cause::Tls, why))?;
+            with(&papers)?
+        }
+    };
+    Ok(Client { http, limit })
+}
+
+/// A client for a service that is none of the cluster's: for `https://`, by `HTTPS_PROXY` unless `NO_PROXY` names it. In
+/// the clear a proxy would read the secret.
+pub(crate) async fn outward(url: &Url, limit: Duration) -> Result<Client, Silence> {
+    static KNOWN: Known = Mutex::new(None);
+    let http = if url.scheme() == "https" { system(&KNOWN, by_proxy).await? } else { plain()? };
+    Ok(Client { http, limit })
+}
+
+/// A client for a cluster's Prometheus or Alertmanager.
+pub(crate) async fn client_for(endpoint: &Endpoint, limit: Duration) -> Result<Client, Silence> {
+    let trust = endpoint.tls.as_ref().map_or_else(|| Trust::of(endpoint.urls()), Trust::Files);
+    client(trust, limit).await
+}
+
+fn builder() -> ClientBuilder {
+    by_proxy().no_proxy()
+}
+
+/// Each question has a connection of its own: one that was kept would tell how a member was. And a peer
+/// port offers HTTP/2 over TLS and serves nothing but gRPC on it.
+fn by_proxy() -> ClientBuilder {
+    let builder = reqwest::Client::builder().http1_only().pool_max_idle_per_host(0);
+    builder.dns_resolver(super::dns::Resolver).redirect(redirect::Policy::none())
+}
+
+fn built(builder: ClientBuilder) -> Result<reqwest::Client, Silence> {
+    builder.build().map_err(|error| silence(&error))
+}
+
+fn plain() -> Result<reqwest::Client, Silence> {
+    static PLAIN: OnceLock<reqwest::Client> = OnceLock::new();
+    if let Some(client) = PLAIN.get() {
+        return Ok(client.clone());
+    }
+    let config = tls_files::config(None, None).map_err(|why| Silence::new(Cause::Tls, why))?;
+    let client = built(builder().tls_backend_preconfigured(config))?;
+    Ok(PLAIN.get_or_init(|| client).clone())
+}
+
+fn with(papers: &TlsFiles) -> Result<reqwest::Client, Silence> {
+    if let Some(client) = papers.http.get() {
+        return Ok(client.clone());
+    }
+    let config = papers.config.clone().map_err(|why| Silence::new(Cause::Tls, why))?;
+    let client = built(builder().tls_backend_preconfigured(config))?;
+    Ok(papers.http.get_or_init(|| client).clone())
+}
+
+/// A client, and when it was made.
+type Known = Mutex<Option<(Instant, reqwest::Client)>>;
+
+/// The system's authorities are many, in many files.
+async fn system(known: &Known, builder: fn() -> ClientBuilder) -> Result<reqwest::Client, Silence> {
+    let known = || known.lock().unwrap_or_else(PoisonError::into_inner);
+    let fresh = known().as_ref().filter(|(at, _)| at.elapsed() < SYSTEM).cloned();
+    if let Some((_, client)) = fresh {
+        return Ok(client);
+    }
+    let made = tokio::task::spawn_blocking(move || built(builder())).await;
+    let client = made.map_err(|error| Silence::new(Cause::Tls, error.to_string()))??;
+    *known() = Some((Instant::now(), client.clone()));
+    Ok(client)
+}
+
+/// The body of a 200; everything else is silence with a cause.
+pub(crate) async fn get(
+    client: &Client,
+    url: &str,
+    query: &[(&str, String)],
+) -> Result<Vec<u8>, Silence> {
+    answer(client.get(url).query(query)).await
+}
+
+/// What is shown to a member's port, and whom that has to be, for a connection that is made elsewhere.
+pub(crate) async fn tls_of(files: Option<&Tls>) -> Result<rustls::ClientConfig, Silence> {
+    let config = match files {
+        Some(files) => TlsFiles::of(files).await.and_then(|papers| papers.config.clone()),
+        None => tls_files::config(None, None),
+    };
+    config.map_err(|why| Silence::new(Cause::Tls, why))
+}
+
+/// Of the old one and the new one, the new one.
+pub fn last_secret(text: &str) -> &str {
+    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
+    last.unwrap_or_default()
+}
+
+/// What a file of secrets holds now.
+pub(crate) async fn secret(file: &Path) -> Result<String, String> {
+    Ok(last_secret(&String::from_utf8_lossy(&tls_files::read(file).await?)).to_owned())
+}
+
+/// A request with all that the endpoint asks for.
+pub(crate) async fn admitted(
+    mut request: RequestBuilder,
+    endpoint: &Endpoint,
+) -> Result<RequestBuilder, String> {
+    if let Some(tenant) = &endpoint.tenant_id {
+        request = request.header("X-Scope-OrgID", tenant);
+    }
+    Ok(match &endpoint.auth {
+        None => request,
+        Some(Credentials::Bearer(file)) => request.bearer_auth(secret(file).await?),
+        // no comment: a password may begin with anything
+        Some(Credentials::Basic(user, file)) => {
+            let text = tls_files::read(file).await?;
+            request.basic_auth(user, String::from_utf8_lossy(&text).trim().lines().next_back())
+        }
+    })
+}
+
+/// Like [`get`], with all that the endpoint asks for.
+pub(crate) async fn get_api(
+    client: &Client,
+    endpoint: &Endpoint,
+    url: &str,
+    query: &[(&str, String)],
+) -> Result<Vec<u8>, Silence> {
+    let request = client.get(url).query(query);
+    answer(admitted(request, endpoint).await.map_err(|why| Silence::new(Cause::Auth, why))?).await
+}
+
+async fn answer(request: RequestBuilder) -> Result<Vec<u8>, Silence> {
+    let mut response = request.send().await.map_err(|error| silence(&error))?;
+    let status = response.status();
+    if matches!(status.as_u16(), 401 | 403) {
+        return Err(Silence::new(Cause::Auth, format!("it answers {status}")));
+    }
+    if !status.is_success() {
+        return Err(Silence::new(Cause::Unsupported, format!("it answers {status}")));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| silence(&error))? {
+        if body.len() + chunk.len() > BODY_MAX {
+            return Err(Silence::new(
+                Cause::Unsupported,
+                format!("its answer is longer than {BODY_MAX} bytes"),
+            ));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+/// The code of an answer, and so much of its body.
+pub(crate) async fn answered(
+    request: RequestBuilder,
+    most: usize,
+) -> Result<(u16, Vec<u8>), Silence> {
+    let reply = exchange(request, most).await?;
+    Ok((reply.status, reply.body))
+}
+
+/// A response with the start of its body.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub(crate) status: u16,
+    pub(crate) retry_after: Option<Duration>,
+    pub(crate) body: Vec<u8>,
+}
+
+/// Sends a request and reads at most `most` bytes of the response.
+pub(crate) async fn exchange(request: RequestBuilder, most: usize) -> Result<Reply, Silence> {
+    let mut response = request.send().await.map_err(|error| silence(&error))?;
+    let mut body = Vec::new();
+    while body.len() < most
+        && let Some(chunk) = response.chunk().await.map_err(|error| silence(&error))?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    body.truncate(most);
+    let retry_after = retry_after(response.headers());
+    Ok(Reply { status: response.status().as_u16(), retry_after, body })
+}
+
+/// The delay that a `Retry-After` header asks for, given in seconds or as a date.
+pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let at = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+        Duration::try_from(at.duration_since(jiff::Timestamp::now())).ok()
+    })
+}
+
+/// Whether anything answers there at all, whatever it says: an answer that we do not trust shows as
+/// well as any other that we are not cut off.
+pub(crate) async fn answers(client: &Client, url: &str) -> bool {
+    match client.get(url).send().await {
+        Ok(_) => true,
+        Err(error) => silence(&error).cause == Cause::Tls,
+    }
+}
+
+/// The cause of a request that got no answer. The URL is left out: it is in what was asked.
+fn silence(error: &reqwest::Error) -> Silence {
+    let late = || format!("{LATE} the limit");
+    let mut detail = if error.is_timeout() { late() } else { "no answer".to_owned() };
+    let mut source = error.source();
+    while let Some(inner) = source {
+        detail = format!("{detail}: {inner}");
+        source = inner.source();
+    }
+    let cause = if error.is_timeout() { Cause::Timeout } else { cause(error, &detail) };
+    Silence { cause, detail }
+}
+
+/// The cause of a failure that is told in these words.
+pub(crate) fn cause(error: &(dyn Error + 'static), detail: &str) -> Cause {
+    let has = |words: &[&str]| words.iter().any(|word| detail.contains(word));
+    if tls_error(error).is_some()
+        || has(&["certificate", "handshake", "tls", "corrupt message", "fatal alert"])
+    {
+        Cause::Tls
+    } else if has(&["refused", "reset", "closed", "incomplete"]) {
+        Cause::Refused
+    } else {
+        Cause::Timeout
+    }
+}
+
+/// The error of TLS behind a failure, however deep: libraries wrap it in their own.
+pub(crate) fn tls_error<'e>(error: &'e (dyn Error + 'static)) -> Option<&'e rustls::Error> {
+    let mut next = Some(error);
+    while let Some(error) = next {
+        if let Some(found) = error.downcast_ref::<rustls::Error>() {
+            return Some(found);
+        }
+        // an io::Error names the source of what it holds, and not that itself
+        let held = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        next = match held {
+            Some(held) => Some(held),
+            None => error.source(),
+        };
+    }
+    None
+}
+
+/// `host:port` of a URL, as Prometheus writes an instance.
+pub(crate) fn authority(url: &str) -> &str {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let rest = rest.split(['/', '?', '#']).next().unwrap_or(rest);
+    rest.rsplit_once('@').map_or(rest, |(_, host)| host)
+}
+
+/// The port of a URL, its scheme's own where none is written.
+pub(crate) fn port(url: &str) -> Option<u16> {
+    Url::parse(url).ok()?.port_or_known_default()
+}
+
+/// The host of a URL or `host:port`, without brackets.
+pub(crate) fn host(target: &str) -> &str {
+    let authority = authority(target);
+    if let Some(rest) = authority.strip_prefix('[') {
+        return rest.split(']').next().unwrap_or(rest);
+    }
+    match authority.rsplit_once(':') {
+        Some((host, port))
+            if !host.contains(':') && port.bytes().all(|byte| byte.is_ascii_digit()) =>
+        {
+            host
+        }
+        _ => authority,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_and_instances_are_read_from_urls() {
+        for (target, instance, name) in [
+            ("http://10.0.0.1:2379", "10.0.0.1:2379", "10.0.0.1"),
+            ("https://u:p@prom.example:9090/base?x", "prom.example:9090", "prom.example"),
+            ("gateway:22", "gateway:22", "gateway"),
+            ("http://[fd00::1]:9090", "[fd00::1]:9090", "fd00::1"),
+            ("fd00::1", "fd00::1", "fd00::1"),
+            ("https://prom.example", "prom.example", "prom.example"),
+        ] {
+            assert_eq!((authority(target), host(target)), (instance, name), "{target}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_plain_question_needs_no_authority_of_the_system() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        drop(listener);
+        let client = client(Trust::Nobody, Duration::from_secs(2)).await.unwrap();
+        assert_eq!(get(&client, &url, &[]).await.unwrap_err().cause, Cause::Refused);
+        assert!(!answers(&client, &url).await);
+    }
+}

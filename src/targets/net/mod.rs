@@ -1,0 +1,10 @@
+//! Networking that all targets share: DNS, HTTP and TLS.
+
+pub(crate) mod certificate;
+pub mod connection_runtime;
+pub(crate) mod dns;
+pub mod expiry;
+pub mod http;
+pub(crate) mod peer;
+pub(crate) mod port_diagnosis;
+pub mod tls_files;

@@ -1,0 +1,64 @@
+//! Requests to a member's peer port, sent from another member's host.
+
+use std::{io, sync::Arc, time::Duration};
+
+use rustls::{ClientConfig, pki_types::ServerName};
+use serde::de::IgnoredAny;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use tokio_rustls::TlsConnector;
+
+use super::expiry::Shown;
+
+/// How long each answer may take.
+pub(crate) const ANSWER: Duration = Duration::from_secs(3);
+/// Most that is read of an answer.
+const ANSWER_MAX: u64 = 16 * 1024;
+
+/// What a member tells of its cluster.
+pub(crate) async fn members(url: &str, config: Option<&ClientConfig>) -> Option<Vec<u8>> {
+    page(url, "/members", config).await
+}
+
+/// The beginning of a page that a member serves, whatever its certificate is for.
+pub(crate) async fn page(url: &str, path: &str, config: Option<&ClientConfig>) -> Option<Vec<u8>> {
+    let url = reqwest::Url::parse(url).ok()?;
+    let host = url.host_str()?.trim_matches(['[', ']']);
+    let tcp = TcpStream::connect((host, url.port_or_known_default()?)).await.ok()?;
+    let answer = if url.scheme() == "https" {
+        let mut config = config?.clone();
+        config.dangerous().set_certificate_verifier(Arc::new(Shown::default()));
+        let name = ServerName::try_from(host.to_owned()).ok()?;
+        let shaken = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.ok()?;
+        ask(shaken, path).await.0
+    } else {
+        ask(tcp, path).await.0
+    };
+    body(&answer).map(<[u8]>::to_vec)
+}
+
+fn body(answer: &[u8]) -> Option<&[u8]> {
+    answer.get(answer.windows(4).position(|end| end == b"\r\n\r\n")? + 4..)
+}
+
+/// Asks for a page of JSON; all that came, and whether it ended in time.
+pub(crate) async fn ask(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    path: &str,
+) -> (Vec<u8>, bool) {
+    let mut answer = Vec::new();
+    let question = format!("GET {path} HTTP/1.0\r\nConnection: close\r\n\r\n");
+    let asked = timeout(ANSWER, async {
+        stream.write_all(question.as_bytes()).await?;
+        // a peer port often closes only 5 s after it has answered
+        let is_whole = |body: &[u8]| serde_json::from_slice::<IgnoredAny>(body).is_ok();
+        let mut stream = stream.take(ANSWER_MAX);
+        while stream.read_buf(&mut answer).await? > 0 && !body(&answer).is_some_and(is_whole) {}
+        io::Result::Ok(())
+    });
+    let in_time = asked.await.is_ok();
+    (answer, in_time)
+}

@@ -1,0 +1,192 @@
+//! Caches clients that are built from TLS files, until those files change.
+//!
+//! They are read off the event loop, and what was made of them serves for as long as they say the same.
+//! Files whose disk hangs are taken as they were read last: that disk says nothing about a member.
+
+use std::{
+    collections::BTreeMap,
+    fmt, fs,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::{Duration, Instant},
+};
+
+use rustls::{
+    ClientConfig, RootCertStore,
+    client::Resumption,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    sign::{CertifiedKey, SingleCertAndKey},
+};
+
+use super::certificate::{Validity, is_v1};
+use crate::host::storage::files::{failure, looked};
+use quorate_domain::{inventory::Tls, rules::action::Failure};
+
+/// For how long files are taken as they were read: one look asks for them many times.
+const FRESH: Duration = Duration::from_secs(1);
+/// How long reading may take.
+const LIMIT: Duration = Duration::from_secs(2);
+
+/// The TLS files of one entry of the inventory.
+pub(crate) struct TlsFiles {
+    /// Where they stand.
+    pub(crate) files: Tls,
+    /// Who signed the servers, as PEM.
+    pub(crate) authorities: Vec<u8>,
+    /// Our certificate and its key, as PEM.
+    pub(crate) own: Option<(Vec<u8>, Vec<u8>)>,
+    /// A client that shows and believes them; the error says what is wrong with them.
+    pub config: Result<ClientConfig, String>,
+    /// The same for HTTP, once it was asked for.
+    pub(crate) http: OnceLock<reqwest::Client>,
+}
+
+impl fmt::Debug for TlsFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Papers").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+/// When they were read last, and what they were.
+type Known = BTreeMap<Tls, (Instant, Arc<TlsFiles>)>;
+
+/// As many as inventories name.
+static KNOWN: Mutex<Known> = Mutex::new(BTreeMap::new());
+
+fn lock() -> MutexGuard<'static, Known> {
+    KNOWN.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// What was read of them not longer ago than this.
+fn known(files: &Tls, age: Duration) -> Option<Arc<TlsFiles>> {
+    let known = lock();
+    let (at, papers) = known.get(files)?;
+    (at.elapsed() <= age).then(|| papers.clone())
+}
+
+impl TlsFiles {
+    /// What the files say now. The error names the file.
+    pub(crate) async fn of(files: &Tls) -> Result<Arc<Self>, String> {
+        if let Some(papers) = known(files, FRESH) {
+            return Ok(papers);
+        }
+        let wanted = files.clone();
+        match looked(&files.ca_file, LIMIT, move |_| Ok(Self::renewed(&wanted))).await {
+            Ok(papers) => papers.map_err(|failure| failure.message),
+            Err(late) => {
+                let papers = known(files, Duration::MAX).ok_or(late.message)?;
+                lock().insert(files.clone(), (Instant::now(), papers.clone())); // one waits for all
+                Ok(papers)
+            }
+        }
+    }
+
+    /// Reads them; what says the same as before stays as it was made.
+    fn renewed(files: &Tls) -> Result<Arc<Self>, Failure> {
+        if let Some(papers) = known(files, FRESH) {
+            return Ok(papers); // somebody read them while we waited for our turn
+        }
+        let authorities = read_now(&files.ca_file)?;
+        let own = match files.cert_file.as_ref().zip(files.key_file.as_ref()) {
+            Some((cert, key)) => Some((read_now(cert)?, read_now(key)?)),
+            None => None,
+        };
+        let same = |papers: &Arc<Self>| papers.authorities == authorities && papers.own == own;
+        let papers = known(files, Duration::MAX).filter(same).unwrap_or_else(|| {
+            let config = config(Some(&authorities), own.as_ref());
+            let (files, http) = (files.clone(), OnceLock::new());
+            Arc::new(Self { files, authorities, own, config, http })
+        });
+        lock().insert(files.clone(), (Instant::now(), papers.clone()));
+        Ok(papers)
+    }
+
+    /// The time in which our own certificate is valid.
+    pub(crate) fn validity(&self) -> Option<Validity> {
+        Validity::of_pem(&self.own.as_ref()?.0)
+    }
+}
+
+fn read_now(path: &Path) -> Result<Vec<u8>, Failure> {
+    fs::read(path).map_err(|error| failure("reading", path, &error))
+}
+
+/// The content of another such file: a password, a token.
+pub(crate) async fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let at = path.to_owned();
+    looked(path, LIMIT, move |_| read_now(&at)).await.map_err(|failure| failure.message)
+}
+
+/// A client of TLS; without authorities it believes nobody. No connection is made easier by an earlier
+/// one: each has to show how the server's certificate is now.
+pub fn config(
+    authorities: Option<&Vec<u8>>,
+    own: Option<&(Vec<u8>, Vec<u8>)>,
+) -> Result<ClientConfig, String> {
+    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions();
+    let mut roots = RootCertStore::empty();
+    let pem = authorities.into_iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem));
+    roots.add_parsable_certificates(pem.flatten());
+    let builder = builder.map_err(|error| error.to_string())?.with_root_certificates(roots);
+    let mut config = match own {
+        None => builder.with_no_client_auth(),
+        Some((cert, key)) => {
+            let chain = CertificateDer::pem_slice_iter(cert).collect::<Result<Vec<_>, _>>();
+            let chain = chain.map_err(|error| format!("our certificate: {error}"))?;
+            let key = PrivateKeyDer::from_pem_slice(key);
+            let key = key.map_err(|error| format!("the key of our certificate: {error}"))?;
+            let unusable = |error| format!("our certificate and its key: {error}");
+            if chain.first().is_some_and(|own| is_v1(own)) {
+                // etcd accepts a v1 certificate. rustls can present one, but cannot compare it with its key.
+                let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(unusable)?;
+                let identity = SingleCertAndKey::from(CertifiedKey::new(chain, key));
+                builder.with_client_cert_resolver(Arc::new(identity))
+            } else {
+                builder.with_client_auth_cert(chain, key).map_err(unusable)?
+            }
+        }
+    };
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows: E16.
+    #[tokio::test]
+    async fn files_are_read_anew_and_what_was_made_of_them_stays_while_they_are_the_same() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = Tls { ca_file: dir.path().join("ca.crt"), cert_file: None, key_file: None };
+        assert!(TlsFiles::of(&files).await.unwrap_err().contains("ca.crt"));
+        fs::write(&files.ca_file, "one").unwrap();
+        let first = TlsFiles::of(&files).await.unwrap();
+        let later = || lock().get_mut(&files).unwrap().0 -= FRESH * 2;
+        later();
+        assert!(Arc::ptr_eq(&first, &TlsFiles::of(&files).await.unwrap()));
+        fs::write(&files.ca_file, "two").unwrap();
+        later();
+        assert_eq!(TlsFiles::of(&files).await.unwrap().authorities, b"two");
+        fs::remove_file(&files.ca_file).unwrap();
+        later();
+        assert!(TlsFiles::of(&files).await.is_err(), "it is missing, and not late");
+    }
+
+    /// Rows: E16.
+    #[tokio::test]
+    async fn a_disk_that_hangs_holds_up_no_thread_of_ours_and_says_nothing() {
+        use rustix::fs::{CWD, FileType, Mode, mknodat};
+        let dir = tempfile::tempdir().unwrap();
+        let files = Tls { ca_file: dir.path().join("ca.crt"), cert_file: None, key_file: None };
+        fs::write(&files.ca_file, "one").unwrap();
+        TlsFiles::of(&files).await.unwrap();
+        lock().get_mut(&files).unwrap().0 -= FRESH * 2;
+        fs::remove_file(&files.ca_file).unwrap();
+        // nobody writes to it: reading it waits
+        mknodat(CWD, &files.ca_file, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
+        assert_eq!(TlsFiles::of(&files).await.unwrap().authorities, b"one");
+        fs::File::options().write(true).open(&files.ca_file).unwrap(); // its reader goes on
+    }
+}

@@ -1,0 +1,326 @@
+//! Each authentication method with missing, expired, replayed and rotated credentials.
+
+use std::{fs, path::Path};
+
+use quorate::{
+    config::{Token, WebhookAuth},
+    domain::rules::response::Role,
+    http::server::tls::Files,
+};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+use reqwest::{Certificate, Client, Identity, Method, RequestBuilder};
+use ring::hmac;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::harness::{TestApp, alert, said, send, webhook};
+
+const PATH: &str = "/api/v1/webhook";
+
+fn body() -> Value {
+    webhook(&json!([alert(&json!({"alertname": "x"}))]))
+}
+
+fn post(app: &TestApp) -> RequestBuilder {
+    app.request(Method::POST, PATH).json(&body())
+}
+
+/// A server whose door has the secret `first`, in the file `secret` of its folder.
+async fn behind(way: fn(std::path::PathBuf) -> WebhookAuth) -> TestApp {
+    TestApp::with(|config| {
+        fs::write(config.store.join("secret"), "first\n").unwrap();
+        config.webhook.auth = way(config.store.join("secret"));
+    })
+    .await
+}
+
+/// Which of the secrets let in, as the file is written, emptied and removed.
+async fn assert_follows(app: &TestApp, with: impl Fn(&str) -> RequestBuilder) {
+    assert_eq!(send(post(app)).await.code, 401);
+    assert_eq!(send(post(app).bearer_auth("")).await.code, 401);
+    for (file, wanted) in [
+        (Some("first\n"), [200, 401]),
+        (Some("first\nsecond\n"), [200, 200]),
+        (Some(""), [401, 401]),
+        (Some("second"), [401, 200]),
+        (Some("# first\nfirst \n second"), [200, 200]),
+        (None, [401, 401]),
+    ] {
+        let path = app.path("secret");
+        file.map_or_else(|| fs::remove_file(&path), |text| fs::write(&path, text)).unwrap();
+        assert_eq!(
+            [send(with("first")).await.code, send(with("second")).await.code],
+            wanted,
+            "{file:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_bearer_token_follows_its_file() {
+    let app = behind(WebhookAuth::Bearer).await;
+    assert_follows(&app, |secret| post(&app).bearer_auth(secret)).await;
+    assert_eq!(app.post("/api/v2/alerts", &json!([])).await.code, 401);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_password_is_good_for_its_user_alone() {
+    let app = behind(|file| WebhookAuth::Basic("am".into(), file)).await;
+    assert_eq!(send(post(&app).basic_auth("other", Some("first"))).await.code, 401);
+    assert_eq!(send(post(&app).bearer_auth("first")).await.code, 401);
+    assert_follows(&app, |secret| post(&app).basic_auth("am", Some(secret))).await;
+    app.stop().await;
+}
+
+fn signed(app: &TestApp, secret: &str, at: i64) -> RequestBuilder {
+    let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
+    let tag = hmac::sign(&key, format!("{at}:{}", body()).as_bytes());
+    let hex = tag.as_ref().iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+    post(app).header("X-Grafana-Alerting-Signature", hex).header("X-Grafana-Alerting-Timestamp", at)
+}
+
+#[tokio::test]
+async fn of_two_deliveries_at_once_with_one_signature_one_is_taken() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    app.store.hold();
+    let mut both: JoinSet<_> = (0..2).map(|_| send(signed(&app, "first", now))).collect();
+    let refused = both.join_next().await.unwrap().unwrap();
+    assert!(refused.code == 503 && refused.message().contains("being taken"), "{refused:?}");
+    app.store.release();
+    assert_eq!(both.join_next().await.unwrap().unwrap().code, 200);
+    assert_eq!(send(signed(&app, "first", now)).await.code, 401);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_signed_delivery_that_the_journal_did_not_take_may_come_again() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    app.store.fail_next(u32::MAX);
+    assert_eq!(send(signed(&app, "first", now)).await.code, 503);
+    app.store.fail_next(0);
+    let until = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
+    let again = loop {
+        let again = send(signed(&app, "first", now)).await;
+        if again.code != 503 || tokio::time::Instant::now() > until {
+            break again;
+        }
+    };
+    assert_eq!(again.code, 200, "{again:?}");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_signature_is_good_for_its_body_once_and_for_five_minutes() {
+    let app = behind(WebhookAuth::Hmac).await;
+    let now = jiff::Timestamp::now().as_second();
+    let signed = |secret: &str, at: i64| signed(&app, secret, at);
+    assert_eq!(send(signed("first", now).body(body().to_string() + " ")).await.code, 401);
+    assert_eq!(send(signed("first", now)).await.code, 200);
+    assert!(send(signed("first", now)).await.message().contains("taken already"));
+    for at in [now - 400, now + 3000] {
+        assert!(send(signed("first", at)).await.message().contains("clocks"));
+    }
+    let later = std::cell::Cell::new(now + 1);
+    assert_follows(&app, |secret| signed(secret, later.replace(later.get() + 1))).await;
+    app.stop().await;
+}
+
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new() -> Self {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, "authority");
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// A certificate for loopback that ends in this year, and its key.
+    fn sign(&self, year: i32) -> [String; 2] {
+        let (mut params, key) =
+            (CertificateParams::new(["127.0.0.1".into()]).unwrap(), KeyPair::generate().unwrap());
+        params.not_after = date_time_ymd(year, 1, 1);
+        [params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem()]
+    }
+
+    fn serve(&self, dir: &Path) {
+        let [cert, key] = self.sign(3000);
+        fs::write(dir.join("server.crt"), cert).unwrap();
+        fs::write(dir.join("server.key"), key).unwrap();
+    }
+
+    /// The status that a client gets who trusts this one; none without a handshake.
+    async fn ask(&self, url: &str, shows: Option<[String; 2]>) -> Option<u16> {
+        let trusted = Certificate::from_pem(self.0.pem().as_bytes()).unwrap();
+        let mut client = Client::builder().no_proxy().tls_certs_only([trusted]);
+        if let Some(own) = shows {
+            client = client.identity(Identity::from_pem(own.concat().as_bytes()).unwrap());
+        }
+        Some(client.build().unwrap().post(url).json(&body()).send().await.ok()?.status().as_u16())
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_lets_in_while_it_lasts_and_the_server_s_own_is_renewed_in_place() {
+    let (first, second, clients) = (Authority::new(), Authority::new(), Authority::new());
+    let app = TestApp::with(|config| {
+        let dir = &config.store;
+        first.serve(dir);
+        fs::write(dir.join("clients.crt"), clients.0.pem()).unwrap();
+        let (cert, key, client_ca) =
+            (dir.join("server.crt"), dir.join("server.key"), Some(dir.join("clients.crt")));
+        (config.tls, config.webhook.auth) =
+            (Some(Files { cert, key, client_ca }), WebhookAuth::Mtls);
+    })
+    .await;
+    let base = app.url.replace("http:", "https:");
+    let (url, good) = (format!("{base}{PATH}"), || Some(clients.sign(3000)));
+    assert!(post(&app).send().await.is_err(), "nothing is answered in the clear");
+    assert_eq!(first.ask(&url, good()).await, Some(200));
+    assert_eq!(first.ask(&url, None).await, Some(401));
+    assert_eq!(first.ask(&url, Some(clients.sign(2001))).await, None);
+    assert_ne!(first.ask(&url, Some(second.sign(3000))).await, Some(200));
+
+    fs::write(app.path("server.crt"), &second.sign(3000)[0]).unwrap();
+    assert_eq!(first.ask(&url, good()).await, Some(200), "its key is not there yet");
+    fs::write(app.path("clients.crt"), clients.0.pem() + "\n").unwrap();
+    assert_eq!(first.ask(&url, good()).await, Some(200), "nor does that keep an authority out");
+    second.serve(&app.path(""));
+    assert_eq!((first.ask(&url, good()).await, second.ask(&url, good()).await), (None, Some(200)));
+
+    let trusted = Certificate::from_pem(second.0.pem().as_bytes()).unwrap();
+    let own = Identity::from_pem(clients.sign(3000).concat().as_bytes()).unwrap();
+    let connected = Client::builder().no_proxy().tls_certs_only([trusted]).identity(own);
+    let connected = connected.build().unwrap();
+    let again = async || {
+        let answer = connected.post(&url).json(&body()).send().await.ok()?;
+        let code = answer.status().as_u16();
+        answer.bytes().await.ok().map(|_| code)
+    };
+    assert_eq!(again().await, Some(200));
+    fs::write(app.path("clients.crt"), clients.0.pem() + &first.0.pem()).unwrap();
+    assert_eq!([again().await, again().await], [Some(503), Some(200)], "it is good still");
+    fs::write(app.path("clients.crt"), first.0.pem()).unwrap();
+    assert_eq!([again().await, again().await], [Some(503), None]);
+    fs::write(app.path("clients.crt"), clients.0.pem()).unwrap();
+    assert_eq!(again().await, Some(200));
+
+    fs::write(app.path("clients.crt"), "").unwrap();
+    assert_eq!(second.ask(&url, good()).await, Some(401));
+
+    fs::write(app.path("ca.crt"), second.0.pem()).unwrap();
+    let ca = app.path("ca.crt").display().to_string();
+    let paused =
+        said(&["pause", "c1", "--reason", "x", "--server", &base, "--ca-file", &ca], &[]).await;
+    assert_eq!(paused.code, 0, "{}", paused.stderr);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn every_order_stands_in_the_audit_log_and_one_whose_token_was_emptied_is_out_at_once() {
+    let app = TestApp::with(|config| {
+        for (name, role) in [("eve", Role::Viewer), ("olga", Role::Operator)] {
+            let file = config.store.join(name);
+            fs::write(&file, format!("of-{name}")).unwrap();
+            config.tokens.push(Token { name: name.into(), role, file });
+        }
+    })
+    .await;
+    let pause = async |name: &str, reason: &str| {
+        let request = app.request(Method::POST, "/api/v1/clusters/c1/pause");
+        send(
+            request.bearer_auth(format!("of-{name}")).json(&json!({"reason": reason, "for": "1h"})),
+        )
+        .await
+        .code
+    };
+    assert_eq!([pause("eve", "curious").await, pause("olga", "work\n\u{1b}[2J").await], [403, 200]);
+    fs::write(app.path("olga"), "").unwrap();
+    assert_eq!(pause("olga", "too late").await, 401);
+    let folder = app.path("").display().to_string();
+    let until = tokio::time::Instant::now() + std::time::Duration::from_mins(1);
+    let page = loop {
+        let page = said(&["audit", &folder], &[]).await.stdout;
+        if page.lines().count() == 4 || tokio::time::Instant::now() > until {
+            break page;
+        }
+    };
+    for wanted in [
+        ["eve", "403", "curious"],
+        ["olga", "is paused until", r"work\n"],
+        ["401", "too late", "1h"],
+    ] {
+        assert!(page.lines().any(|line| wanted.iter().all(|part| line.contains(part))), "{page}");
+    }
+    assert!(!fs::read_to_string(app.path("audit.jsonl")).unwrap().contains("of-olga"));
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_secret_of_two_roles_has_the_weaker_and_its_stream_ends_with_it() {
+    let app = TestApp::with(|config| {
+        for (name, role) in [("view", Role::Viewer), ("approve", Role::Approver)] {
+            fs::write(config.store.join(name), "same").unwrap();
+            config.tokens.push(Token { name: name.into(), role, file: config.store.join(name) });
+        }
+    })
+    .await;
+    let pause = |body: Value| {
+        app.request(Method::POST, "/api/v1/clusters/c1/pause").bearer_auth("same").json(&body)
+    };
+    assert_eq!(send(pause(json!({"reason": "x"}))).await.code, 403);
+    let stream =
+        app.request(Method::GET, "/api/v1/stream").bearer_auth("same").send().await.unwrap();
+
+    // in place, as long and as old as before
+    let file = fs::File::options().write(true).open(app.path("view")).unwrap();
+    let modified = file.metadata().unwrap().modified().unwrap();
+    fs::write(app.path("view"), "sane").unwrap();
+    file.set_modified(modified).unwrap();
+    assert_eq!(send(pause(json!(["no record of this", "10m"]))).await.code, 400);
+    // a crash has cut the last line off
+    fs::write(app.path("audit.jsonl"), "{\"at\":").unwrap();
+    assert_eq!(
+        send(pause(json!({"reason": format!("{}padded", " ".repeat(2100))}))).await.code,
+        200
+    );
+    let audit = said(&["audit", app.path("").to_str().unwrap()], &[]).await;
+    assert!(audit.stdout.contains("padded"), "{audit:?}");
+
+    fs::remove_file(app.path("approve")).unwrap();
+    app.alerts(&json!([alert(&json!({"alertname": "x"}))])).await;
+    let ended = tokio::time::timeout(std::time::Duration::from_mins(1), stream.text()).await;
+    assert!(ended.is_ok(), "it goes on");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn the_order_of_a_local_user_who_has_no_token_stands_in_the_audit_log() {
+    for is_by_hand in [false, true] {
+        let app = TestApp::start().await;
+        assert_eq!(app.cli(&["unpause", "c1", "--reason", "allowed"]).await.code, 0);
+        if is_by_hand {
+            let order = app.request(Method::POST, "/api/v1/clusters/c1/pause");
+            let order = order.header("quorate-nonce", "1").json(&json!({"reason": "by nobody"}));
+            assert_eq!(send(order).await.code, 401);
+        } else {
+            // root may read any file
+            fs::write(app.path("local.token"), "of no use").unwrap();
+            let ended = app.cli(&["pause", "c1", "--reason", "by nobody"]).await;
+            assert!(ended.code == 4 && ended.stderr.contains("cannot be used"), "{ended:?}");
+        }
+        let until = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+        let page = loop {
+            let page = said(&["audit", app.path("").to_str().unwrap()], &[]).await.stdout;
+            if page.contains("by nobody") || tokio::time::Instant::now() > until {
+                break page;
+            }
+        };
+        let refused: Vec<_> = page.lines().filter(|line| line.contains(" 401 ")).collect();
+        assert!(matches!(refused[..], [one] if one.contains("by nobody")), "{page}");
+        app.stop().await;
+    }
+}

@@ -1,0 +1,191 @@
+//! `plan --explain`.
+
+use std::fs;
+
+use quorate::sim::State;
+use serde_json::{Value, json};
+
+use crate::{api::asking, cli::settled, harness::TestApp};
+
+const BOOKS: &str = r#"
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: outer, description: One of each.}
+spec:
+  destroys: nothing
+  params:
+    loud: {type: bool, default: false}
+  steps:
+    - name: shout
+      when: 'params.loud'
+      host.service.look: {member: m1}
+    - name: echo
+      when: 'has(steps.shout.output)'
+      record: {note: again}
+    - name: room
+      host.file.free_space: {member: m1}
+    - name: roomy
+      when: 'has(steps.room.output) && etcd.verdict == "degraded"'
+      record: {note: there is room}
+    - name: decided
+      when: 'steps.room.output.enough && etcd.verdict == "lost"'
+      record: {note: never}
+    - name: unread
+      when: 'etcd.members["m3"].revision > 0'
+      record: {note: never}
+    - name: whole
+      expect: {that: 'etcd.verdict == "healthy"', message: It is not.}
+    - name: dead
+      foreach:
+        in: 'etcd.voters.filter(m, !etcd.members[m].alive)'
+        as: m
+        do:
+          - name: start
+            host.service.start: {member: "${m}"}
+    - name: back
+      expect: {that: 'etcd.verdict == "healthy"', message: It is not.}
+    - name: later
+      foreach:
+        in: 'steps.dead.failed'
+        as: m
+        do:
+          - name: votes
+            when: 'm in etcd.voters'
+            host.service.look: {member: "${m}"}
+          - name: noted
+            record: {note: perhaps}
+    - name: part
+      call: {playbook: inner, with: {known: 1, open: "${steps.room.output.free_bytes}"}}
+  verify: 'etcd.verdict == "healthy"'
+---
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: inner, description: It is called.}
+spec:
+  destroys: nothing
+  params:
+    known: {type: int}
+    open: {type: int, default: 0}
+  steps:
+    - name: first
+      when: 'params.known == 1'
+      record: {note: known}
+    - name: second
+      when: 'params.open == 0'
+      record: {note: open}
+"#;
+
+async fn explained(app: &TestApp, playbook: &str) -> Value {
+    let body = json!({"playbook": playbook, "cluster": "c1", "explain": true});
+    let answer = app.post("/api/v1/plans", &body).await;
+    assert_eq!(answer.code, 200, "{}", answer.text);
+    answer.json
+}
+
+/// Each item of a list, as the words of two of its fields.
+fn pairs(list: &Value, [first, second]: [&str; 2]) -> Vec<String> {
+    let pair = |one: &Value| [first, second].map(|field| one[field].as_str().unwrap()).join(" ");
+    list.as_array().unwrap().iter().map(pair).collect()
+}
+
+#[tokio::test]
+async fn each_step_is_told_with_its_readings_and_nothing_is_claimed_that_only_a_run_knows() {
+    let app = TestApp::from_files().await;
+    fs::write(app.path("rules/playbooks/own.yaml"), BOOKS).unwrap();
+    let reloaded = app.reload().await;
+    assert_eq!(reloaded.code, 200, "{}", reloaded.text);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m3", State::Stopped);
+    let plan = explained(&app, "outer").await;
+    let wanted = [
+        "shout skipped",
+        "echo skipped",
+        "room runs",
+        "roomy open",
+        "decided skipped",
+        "unread fails",
+        "whole fails",
+        "dead runs",
+        "dead[m3].start runs",
+        "back open",
+        "later open",
+        "later[<m>].votes open",
+        "later[<m>].noted open",
+        "part runs",
+        "part.first runs",
+        "part.second open",
+        "verify runs",
+    ];
+    assert_eq!(pairs(&plan["explanation"]["steps"], ["path", "outcome"]), wanted);
+    let page = app.cli(&["plan", "outer", "--cluster", "c1", "--explain"]).await.stdout;
+    insta::assert_snapshot!("explained", settled(&page[page.find("\nsteps").unwrap() + 1..]));
+    assert!(app.patient.effects().is_empty());
+    app.stop().await;
+}
+
+/// Those of a list of guards that do not pass.
+fn holding(plan: &Value, list: &str) -> Vec<String> {
+    let mut all = pairs(&plan["explanation"][list], ["reason", "result"]);
+    all.retain(|one| !one.ends_with(" pass"));
+    all
+}
+
+#[tokio::test]
+async fn every_guard_that_holds_is_named_and_the_first_is_the_decision() {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    app.patient.set("m2", State::Gone);
+    app.patient.set("m3", State::Stopped);
+    assert_eq!(app.cli(&["pause", "c1", "--reason", "work"]).await.code, 0);
+    let plan = explained(&app, "etcd-rebuild-hosts").await;
+    assert_eq!(holding(&plan, "guards"), ["paused skip", "permanence ask"]);
+    assert_eq!(plan["decision"]["reason"], "paused");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn the_pace_and_what_an_approver_weighs_are_told_beside_the_decision() {
+    let (app, run) = asking().await;
+    assert_eq!(app.cli(&["deny", &run, "--reason", "not today"]).await.code, 0);
+    app.eventually(&format!("/api/v1/runs/{run}"), |run| !run["finished_at"].is_null()).await;
+    let plan = explained(&app, "etcd-rebuild-hosts").await;
+    assert!(holding(&plan, "guards").is_empty() && plan["decision"]["action"] == "run", "{plan}");
+    assert_eq!(holding(&plan, "beside")[0], "approval wait");
+    let beside = pairs(&plan["explanation"]["beside"], ["reason", "result"]);
+    assert!(
+        ["backoff pass", "loss_open pass"].iter().all(|one| beside.contains(&(*one).into())),
+        "{beside:?}"
+    );
+    app.stop().await;
+}
+
+/// Held against the journal of the run that follows.
+#[tokio::test]
+async fn what_is_said_of_a_rebuild_without_reserve_comes_true() {
+    let (app, run) = asking().await;
+    let plan = explained(&app, "etcd-rebuild-hosts").await;
+    assert_eq!(app.cli(&["approve", &run, "--reason", "they are gone"]).await.code, 0);
+    let run =
+        app.eventually(&format!("/api/v1/runs/{run}"), |run| run["state"] == "succeeded").await;
+    let happened = pairs(&run["steps"], ["path", "state"]);
+    let (mut compared, mut unsure) = (0, Vec::<String>::new());
+    for step in plan["explanation"]["steps"].as_array().unwrap() {
+        let path = step["path"].as_str().unwrap();
+        let may_change =
+            step["conditions"].as_array().unwrap().iter().any(|one| one["may_change"] == true);
+        let is_inside = unsure.iter().any(|outer| path.starts_with(outer));
+        match step["outcome"].as_str().unwrap() {
+            outcome if outcome == "open" || may_change => {
+                unsure.extend([format!("{path}."), format!("{path}[")]);
+            }
+            _ if is_inside || path == "verify" => {}
+            outcome => {
+                let wanted = format!("{path} {}", if outcome == "runs" { "done" } else { outcome });
+                assert!(happened.contains(&wanted), "no {wanted} in {happened:#?}");
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared > 20, "{compared}");
+    app.stop().await;
+}

@@ -1,0 +1,234 @@
+//! `store check`, `store export` and `store backup`.
+
+use std::{fs, path::Path};
+
+use quorate::{
+    domain::{
+        base::time::Time,
+        journal::{
+            cluster::ClusterState,
+            record::{Attribution, Paused, Record},
+            snapshot::Snapshot,
+        },
+    },
+    sim::{Ask, Fault, Moment, Wrong},
+    store::{Append, Batch, Fence, NewEntry, StoreError, StreamName, open_embedded},
+};
+use rusqlite::Connection;
+
+use crate::harness::said;
+
+const AT: Time = Time(1_795_000_000_000);
+
+fn pause(reason: &str) -> NewEntry {
+    let said = Attribution { by: "anna".into(), reason: reason.into() };
+    NewEntry::of(&Record::Paused(Paused { said, until: None }), AT).unwrap()
+}
+
+/// A folder with some pauses in it.
+async fn filled(dir: &Path, pauses: usize) {
+    let store = open_embedded(dir, "1.0.0").unwrap();
+    let stream = StreamName::Cluster("c1".into());
+    let entries = (0..pauses).map(|n| pause(&format!("{n} {}", "x".repeat(200)))).collect();
+    let append = Append { stream, expected_n: 0, fence: Fence(1), entries };
+    store.commit(Batch { appends: vec![append], ..Batch::default() }).await.unwrap();
+    store.close().await.unwrap();
+}
+
+fn change(dir: &Path, sql: &str) {
+    Connection::open(dir.join("journal.db")).unwrap().execute_batch(sql).unwrap();
+}
+
+async fn verb(verb: &str, dir: &Path) -> crate::harness::Ended {
+    said(&["store", verb, dir.to_str().unwrap()], &[]).await
+}
+
+#[tokio::test]
+async fn a_backup_has_what_stands_in_the_log_of_a_running_server_and_overwrites_nothing() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    filled(dir.path(), 3).await;
+    let (store, stream) =
+        (open_embedded(dir.path(), "1.0.0").unwrap(), StreamName::Cluster("c1".into()));
+    let append = Append { stream, expected_n: 3, fence: Fence(1), entries: vec![pause("last")] };
+    store.commit(Batch { appends: vec![append], ..Batch::default() }).await.unwrap();
+    let to = other.path().join("copy");
+    let backup = ["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()];
+    let made = said(&backup, &[]).await;
+    assert_eq!(made.code, 0, "{made:?}");
+    assert_eq!(said(&backup, &[]).await.code, 1);
+    assert_eq!(verb("export", &to).await.stdout, verb("export", dir.path()).await.stdout);
+    assert_eq!(verb("check", &to).await.code, 0);
+}
+
+#[tokio::test]
+async fn in_a_backup_a_run_that_was_at_work_is_parked_and_the_audit_log_is_there() {
+    let (app, run) = crate::api::asking().await;
+    app.patient.add_fault(Fault::new(Ask::Act, "etcd.restore", Wrong::Hangs(Moment::Before)));
+    assert_eq!(app.cli(&["approve", &run, "--reason", "go"]).await.code, 0);
+    app.patient.halted().await;
+    let dir = crate::cli::trial::stored(&app).await;
+    fs::copy(app.path("audit.jsonl"), dir.path().join("audit.jsonl")).unwrap();
+    let to = dir.path().join("copy");
+    let made =
+        said(&["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()], &[])
+            .await;
+    assert!(made.stdout.contains(&format!("{run} is at work now")), "{made:?}");
+    let copied = verb("export", &to).await.stdout;
+    let last = copied.lines().rfind(|line| line.contains(&run)).unwrap();
+    assert!(last.contains("run_parked") && last.contains("is a backup"), "{last}");
+    assert!(!verb("export", dir.path()).await.stdout.contains("run_parked"));
+    assert_eq!(verb("check", &to).await.code, 0);
+    assert!(said(&["audit", to.to_str().unwrap()], &[]).await.stdout.contains("approve"));
+    drop(app.stopped().await); // the call never ends
+}
+
+#[tokio::test]
+async fn a_backup_that_fails_leaves_no_folder_that_would_pass_for_one() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    filled(dir.path(), 2_000).await;
+    let to = other.path().join("copy");
+    let backup = ["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()];
+    // as on a disk that is full after some pages
+    let mut small = tokio::process::Command::new("sh");
+    small.args([
+        "-c",
+        r#"trap "" XFSZ; ulimit -f 128; exec "$@""#,
+        "sh",
+        env!("CARGO_BIN_EXE_quorate"),
+    ]);
+    let full = small.args(backup).output().await.unwrap();
+    let told = String::from_utf8_lossy(&full.stderr);
+    assert!(full.status.code() == Some(1) && told.contains("copy/journal.db"), "{full:?}");
+    assert!(!to.exists());
+    // one that is copied whole, and that no start accepts
+    change(dir.path(), "UPDATE head SET n = 1");
+    let refused = said(&backup, &[]).await;
+    assert!(refused.code == 1 && refused.stderr.contains("beyond its end"), "{refused:?}");
+    assert!(!to.exists());
+}
+
+#[tokio::test]
+async fn a_sound_store_is_checked_with_0_also_beside_its_server() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path(), 3).await;
+    let store = open_embedded(dir.path(), "1.0.0").unwrap();
+    let checked = verb("check", dir.path()).await;
+    assert_eq!((checked.code, checked.stderr.as_str()), (0, ""), "{}", checked.stdout);
+    let text = "journal.db: 3 entries in 1 streams, 0 alerts, last written by quorate 1.0.0: no";
+    assert!(checked.stdout.contains(text), "{}", checked.stdout);
+    let exported = verb("export", dir.path()).await;
+    assert_eq!(exported.code, 0, "{}", exported.stderr);
+    let lines: Vec<serde_json::Value> =
+        exported.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert_eq!((lines[0]["row"].as_str(), lines[0]["n"].as_u64()), (Some("stream"), Some(3)));
+    assert_eq!(lines[3]["body"]["by"], "anna");
+    assert_eq!(lines[3]["at"], AT.to_string());
+    drop(store);
+}
+
+/// A snapshot is a short cut: what it stands for is still there, and is checked and exported.
+#[tokio::test]
+async fn a_store_with_snapshots_is_checked_and_exported_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path(), 3).await;
+    let compact = async |upto, snapshot| {
+        let (store, stream) = (open_embedded(dir.path(), "1.0.0").unwrap(), "c1".into());
+        let stream = StreamName::Cluster(stream);
+        store.compact(&stream, upto, Fence(1), snapshot).await.unwrap();
+        store.close().await.unwrap();
+    };
+    compact(2, Snapshot::of(&ClusterState::default(), AT).encode().unwrap()).await;
+    let checked = verb("check", dir.path()).await;
+    assert_eq!((checked.code, checked.stderr.as_str()), (0, ""), "{}", checked.stdout);
+    let exported = verb("export", dir.path()).await;
+    assert_eq!((exported.code, exported.stdout.lines().count()), (0, 4), "{}", exported.stderr);
+    assert!(exported.stdout.contains(r#""compacted":2"#), "{}", exported.stdout);
+    compact(3, b"none".to_vec()).await;
+    let checked = verb("check", dir.path()).await;
+    assert_eq!(checked.code, 1);
+    let lines: Vec<&str> = checked.stdout.lines().collect();
+    assert!(lines[0].starts_with("cluster/c1: its snapshot: it is not a snapshot"), "{}", lines[0]);
+    assert!(lines[1].contains("none is needed: the next start reads the entries"), "{}", lines[1]);
+    assert_eq!(verb("export", dir.path()).await.stdout.lines().count(), 4);
+}
+
+/// Rows: B18. The order that once kept every start from its journal.
+#[tokio::test]
+async fn a_record_that_no_start_reads_is_named_with_its_way_out() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path(), 3).await;
+    let bad = r#"{"by":"anna","reason":"x","until":"863999913600000ms"}"#;
+    change(dir.path(), &format!("UPDATE journal SET body = '{bad}' WHERE seq = 2"));
+    change(dir.path(), "UPDATE journal SET kind = 'teleported', ver = 3 WHERE seq = 3");
+    let checked = verb("check", dir.path()).await;
+    assert_eq!(checked.code, 1);
+    let lines: Vec<&str> = checked.stdout.lines().collect();
+    assert!(lines[0].starts_with("cluster/c1 at 1 (entry 2, paused, "), "{}", checked.stdout);
+    assert!(lines[0].contains("is not an RFC 3339 time"), "{}", lines[0]);
+    assert!(lines[1].contains("DELETE FROM journal WHERE seq = 2"), "{}", lines[1]);
+    assert!(lines[2].starts_with("cluster/c1 at 2 (entry 3, teleported, "), "{}", lines[2]);
+    assert!(lines[3].contains("start quorate 1.0.0, or a later one"), "{}", lines[3]);
+    assert!(lines[4].ends_with("2 problems"), "{}", lines[4]);
+    // as it stands it can be exported all the same
+    let exported = verb("export", dir.path()).await;
+    assert_eq!((exported.code, exported.stdout.lines().count()), (0, 4), "{}", exported.stderr);
+    // and the way out is one
+    change(dir.path(), &lines[1].split('"').nth(1).unwrap().replace("= 2", "IN (2, 3)"));
+    assert_eq!(verb("check", dir.path()).await.code, 0);
+}
+
+/// A damaged page costs what was on it.
+#[tokio::test]
+async fn what_lies_behind_a_damaged_page_is_read() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path(), 2_000).await;
+    let conn = Connection::open(dir.path().join("journal.db")).unwrap();
+    let middle = "SELECT pageno FROM dbstat WHERE name = 'journal' AND pagetype = 'leaf'";
+    let page: Option<i64> = conn.query_row(middle, [], |row| row.get(0)).ok();
+    drop(conn);
+    let path = dir.path().join("journal.db");
+    let mut bytes = fs::read(&path).unwrap();
+    let at = match page {
+        Some(page) => usize::try_from(page - 1).unwrap() * 8192,
+        None => bytes.len() / 8192 / 2 * 8192,
+    };
+    bytes[at..at + 8192].fill(0);
+    fs::write(&path, bytes).unwrap();
+    let exported = verb("export", dir.path()).await;
+    assert_eq!(exported.code, 1);
+    let read = exported.stdout.lines().count();
+    assert!((1_500..2_001).contains(&read), "{read}: {}", exported.stderr);
+    assert!(exported.stderr.contains("cannot be read: "), "{}", exported.stderr);
+    let checked = verb("check", dir.path()).await;
+    assert_eq!(checked.code, 1);
+    assert!(checked.stdout.contains("restore a backup of the folder"), "{}", checked.stdout);
+}
+
+#[tokio::test]
+async fn commits_that_are_missing_are_told_as_a_start_tells_them() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(dir.path(), 3).await;
+    change(
+        dir.path(),
+        "DELETE FROM journal; DELETE FROM head; DELETE FROM meta WHERE key = 'state'",
+    );
+    let checked = verb("check", dir.path()).await;
+    assert_eq!(checked.code, 1);
+    assert!(checked.stdout.contains("has lost commits that were durable"), "{}", checked.stdout);
+    let refused = open_embedded(dir.path(), "1.0.0").unwrap_err();
+    assert!(matches!(refused, StoreError::Shorter { .. }), "{refused}");
+}
+
+#[tokio::test]
+async fn what_is_no_store_is_1() {
+    let dir = tempfile::tempdir().unwrap();
+    let nothing = verb("check", dir.path()).await;
+    assert_eq!((nothing.code, nothing.stdout.as_str()), (1, ""));
+    assert!(nothing.stderr.contains("cannot open the store"), "{}", nothing.stderr);
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "nothing is made");
+    fs::write(dir.path().join("journal.db"), "no database, ".repeat(1000)).unwrap();
+    let none = verb("check", dir.path()).await;
+    assert_eq!(none.code, 1);
+    assert!(none.stderr.contains("way out: restore a backup"), "{}", none.stderr);
+    assert_eq!(said(&["store"], &[]).await.code, 2);
+}

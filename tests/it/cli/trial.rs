@@ -1,0 +1,273 @@
+//! `test`, `simulate` and `backtest`.
+
+use std::{fs, path::Path};
+
+use quorate::{
+    domain::journal::record::Record,
+    store::{Append, Batch, Fence, NewEntry, Store as _, StreamName, open_embedded},
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::{
+    api::asking,
+    harness::{Ended, TestApp, alert, repository, said, webhook},
+};
+
+/// The shipped responses and playbooks in a folder of their own, with a text exchanged in `etcd-quorum-lost`.
+fn edited(from: &str, to: &str) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for kind in ["responses", "playbooks"] {
+        fs::create_dir(folder.path().join(kind)).unwrap();
+        for entry in fs::read_dir(repository("rules").join(kind)).unwrap() {
+            let entry = entry.unwrap();
+            fs::copy(entry.path(), folder.path().join(kind).join(entry.file_name())).unwrap();
+        }
+    }
+    edit(folder.path(), from, to);
+    folder
+}
+
+fn edit(rules: &Path, from: &str, to: &str) {
+    let file = rules.join("responses/etcd-quorum-lost.yaml");
+    let text = fs::read_to_string(&file).unwrap();
+    assert!(text.contains(from), "{from}");
+    fs::write(file, text.replace(from, to)).unwrap();
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+/// Plays a majority that loses its disks, with more events and these expectations.
+async fn played(events: &str, expect: &str) -> Ended {
+    let folder = edited("", "");
+    let file = folder.path().join("scenarios/s.yaml");
+    fs::create_dir(file.parent().unwrap()).unwrap();
+    let scenario = format!(
+        "apiVersion: quorate/v1\nkind: Scenario\nmetadata: {{name: s}}\nspec:\n  response: etcd-quorum-lost\n  \
+         cluster: {{mode: auto, loss_budget: {{window: 30s}}}}\n  timeline: [{{at: 0s, state: {{etcd.members: \
+         {{m2: gone, m3: gone}}}}}}, {{at: 5s, alert: {{labels: {{alertname: etcdNoLeader}}}}}}, {events}]\n  \
+         expect:\n{expect}"
+    );
+    fs::write(&file, scenario).unwrap();
+    said(&["test", text(&file)], &[]).await
+}
+
+#[tokio::test]
+async fn each_kind_of_expectation_fails_where_it_is_not_met_and_says_what_there_was() {
+    let cases = [
+        ("at: 30s, decision: run", "decision: wait"),
+        ("at: 5m, decision: wait, reason: grace", "decision: none, reason: none"),
+        ("by: 30s, playbook: etcd-rebuild-hosts", "playbook: none"),
+        ("from: 3m, by: 5m, incident: pending", "incident: closed"),
+        ("by: 5m, run: undone", "run: succeeded"),
+        ("by: 5m, outcome: not_confirmed", "outcome: recovered"),
+        ("by: 5m, steps: [start, restore]", "steps: ["),
+        ("by: 5m, undone: [fence]", "undone: []"),
+        ("at: 5m, runs: 0, incidents: 1", "runs: 1, incidents: 1"),
+        ("from: 20s, by: 50s, state: {etcd.verdict: healthy}", "etcd.verdict: lost"),
+        (
+            "at: 5m, metric: 'quorate_data_loss_possible{cluster=\"c1\"}', value: 0",
+            "quorate_data_loss_possible{cluster=\"c1\"}: 1",
+        ),
+        ("at: 5m, metric: quorate_nothing, value: 0", "quorate_nothing{}: no such series"),
+        ("by: 5m, state: {etcd.verdict: healthy}", "this is so before anything"),
+        ("from: 1s, by: 5m, runs: 0", "runs: 0, this is so before anything"),
+        (
+            "from: 1s, by: 5m, metric: 'quorate_data_loss_possible{cluster=\"c1\"}', value: 0",
+            "this is so before anything",
+        ),
+    ];
+    let expect: Vec<_> =
+        cases.iter().map(|(expected, _)| format!("    - {{{expected}}}\n")).collect();
+    let ended = played(
+        "{at: 10s, approve: true}, {at: 4m, fail: {action: etcd.restore}}",
+        &expect.concat(),
+    )
+    .await;
+    let got: Vec<_> =
+        ended.stdout.lines().filter_map(|line| line.strip_prefix("    got: ")).collect();
+    assert_eq!((ended.code, got.len()), (1, cases.len() + 2), "{ended:?}");
+    assert_eq!(got[..2], ["no run is under way", "no call of etcd.restore follows"]);
+    for ((expected, there), got) in cases.iter().zip(&got[2..]) {
+        assert!(got.starts_with(there), "{expected}: {got}");
+    }
+    assert!(
+        ended.stdout.contains("s.yaml:9: at 30s\n    exp: decision: run\n"),
+        "{}",
+        ended.stdout
+    );
+}
+
+#[tokio::test]
+async fn an_edit_that_changes_a_decision_fails_the_shipped_scenario_and_its_report() {
+    let folder = edited("grace: {for: 60s", "grace: {for: 5m");
+    let (scenarios, report) = (repository("rules/scenarios"), folder.path().join("report.xml"));
+    let only = ["--run", "etcd-quorum-lost-acts", "--coverage", "--junit", text(&report)];
+    let ended =
+        said(&[&["test", text(&scenarios), text(folder.path())], &only[..]].concat(), &[]).await;
+    assert_eq!(ended.code, 1, "{ended:?}");
+    for line in [
+        "FAILED etcd-quorum-lost-acts\n",
+        "    exp: decision: run, playbook: etcd-rebuild-hosts\n    got: decision: wait, playbook: none\n",
+        "1 scenario: 0 passed, 1 failed\n",
+        "  not reached: rung 1 (etcd-start-members) of etcd-quorum-lost\n",
+        "  not reached: undo swap_out of etcd-rebuild-hosts\n",
+    ] {
+        assert!(ended.stdout.contains(line), "{line}: {}", ended.stdout);
+    }
+    for reached in [
+        "rung 2 (etcd-rebuild-hosts) of",
+        "guard grace of etcd-quorum-lost",
+        "step promote of etcd-join-member",
+    ] {
+        assert!(!ended.stdout.contains(reached), "{reached}: {}", ended.stdout);
+    }
+    let report = fs::read_to_string(report).unwrap();
+    assert!(
+        report.contains(r#"tests="1" failures="1""#) && report.contains("alertname=&quot;"),
+        "{report}"
+    );
+    assert_eq!(
+        said(&["test", "--run", "no such name"], &[]).await.code,
+        2,
+        "nothing tested is no success"
+    );
+}
+
+#[tokio::test]
+async fn a_recording_of_a_real_alertmanager_is_decided_by_what_is_assumed() {
+    let fired = "deploy/examples/alerts.json";
+    let ended = said(&["simulate", "--alerts", fired, fired], &[]).await;
+    assert!(
+        ended.stdout.contains("closed: not_confirmed")
+            && ended.stdout.contains(": 1 incident, 0 runs"),
+        "{ended:?}"
+    );
+    let ended = said(&["simulate", "--alerts", fired, "--assume", "majority-gone"], &[]).await;
+    assert!(ended.stdout.contains("started: etcd-rebuild-hosts"), "{ended:?}");
+    let ended = said(&["simulate", "--alerts", "Cargo.toml"], &[]).await;
+    assert!(ended.code == 2 && ended.stderr.contains("Cargo.toml: this is not JSON"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_configuration_is_simulated_without_its_secrets_and_not_without_its_rules_or_clusters() {
+    let folder = edited("", "");
+    let shipped = fs::read_to_string(repository("deploy/kubernetes/quorate.yaml")).unwrap();
+    let own = shipped.replace("/usr/share/quorate/rules", "responses, playbooks");
+    let own = own.replace(r#"{cluster="prod"}"#, r#"{alertname=~".+"}"#);
+    let file = folder.path().join("quorate.yaml");
+    for (config, code, said_of_it) in [
+        (own.clone(), 0, ": 1 incident"),
+        (own.replace("playbooks]", "playbooks, more]"), 1, "more is not there"),
+        (own + "  - more.d\n", 1, "no clusters can be read"),
+    ] {
+        fs::write(&file, config).unwrap();
+        let args = ["simulate", "--config", text(&file), "--alerts", "deploy/examples/alerts.json"];
+        let ended = said(&args, &[]).await;
+        let is_said = ended.stdout.contains(said_of_it) || ended.stderr.contains(said_of_it);
+        assert!(ended.code == code && is_said, "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn of_outages_years_apart_only_those_that_outlast_the_grace_lead_to_a_run() {
+    let outage = |year: u32, end: &str| {
+        let mut one = alert(&json!({"alertname": "etcdInsufficientMembers", "cluster": "c1"}));
+        one["startsAt"] = json!(format!("{year}-03-01T00:00:00Z"));
+        (one["status"], one["endsAt"]) =
+            (json!("resolved"), json!(format!("{year}-03-01T00:{end}Z")));
+        webhook(&json!([one])).to_string()
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &file,
+        [outage(2025, "05:00"), outage(2015, "00:30"), outage(2025, "05:00")].join("\n"),
+    )
+    .unwrap();
+    let ended =
+        said(&["simulate", "--alerts", text(file.path()), "--assume", "majority-stopped"], &[])
+            .await;
+    let started: Vec<_> =
+        ended.stdout.lines().filter(|line| line.contains("started: etcd-start-members")).collect();
+    assert!(matches!(started[..], [one] if one.starts_with("2025-03-01T00:01:")), "{ended:?}");
+    assert!(ended.stdout.contains(": 2 incidents, 1 run"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn an_alert_that_ends_before_it_starts_does_not_go_on_firing() {
+    let episode = |(start, end): (&str, &str)| {
+        let mut one = alert(&json!({"alertname": "etcdInsufficientMembers", "cluster": "c1"}));
+        (one["status"], one["startsAt"], one["endsAt"]) =
+            (json!("resolved"), json!(start), json!(end));
+        webhook(&json!([one])).to_string()
+    };
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let episodes = [
+        ("2025-03-01T00:00:00Z", "2025-03-01T00:00:20Z"),
+        ("2025-03-01T00:10:00Z", "2025-03-01T00:00:05Z"),
+        ("2025-03-01T00:20:00Z", "0001-01-01T00:00:00Z"),
+        ("2025-03-01T00:30:00Z", "2025-03-01T00:30:20Z"),
+    ];
+    fs::write(&file, episodes.map(episode).join("\n")).unwrap();
+    let ended = said(&["simulate", "--alerts", text(file.path())], &[]).await;
+    assert!(ended.stdout.contains(": 4 incidents, 0 runs"), "{ended:?}");
+}
+
+/// What a server has journalled, as a folder.
+pub(crate) async fn stored(app: &TestApp) -> TempDir {
+    let (folder, stream) = (tempfile::tempdir().unwrap(), StreamName::Cluster("c1".into()));
+    let entries = app.store.read(&stream, 0).await.unwrap().into_iter().map(|entry| {
+        NewEntry::of(&Record::decode(&entry.kind, entry.ver, &entry.body).unwrap(), entry.at)
+            .unwrap()
+    });
+    let append = Append { stream, expected_n: 0, fence: Fence(1), entries: entries.collect() };
+    let store = open_embedded(folder.path(), "1.0.0").unwrap();
+    store.commit(Batch { appends: vec![append], ..Batch::default() }).await.unwrap();
+    store.close().await.unwrap();
+    folder
+}
+
+#[tokio::test]
+async fn a_backtest_tells_the_edits_that_would_have_decided_otherwise_and_no_others() {
+    let (app, _) = asking().await;
+    let store = stored(&app).await;
+    let as_served = ("{for: 60s, samples: 6, max_gap: 15s}", "{for: 1s, samples: 2, max_gap: 1s}");
+    for (from, to, now) in [
+        ("", "", None),
+        ("cooldown: 5m", "cooldown: 1h", None),
+        ("{for: 1s,", "{for: 10m,", Some("wait (grace): `confirm` had held for")),
+        ("tolerance: 0s", "tolerance: 10m", Some("wait (tolerance) until")),
+        (
+            "confirm: >-\n    etcd.verdict",
+            "confirm: >-\n    size(etcd.voters) > 3 && etcd.verdict",
+            Some("skip (not_confirmed)"),
+        ),
+        (r#"["hosts", "static_pods"]"#, r#"["static_pods"]"#, Some("skip (no_playbook)")),
+        ("quorum.firing > 0", "quorum.firing > 1", Some("`when` does not hold")),
+        (
+            r#"="etcdInsufficientMembers", pod"#,
+            r#"="Other", pod"#,
+            Some("not opened: no signal matches"),
+        ),
+        // its matcher moves to another signal
+        (
+            "    quorum:  ",
+            "    quorum: '{alertname=\"Other\"}'\n    moved:  ",
+            Some("`when` does not hold"),
+        ),
+    ] {
+        let rules = edited(as_served.0, as_served.1);
+        edit(rules.path(), from, to);
+        let ended =
+            said(&["backtest", text(rules.path()), "--store", text(store.path())], &[]).await;
+        assert_eq!(ended.code, i32::from(now.is_some()), "{to}: {ended:?}");
+        let line = now.map_or("0 of 1 incident".into(), |now| format!("    now:  {now}"));
+        assert!(
+            ended.stdout.contains(&line) && !ended.stdout.contains("; 0 decisions"),
+            "{to}: {ended:?}"
+        );
+    }
+    app.stop().await;
+}

@@ -1,0 +1,142 @@
+//! Configuration files as people write them, checked from the folder that holds them.
+
+use std::{fs, path::Path, process::Command};
+
+use quorate::store::open_embedded;
+use serde_json::Value;
+
+/// The diagnostic codes of a `quorate.yaml` with this text in `dir`.
+fn codes(dir: &Path, text: &str) -> Vec<String> {
+    fs::create_dir_all(dir).unwrap();
+    fs::write(dir.join("quorate.yaml"), text).unwrap();
+    let mut check = Command::new(env!("CARGO_BIN_EXE_quorate"));
+    let output = check.args(["check", "--format", "json"]).current_dir(dir).output().unwrap();
+    let found: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    found.iter().map(|one| one["id"].as_str().unwrap().to_owned()).collect()
+}
+
+#[test]
+fn relative_path_may_leave_the_working_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("mine")).unwrap();
+    assert_eq!(codes(&dir.path().join("a/b"), "rules: [../../mine, x/../../../mine]"), [""; 0]);
+}
+
+#[tokio::test]
+async fn store_misplaced_by_an_earlier_version_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let (inner, text) = (dir.path().join("etc"), "store: {embedded: {path: ../state}}");
+    assert_eq!(codes(&inner, text), [""; 0]);
+    open_embedded(&inner.join("state"), "0.1.0").unwrap().close().await.unwrap();
+    assert_eq!(codes(&inner, text), ["Q426"]);
+}
+
+#[test]
+fn listen_shorthands_keep_authentication_rules() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), "listen: localhost:9912"), [""; 0]);
+    assert_eq!(codes(dir.path(), "listen: ':9912'"), ["Q405", "Q410"]);
+    assert_eq!(codes(dir.path(), "listen: ':http'"), ["Q403"]);
+}
+
+#[test]
+fn syntax_error_is_reported_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), "listen: 127.0.0.1:9912\nclusters:\n\t- name: prod\n"), ["Q001"]);
+}
+
+/// A configuration with one cluster, which has these extra lines.
+fn cluster_with(lines: &str) -> String {
+    format!(
+        "clusters:\n  - name: prod\n    alertmanager: {{url: 'http://127.0.0.2:9093'}}\n    {lines}\n    \
+         hosts: {{h1: &host {{transport: ssh, address: 10.0.0.1}}, h2: {{<<: *host, address: 10.0.0.2}}}}\n    \
+         etcd:\n      layout: hosts\n      data_dir: '/var/lib/${{member}}'\n      service: {{systemd: etcd.service}}\n      \
+         members: [{{name: m1, client: 'http://10.0.0.1:2379', peer: 'http://10.0.0.1:2380', host: h1}}]\n"
+    )
+}
+
+#[test]
+fn anchors_and_merge_keys_are_accepted() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(codes(dir.path(), &cluster_with("")), [""; 0]);
+}
+
+#[test]
+fn shell_syntax_in_values_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    for value in ["${CLUSTER}", "$CLUSTER", "$(hostname)", "`hostname`", "~/prod"] {
+        let text = cluster_with(&format!("labels: {{team: '{value}'}}"));
+        assert_eq!(codes(dir.path(), &text), ["Q428"], "{value}");
+    }
+    assert_eq!(codes(dir.path(), "store: {embedded: {path: ~/state}}"), ["Q428"]);
+    assert_eq!(codes(dir.path(), &cluster_with("match: '{cluster=~\"^prod$\"}'")), [""; 0]);
+}
+
+#[test]
+fn malformed_routing_key_is_warned_of() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::harness::write_paper(&dir.path().join("key"));
+    let text = "listen: 127.0.0.1:9912\nnotify: {pagerduty: {routing_key_file: key}}";
+    assert_eq!(codes(dir.path(), text), ["Q427"]);
+    fs::write(dir.path().join("key"), "0123456789abcdef".repeat(2)).unwrap();
+    assert_eq!(codes(dir.path(), text), [""; 0]);
+}
+
+#[test]
+fn unsupported_kubeconfig_is_named() {
+    let dir = tempfile::tempdir().unwrap();
+    crate::harness::write_paper(&dir.path().join("kubeconfig"));
+    for (cluster, user, expected) in [
+        ("", "token: t, as: someone", &[][..]),
+        (", proxy-url: 'socks5://127.0.0.1:1'", "exec: {command: sh}", &[]),
+        (", proxy-url: 'https://127.0.0.1:1'", "token: t", &["Q429"]),
+        ("", "auth-provider: {name: azure}", &["Q429"]),
+        ("", "exec: {command: no-such-plugin}", &["Q429"]),
+        ("", "exec: {command: sh, interactiveMode: Always}", &["Q429"]),
+    ] {
+        let kubeconfig = format!(
+            "current-context: a\ncontexts: [{{name: a, context: {{cluster: a, user: a}}}}]\n\
+             clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:1'{cluster}}}}}]\n\
+             users: [{{name: a, user: {{{user}}}}}]\n"
+        );
+        fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();
+        assert_eq!(
+            codes(dir.path(), &cluster_with("kubernetes: {kubeconfig: kubeconfig}")),
+            expected,
+            "{user}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn alerting_rules_are_read_in_their_kubernetes_forms() {
+    let rule = serde_json::json!({"alert": "EtcdQuorumGone", "expr": "up == 0"});
+    let groups = serde_json::json!({"groups": [{"name": "etcd", "rules": [rule]}]});
+    let object = serde_json::json!({"kind": "PrometheusRule", "spec": groups});
+    let forms = [
+        serde_json::json!({"kind": "List", "items": [object]}),
+        serde_json::json!({"kind": "ConfigMap", "data": {"etcd.rules": serde_yaml::to_string(&groups).unwrap()}}),
+        serde_json::json!({"additionalPrometheusRulesMap": {"etcd": groups}}),
+    ];
+    for form in forms {
+        let dir = tempfile::tempdir().unwrap();
+        let response = include_str!("../../fixtures/setups/minor-response.yaml");
+        let (rules, alerts) = (dir.path().join("rules.yaml"), dir.path().join("alerts"));
+        fs::write(
+            &rules,
+            response
+                .replace("NodeFilesystemAlmostOutOfSpace", "EtcdQuorumGone")
+                .replace("cluster, instance", "cluster")
+                .replace("${subject.instance}", "h1"),
+        )
+        .unwrap();
+        fs::create_dir(&alerts).unwrap();
+        fs::write(alerts.join("etcd.json"), form.to_string()).unwrap();
+        fs::write(alerts.join("chart.yaml"), "{{- if .Values.enabled }}\n\t[").unwrap();
+        let arguments = ["check", rules.to_str().unwrap(), "--alerts", alerts.to_str().unwrap()];
+        let checked = crate::harness::said(&arguments, &[]).await;
+        let output = format!("{}{}", checked.stdout, checked.stderr);
+        assert!(checked.code == 0 && output.contains("chart.yaml"), "{output}");
+        assert!(!output.contains("etcd.json") && !output.contains("EtcdQuorumGone"), "{output}");
+    }
+}

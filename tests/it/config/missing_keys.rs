@@ -1,0 +1,238 @@
+//! Deleting any key of a shipped file is either harmless or reported at the right line.
+//!
+//! The key and its value become spaces, so that all else stays on its line. Only that file is read again.
+
+use std::{fs, ops::Range, path::Path, thread};
+
+use quorate::{
+    config,
+    domain::rules::{
+        self,
+        diagnostic::{Diagnostic, Lines},
+        document::{self, DocumentKind},
+        playbook::{self, parse::call::Callees},
+        response,
+        yaml::{Key, Kind, Node, documents, read::Sink},
+    },
+    targets::catalogue::catalogue,
+};
+
+use crate::{
+    config::schemas::{CONFIGURATIONS, files_in},
+    harness::repository,
+};
+
+/// One key of a file.
+struct Place<'n> {
+    key: &'n Key,
+    value: &'n Node,
+    /// The map that it stands in.
+    map: &'n Node,
+    /// The key that this map, or its list, stands under.
+    owner: Option<&'n Key>,
+}
+
+fn places<'n>(node: &'n Node, owner: Option<&'n Key>, found: &mut Vec<Place<'n>>) {
+    match &node.kind {
+        Kind::Scalar(..) => {}
+        Kind::Seq(items) => items.iter().for_each(|item| places(item, owner, found)),
+        Kind::Map(pairs) => {
+            for (key, value) in pairs {
+                found.push(Place { key, value, map: node, owner });
+                places(value, Some(key), found);
+            }
+        }
+    }
+}
+
+/// Where a value ends; the span of a map in block style goes on over the comments behind it.
+fn end(node: &Node, text: &str) -> usize {
+    let is_flow = text[node.span.clone()].starts_with(['{', '[']);
+    let last = match &node.kind {
+        Kind::Seq(items) if !is_flow => items.last(),
+        Kind::Map(pairs) if !is_flow => pairs.last().map(|(_, value)| value),
+        _ => None,
+    };
+    last.map_or(node.span.end, |last| end(last, text))
+}
+
+impl Place<'_> {
+    fn siblings(&self) -> impl Iterator<Item = &Key> {
+        let Kind::Map(pairs) = &self.map.kind else { panic!("a key stands in a map") };
+        pairs.iter().map(|(key, _)| key)
+    }
+
+    fn deleted(&self, text: &str) -> String {
+        let end = end(self.value, text);
+        let comma = usize::from(text[end..].starts_with(','));
+        let Range { start, end } = self.key.span.start..end + comma;
+        let blank = |byte| if byte == b'\n' { '\n' } else { ' ' };
+        let spaces: String = text[start..end].bytes().map(blank).collect();
+        [&text[..start], &spaces, &text[end..]].concat()
+    }
+
+    /// What other places may call it by: its key, its text, the keys below it.
+    fn names(&self) -> Vec<&str> {
+        let mut below = Vec::new();
+        places(self.value, None, &mut below);
+        let below = below.into_iter().map(|place| place.key.name.as_str());
+        let texts = match &self.value.kind {
+            Kind::Seq(items) => items,
+            _ => std::slice::from_ref(self.value),
+        };
+        let texts = texts.iter().filter_map(Node::as_str);
+        [self.key.name.as_str()].into_iter().chain(texts).chain(below).collect()
+    }
+
+    /// Whether a problem is told where one would look for it.
+    fn explains(&self, found: &Diagnostic, text: &str, lines: &Lines<'_>) -> bool {
+        let line = |key: &Key| lines.position(key.span.start).0;
+        let first = self.siblings().find(|key| *key != self.key).map(line);
+        let head = [first, Some(lines.position(self.map.span.start).0), self.owner.map(line)];
+        let is_at_head = head.contains(&Some(found.line));
+        let is_named = |name: &&str| {
+            let mut words = found.message.split(|c: char| !c.is_alphanumeric() && c != '_');
+            words.any(|word| word == *name)
+        };
+        let is_at_last = |key: &str| {
+            let before = text[..self.key.span.start].rfind(key);
+            before.is_some_and(|at| lines.position(at).0 == found.line)
+        };
+        match found.id {
+            // what is missing, at the head of the map that lacks it; a member is told what `etcd` does not give it
+            "Q102" if found.message.contains("names none for all") => {
+                self.names().iter().any(is_named)
+            }
+            "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
+            "Q101" => self.key.name == "metric" && is_at_head,
+            // It is inferred, with a warning at the response's name.
+            "Q112" => {
+                // This response reads a node but declares `etcd` on purpose, which cannot be inferred.
+                let is_join = text.contains("name: node-join-failed");
+                let inferred = if is_join { Some("node") } else { self.value.as_str() };
+                self.key.name == "about"
+                    && found.message.contains(&format!("`{}`", inferred.unwrap()))
+            }
+            // where it is used, by its name
+            "Q111" | "Q401" => self.names().iter().any(is_named),
+            "Q501" => ["cluster", "nodes", "control_planes"].contains(&self.key.name.as_str()),
+            // at the name of the playbook that is given too little
+            "Q304" => is_at_last("playbook:"),
+            // at the undo that lacks it, or whose step names no member any more
+            "Q224" => is_at_last("undo:") || self.key.name == "member",
+            // laws of the whole playbook, at the step or the `destroys` that they are about
+            _ => LAWS
+                .iter()
+                .any(|(id, keys)| *id == found.id && keys.contains(&self.key.name.as_str())),
+        }
+    }
+}
+
+/// Each law, and the keys without which it can be broken.
+const LAWS: &[(&str, &[&str])] = &[
+    ("Q207", &["irreversible"]),
+    ("Q208", &["destroys"]),
+    ("Q209", &["when"]),
+    ("Q214", &["params", "member", "old", "voters"]),
+    ("Q216", &["destroys"]),
+    ("Q217", &["undo", "irreversible"]),
+    ("Q218", &["irreversible"]),
+    ("Q219", &["verify"]),
+    ("Q405", &["webhook", "auth"]),
+    ("Q410", &["api"]),
+];
+
+/// What is told at a wrong place, and how many deletions were told of at all.
+fn deletions(
+    name: &str,
+    text: &str,
+    read: &dyn Fn(&str) -> Vec<Diagnostic>,
+) -> (Vec<String>, usize) {
+    assert_eq!(read(text), [], "{name}");
+    let (documents, lines) = (documents(text).0, Lines::of(text));
+    let mut all = Vec::new();
+    for document in &documents {
+        places(&document.root, None, &mut all);
+    }
+    let (mut wrong, mut told) = (Vec::new(), 0);
+    for place in all {
+        let found = read(&place.deleted(text));
+        told += usize::from(!found.is_empty());
+        if let Some(stray) = found.iter().find(|found| !place.explains(found, text, &lines)) {
+            let (line, _) = lines.position(place.key.span.start);
+            wrong.push(format!("{name}:{line} without `{}`: {stray}", place.key.name));
+        }
+    }
+    (wrong, told)
+}
+
+/// As the loader reads one document among the others.
+fn read_rules(text: &str, callees: &Callees) -> Vec<Diagnostic> {
+    let mut sink = Sink::new("", text);
+    let (documents, found) = documents(text);
+    assert!(found.is_empty(), "{found:?}\n{text}");
+    for head in
+        documents.iter().filter_map(|it| document::head(&it.root, &mut sink)).collect::<Vec<_>>()
+    {
+        if head.kind == DocumentKind::Response {
+            response::parse::response(&head, "", &mut sink);
+        } else {
+            playbook::parse::playbook(&head, "", &catalogue(), callees, &mut sink);
+        }
+    }
+    sink.finish()
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn a_key_that_rules_lose_is_missed_at_its_place_or_not_at_all() {
+    let folders = ["rules/responses", "rules/playbooks"].map(repository);
+    let (files, _) = config::rules_files(&folders);
+    assert_eq!(files.len(), folders.iter().map(|folder| files_in(folder).len()).sum::<usize>());
+    let read = rules::load(&files, &catalogue()).0.playbooks;
+    let callees = Callees { read, ..Callees::default() };
+    let each: Vec<_> = thread::scope(|scope| {
+        let one = |(name, text): &(String, String)| {
+            deletions(name, text, &|text| read_rules(text, &callees))
+        };
+        let all: Vec<_> = files.iter().map(|file| scope.spawn(move || one(file))).collect();
+        all.into_iter().map(|one| one.join().unwrap()).collect()
+    });
+    let told: usize = each.iter().map(|(_, told)| told).sum();
+    let wrong: Vec<String> = each.into_iter().flat_map(|(wrong, _)| wrong).collect();
+    assert!(wrong.is_empty() && told > 1000, "{told}\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_key_that_a_scenario_loses_is_missed_at_its_place_or_not_at_all() {
+    // each is read by itself, without the rules that it names
+    let read = |text: &str| {
+        let mut found = rules::load(&[(String::new(), text.to_owned())], &catalogue()).1;
+        found.retain(|one| {
+            !["there is no response", "there is no playbook"]
+                .iter()
+                .any(|it| one.message.starts_with(it))
+        });
+        found
+    };
+    for (name, text) in config::rules_files(&[repository("rules/scenarios")]).0 {
+        for scenario in text.split("\n---\n") {
+            let (wrong, told) = deletions(&name, scenario, &read);
+            assert!(wrong.is_empty() && told > 8, "{told}\n{}\n{scenario}", wrong.join("\n"));
+        }
+    }
+}
+
+#[test]
+fn a_key_that_a_configuration_loses_is_missed_at_its_place_or_not_at_all() {
+    // what it names is not on this machine
+    let read = |text: &str| {
+        let mut found = config::load("", text, Path::new("/nowhere")).found;
+        found.retain(|one| one.id != "Q404");
+        found
+    };
+    for name in CONFIGURATIONS {
+        let (wrong, told) = deletions(name, &fs::read_to_string(repository(name)).unwrap(), &read);
+        assert!(wrong.is_empty() && told > 20, "{told}\n{}", wrong.join("\n"));
+    }
+}

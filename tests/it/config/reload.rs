@@ -1,0 +1,208 @@
+//! A reload applies all changes or none.
+
+use std::fs;
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use crate::harness::{Answer, TestApp, alert, cluster_file, quorum_alert, send};
+
+#[track_caller]
+fn taken(answer: &Answer, lines: &[&str]) {
+    assert_eq!(answer.code, 200, "{}", answer.text);
+    assert_eq!(answer.text.lines().collect::<Vec<_>>(), lines);
+}
+
+/// The whole page of metrics has this line.
+async fn has_metric(app: &TestApp, line: &str) -> bool {
+    app.get("/metrics").await.text.lines().any(|found| found == line)
+}
+
+async fn taken_at(app: &TestApp) -> i64 {
+    let name = "quorate_config_last_reload_success_timestamp_seconds ";
+    let page = app.get("/metrics").await.text;
+    page.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
+}
+
+fn is_looked_at(cluster: &Value) -> bool {
+    cluster["verdict"] == "healthy"
+}
+
+async fn opened(app: &TestApp, cluster: &str) -> String {
+    let labels = json!({"alertname": "etcdInsufficientMembers", "cluster": cluster});
+    assert_eq!(app.alerts(&json!([alert(&labels)])).await.code, 200);
+    let path = format!("/api/v1/incidents?cluster={cluster}");
+    let list = app.eventually(&path, |list| list["items"][0]["id"].is_string()).await;
+    list["items"][0]["id"].as_str().unwrap().to_owned()
+}
+
+/// Nobody is told to read: the files are looked at.
+#[tokio::test]
+async fn a_cluster_whose_file_is_added_is_looked_at_without_a_restart() {
+    let app = TestApp::from_files().await;
+    app.eventually("/api/v1/clusters/c1", is_looked_at).await;
+    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
+    app.eventually("/api/v1/clusters/c2", is_looked_at).await;
+    opened(&app, "c2").await;
+    let series = "quorate_cluster_stopped{cluster=\"c2\"}";
+    assert!(app.get("/metrics").await.text.contains(series));
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_removed_closes_its_incident_and_says_why_and_works_again_once_back() {
+    let app = TestApp::from_files().await;
+    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
+    taken(&app.reload().await, &["cluster c2 added"]);
+    app.eventually("/api/v1/clusters/c2", is_looked_at).await;
+    let incident = opened(&app, "c2").await;
+    fs::remove_file(app.path("clusters.d/c2.yaml")).unwrap();
+    taken(&app.reload().await, &["cluster c2 removed"]);
+    let gone = "cluster c2 is not in the inventory any more";
+    let why = format!("/api/v1/why/{incident}");
+    app.eventually(&why, |why| why.to_string().contains(gone)).await;
+    let closed = format!("/api/v1/incidents/{incident}");
+    app.eventually(&closed, |incident| incident["phase"] == "closed").await;
+    let labels = json!({"alertname": "etcdInsufficientMembers", "cluster": "c2", "x": "1"});
+    assert_eq!(app.alerts(&json!([alert(&labels)])).await.json["unmatched"], 1);
+    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
+    taken(&app.reload().await, &["cluster c2 added"]);
+    app.eventually("/api/v1/clusters/c2", is_looked_at).await;
+    assert_eq!(app.alerts(&json!([alert(&labels)])).await.json["unmatched"], 0);
+    app.stop().await;
+}
+
+/// Rows: C6.
+#[tokio::test]
+async fn a_broken_file_changes_nothing_and_is_told_and_once_mended_all_is_taken() {
+    let app = TestApp::from_files().await;
+    assert!(has_metric(&app, "quorate_config_last_reload_successful 1").await);
+    let first = taken_at(&app).await;
+    while jiff::Timestamp::now().as_second() <= first + 1 {
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    app.edit("clusters.d/c1.yaml", "layout: hosts", "layout: host");
+    fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
+    let refused = app.reload().await;
+    assert_eq!((refused.code, refused.error()), (422, "unusable"), "{}", refused.text);
+    assert!(refused.message().contains("c1.yaml:4:"), "{}", refused.text);
+    assert!(has_metric(&app, "quorate_config_last_reload_successful 0").await);
+    assert_eq!(app.get("/api/v1/clusters/c2").await.code, 404, "all or nothing");
+    assert_eq!(taken_at(&app).await, first);
+    app.eventually("/api/v1/clusters/c1", is_looked_at).await;
+    app.edit("clusters.d/c1.yaml", "layout: host", "layout: hosts");
+    taken(&app.reload().await, &["cluster c2 added"]);
+    assert!(has_metric(&app, "quorate_config_last_reload_successful 1").await);
+    assert!(taken_at(&app).await > first);
+    app.stop().await;
+}
+
+/// Nobody asks again: the file that only the refused configuration names is looked at.
+#[tokio::test]
+async fn a_file_that_made_a_reload_fail_is_looked_at_until_it_is_mended() {
+    let app = TestApp::from_files().await;
+    let broken = cluster_file("c2").replace("layout: hosts", "layout: host");
+    fs::write(app.path("more.yaml"), broken).unwrap();
+    app.edit("quorate.yaml", "clusters: [clusters.d]", "clusters: [clusters.d, more.yaml]");
+    assert_eq!(app.reload().await.code, 422);
+    app.edit("more.yaml", "layout: host", "layout: hosts");
+    app.eventually("/api/v1/clusters/c2", is_looked_at).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_response_that_is_removed_closes_its_incident() {
+    let app = TestApp::from_files().await;
+    app.eventually("/api/v1/clusters/c1", is_looked_at).await;
+    assert_eq!(app.alerts(&json!([quorum_alert()])).await.code, 200);
+    let list = app.eventually("/api/v1/incidents", |list| list["items"][0]["id"].is_string()).await;
+    let incident = list["items"][0]["id"].as_str().unwrap().to_owned();
+    fs::remove_file(app.path("rules/responses/etcd-quorum-lost.yaml")).unwrap();
+    taken(&app.reload().await, &["response etcd-quorum-lost removed"]);
+    let why = format!("/api/v1/why/{incident}");
+    let gone = "response etcd-quorum-lost is not loaded any more";
+    app.eventually(&why, |why| why.to_string().contains(gone)).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn settings_of_the_api_change_and_what_needs_a_restart_stays_and_is_told() {
+    let app = TestApp::from_files().await;
+    app.edit("quorate.yaml", "watch:", "webhook: {max_body: 1KiB}\nwatch:");
+    let lines = ["webhook.max_body: 10485760 bytes becomes 1024 bytes"];
+    taken(&app.reload().await, &lines);
+    let large = alert(&json!({"alertname": "x".repeat(2000)}));
+    assert_eq!(app.alerts(&json!([large])).await.code, 413);
+    fs::write(app.path("token"), "secret").unwrap();
+    app.edit("quorate.yaml", "listen: 127.0.0.1:0", "listen: 127.0.0.1:1");
+    app.edit(
+        "quorate.yaml",
+        "watch:",
+        "api: {tokens: [{name: a, role: viewer, file: token}]}\nwatch:",
+    );
+    let told = app.reload().await;
+    assert!(told.text.contains("becomes 127.0.0.1:1; it needs a restart"), "{}", told.text);
+    assert!(told.text.contains("stay as they are until the restart"), "{}", told.text);
+    app.edit("quorate.yaml", "listen: 127.0.0.1:1", "listen: 127.0.0.1:0");
+    assert_eq!(app.reload().await.code, 200, "the local token still counts: nothing else did");
+    assert_eq!(app.reload().await.code, 401, "and now the tokens of the file do");
+    let viewer = app.request(Method::POST, "/-/reload").bearer_auth("secret");
+    assert_eq!(send(viewer).await.code, 403);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_token_that_is_taken_out_is_out_also_while_a_restart_is_waited_for() {
+    let app = TestApp::from_files().await;
+    let leaver = ", {name: b, role: approver, file: b}";
+    for name in ["a", "b", "v"] {
+        fs::write(app.path(name), format!("secret-of-{name}")).unwrap();
+    }
+    let stay = "{name: v, role: viewer, file: v}, {name: a, role: approver, file: a}";
+    let tokens = format!("api: {{tokens: [{stay}{leaver}]}}\nwatch:");
+    app.edit("quorate.yaml", "watch:", &tokens);
+    assert_eq!(app.reload().await.code, 200);
+    app.edit("quorate.yaml", "listen: 127.0.0.1:0", "listen: 127.0.0.1:1");
+    app.edit("quorate.yaml", leaver, "");
+    let reload = async |name: &str| {
+        let request = app.request(Method::POST, "/-/reload");
+        send(request.bearer_auth(format!("secret-of-{name}"))).await.code
+    };
+    assert_eq!([reload("a").await, reload("b").await], [200, 401]);
+    app.edit(
+        "quorate.yaml",
+        "name: a, role: approver, file: a",
+        "name: b, role: approver, file: b",
+    );
+    assert_eq!([reload("a").await, reload("a").await, reload("b").await], [200, 401, 200]);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn who_may_not_order_may_not_reload() {
+    let app = TestApp::from_files().await;
+    assert_eq!(send(app.request(Method::POST, "/-/reload")).await.code, 401);
+    let page = app.request(Method::POST, "/-/reload").header("origin", "http://elsewhere");
+    assert_eq!(send(page.bearer_auth(app.token.clone().unwrap())).await.code, 403);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn a_reload_that_an_empty_secret_refuses_is_tried_again() {
+    let app = TestApp::from_files().await;
+    fs::write(app.path("secret"), "").unwrap();
+    app.edit("quorate.yaml", "watch:", "webhook: {auth: {bearer_file: secret}}\nwatch:");
+    assert_ne!(app.reload().await.code, 200);
+    fs::write(app.path("secret"), "a-secret-of-those-who-post").unwrap();
+    tokio::time::pause();
+    tokio::time::advance(std::time::Duration::from_secs(61)).await;
+    tokio::time::resume();
+    let taken = async {
+        while !has_metric(&app, "quorate_config_last_reload_successful 1").await {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_mins(1), taken).await.unwrap();
+    assert_eq!(app.cli(&["runs", "--cluster", "c2"]).await.code, 1, "there is no such cluster");
+    app.stop().await;
+}

@@ -1,0 +1,61 @@
+//! The manifests in `deploy/kubernetes` match the rest of the repository.
+
+use std::{collections::BTreeSet, fs, path::Path};
+
+use regex::Regex;
+use serde_yaml::Value;
+
+use crate::harness::{said, write_paper};
+
+fn file(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
+}
+
+#[test]
+fn the_operators_alerts_are_the_shipped_ones() {
+    let groups = |path: &str| {
+        let read = serde_yaml::from_str::<Value>(&file(path)).unwrap();
+        let groups = read.get("groups").or_else(|| read["spec"].get("groups"));
+        groups.and_then(Value::as_sequence).unwrap().clone()
+    };
+    let folder = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("rules/alerts")).unwrap();
+    let names = folder.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let names: BTreeSet<_> = names.filter(|name| name != "tests").collect();
+    let shipped = names.iter().flat_map(|name| groups(&format!("rules/alerts/{name}")));
+    let made = groups("deploy/kubernetes/alerts.yaml");
+    assert!(made == shipped.collect::<Vec<_>>(), "run deploy/kubernetes/alerts");
+}
+
+#[test]
+fn the_image_holds_the_rust_that_is_needed() {
+    let (cargo, image) = (file("Cargo.toml"), file("deploy/Containerfile"));
+    let version = Regex::new(r#"rust-version = "(.*)""#).unwrap().captures(&cargo).unwrap();
+    assert!(image.contains(&format!("/rust:{}-", &version[1])), "{}", &version[1]);
+}
+
+/// All that it names is in the image, or is a file of the Secret.
+#[tokio::test]
+async fn the_configuration_of_a_pod_passes_the_check() {
+    const SECRET: &str = "/etc/quorate/secret/";
+    let text = file("deploy/kubernetes/quorate.yaml");
+    let dir = tempfile::tempdir().unwrap();
+    let names = Regex::new(&format!("{SECRET}([a-z0-9_.-]+)")).unwrap();
+    let names: BTreeSet<_> = names.captures_iter(&text).map(|found| found[1].to_owned()).collect();
+    assert!(names.len() > 5, "{names:?}");
+    for name in names {
+        let leads = r#"{"clusters": [{"name": "c", "cluster": {"server": "https://10.0.0.1:6443"}}], "users": [{"name": "u", "user": {"token": "t"}}],
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}], "current-context": "c"}"#;
+        write_paper(&dir.path().join(&name));
+        if name.ends_with("kubeconfig") {
+            fs::write(dir.path().join(name), leads).unwrap();
+        }
+    }
+    let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/rules/");
+    let text = text.replace(SECRET, &format!("{}/", dir.path().display()));
+    let text = text
+        .replace("[/usr/share/quorate/rules]", &format!("[{rules}responses, {rules}playbooks]"));
+    let path = dir.path().join("quorate.yaml");
+    fs::write(&path, text).unwrap();
+    let checked = said(&["check", "--strict", path.to_str().unwrap()], &[]).await;
+    assert_eq!(checked.code, 0, "{}{}", checked.stdout, checked.stderr);
+}

@@ -1,0 +1,114 @@
+//! Checks every code block and link in the Markdown pages.
+
+mod commands;
+mod yaml;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use regex::Regex;
+
+use crate::harness::repository;
+
+/// What stands between two fences.
+#[derive(Debug)]
+struct Block {
+    /// File and line.
+    place: String,
+    language: String,
+    text: String,
+    /// Whether `docs/generate` fills it.
+    is_sample: bool,
+}
+
+fn pages_below(folder: &Path) -> Vec<PathBuf> {
+    let mut pages = Vec::new();
+    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+        let (name, path) = (entry.file_name().into_string().unwrap(), entry.path());
+        if entry.file_type().unwrap().is_dir() && !name.starts_with('.') && name != "target" {
+            pages.extend(pages_below(&path));
+        } else if path.extension().is_some_and(|end| end == "md") {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
+/// The blocks of a page, and all that is outside of them.
+fn read(page: &Path) -> (Vec<Block>, String) {
+    let (whole, name) =
+        (fs::read_to_string(page).unwrap(), page.strip_prefix(repository("")).unwrap());
+    let (mut blocks, mut prose, mut open) = (Vec::new(), String::new(), None::<(Block, usize)>);
+    for (number, line) in (1..).zip(whole.lines()) {
+        let bare = line.trim_start();
+        let fence = bare.strip_prefix("```").or_else(|| bare.strip_prefix("~~~"));
+        match (fence, &mut open) {
+            (Some(language), None) => {
+                let place = format!("{}:{number}", name.display());
+                let is_sample =
+                    prose.lines().next_back().is_some_and(|line| line.starts_with("<!-- sample: "));
+                let block =
+                    Block { place, language: language.into(), text: String::new(), is_sample };
+                open = Some((block, line.len() - bare.len()));
+            }
+            (Some(_), Some(_)) => blocks.extend(open.take().map(|(block, _)| block)),
+            (None, Some((block, indent))) => {
+                block.text.extend([line.get(*indent..).unwrap_or_default(), "\n"]);
+            }
+            (None, None) => prose.extend([line, "\n"]),
+        }
+    }
+    assert!(open.is_none(), "never closed: {open:?}");
+    (blocks, prose)
+}
+
+fn blocks() -> impl Iterator<Item = Block> {
+    pages_below(&repository("")).into_iter().flat_map(|page| read(&page).0)
+}
+
+/// Whether a file of the repository holds a text.
+fn holds(file: &str, text: &str) -> bool {
+    fs::read_to_string(repository(file)).is_ok_and(|whole| whole.contains(text))
+}
+
+#[track_caller]
+fn assert_none(faults: &[String]) {
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}
+
+#[test]
+fn every_block_is_checked_generated_or_a_diagram() {
+    let is_known = |block: &Block| match block.language.as_str() {
+        "yaml" | "sh" | "mermaid" => true,
+        "text" => block.is_sample,
+        _ => false,
+    };
+    let told = |block: Block| {
+        format!("{}: use `yaml` or `sh`, or make it a sample for docs/generate", block.place)
+    };
+    assert_none(&blocks().filter(|block| !is_known(block)).map(told).collect::<Vec<_>>());
+}
+
+#[test]
+fn every_link_between_pages_leads_somewhere() {
+    let (link, mut faults) = (Regex::new(r"\]\(([^):#]*)(?:#([^)]*))?\)").unwrap(), Vec::new());
+    for page in pages_below(&repository("")) {
+        for found in link.captures_iter(&read(&page).1) {
+            let file =
+                if found[1].is_empty() { page.clone() } else { page.with_file_name(&found[1]) };
+            let has = |anchor: &str| {
+                // GitHub drops punctuation from a heading's anchor.
+                let heads = read(&file).1.to_lowercase().replace(' ', "-").replace(['.', ','], "");
+                heads.lines().any(|line| {
+                    line.starts_with('#') && line.trim_start_matches(['#', '-']) == anchor
+                })
+            };
+            if !file.exists() || found.get(2).is_some_and(|anchor| !has(anchor.as_str())) {
+                faults.push(format!("{}: {}", page.display(), &found[0]));
+            }
+        }
+    }
+    assert_none(&faults);
+}

@@ -1,0 +1,150 @@
+//! Commands of the pages: quorate's are run against a server, others are named with the test that runs them.
+
+use std::collections::BTreeSet;
+
+use quorate::store::open_embedded;
+use regex::Regex;
+use serde_json::json;
+
+use super::{assert_none, blocks, holds, pages_below, read, yaml::write_configuration};
+use crate::{
+    api::asking,
+    harness::{repository, said},
+};
+
+/// How a command begins, the test that runs it or its like, and the words by which it does.
+const ELSEWHERE: &[(&str, &str, &str)] = &[
+    ("deploy/demo/run", "tests/support/stages.sh", "bounded deploy/demo/run --ci"),
+    // the model has no hosts to examine
+    ("quorate doctor", "tests/lab/operations/package.rs", "quorate doctor"),
+    ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
+    ("tests/run", ".ci/run", "tests/run"),
+    ("cargo install --locked ", "tests/support/stages.sh", "cargo install --locked"),
+    (
+        "systemctl enable --now quorate",
+        "tests/lab/operations/package.rs",
+        "systemctl start quorate",
+    ),
+    ("podman build --file deploy/Containerfile ", "tests/image", "--file deploy/Containerfile"),
+    (
+        "kubectl --context prod apply -k deploy/kubernetes/patient",
+        "tests/lab/operations/manifests.rs",
+        r#""-k", "deploy/kubernetes/patient""#,
+    ),
+    (
+        "deploy/kubernetes/patient/kubeconfig ",
+        "tests/lab/operations/manifests.rs",
+        "deploy/kubernetes/patient/kubeconfig",
+    ),
+    ("mkdir mine ", "tests/lab/operations/manifests.rs", r#"from_the_manual("mkdir mine ""#),
+    ("kubectl apply -k mine", "tests/lab/operations/manifests.rs", r#""-k", mine"#),
+    (
+        "kubectl --namespace quorate create secret generic quorate ",
+        "tests/lab/operations/manifests.rs",
+        r#""create", "secret", "generic", "quorate""#,
+    ),
+];
+
+/// Verbs that would not end, or would write where the test runs: they are only parsed.
+const PARSED: [&str; 3] = ["serve", "agent", "man"];
+
+/// The commands of a block, without comments, and without what a here-document holds.
+fn commands(text: &str) -> Vec<String> {
+    let text = text.replace("\\\n", " ");
+    let (mut lines, mut all) = (text.lines(), Vec::new());
+    while let Some(line) = lines.next() {
+        let line = line.split(" #").next().unwrap().trim();
+        if let Some((_, end)) = line.split_once("<<") {
+            assert!(lines.any(|line| line == end), "{line} has no end");
+        }
+        if !line.is_empty() && !line.starts_with('#') {
+            all.push(line.to_owned());
+        }
+    }
+    all
+}
+
+/// The words behind `quorate`, up to a pipe or a redirection.
+fn words(command: &str) -> Vec<&str> {
+    let word = Regex::new(r#""[^"]*"|'[^']*'|\S+"#).unwrap();
+    let all = word.find_iter(command).skip(1).map(|word| word.as_str());
+    let own = all.take_while(|word| !word.starts_with(['|', '>']));
+    own.map(|word| word.trim_matches(['"', '\''])).collect()
+}
+
+/// Whether the program knows these verbs and options: it reads them before it comes to `--help`.
+async fn parse(words: &[&str]) -> Result<(), String> {
+    let helped = said(&[words, &["--help"]].concat(), &[]).await;
+    if helped.code == 0 { Ok(()) } else { Err(helped.stderr) }
+}
+
+#[tokio::test]
+async fn every_command_of_a_block_runs_here_or_in_the_test_that_is_named() {
+    let ((app, run), dir) = (asking().await, tempfile::tempdir().unwrap());
+    let here = |name: &str| dir.path().join(name).display().to_string();
+    open_embedded(&dir.path().join("store"), "0.0.1").unwrap().close().await.unwrap();
+    let stand_ins = [
+        ("/etc/quorate/quorate.yaml", write_configuration(&json!({}), 0, dir.path()).unwrap()),
+        ("/var/lib/quorate", here("store")),
+        ("/var/backups/quorate-before", here("copy")),
+        ("CLUSTER", "c1".into()),
+        ("prod", "c1".into()),
+        ("RUN", run),
+    ];
+    let filled = |word: &str| {
+        let known = stand_ins.iter().find(|(written, _)| *written == word);
+        known.map_or_else(|| word.to_owned(), |(_, here)| here.clone())
+    };
+    let (mut faults, mut ran) = (Vec::new(), 0);
+    for block in blocks().filter(|block| block.language == "sh") {
+        for command in commands(&block.text) {
+            let words: Vec<String> = words(&command).into_iter().map(filled).collect();
+            let words: Vec<&str> = words.iter().map(String::as_str).collect();
+            let mut known = ELSEWHERE.iter().filter(|(begins, ..)| command.starts_with(begins));
+            let is_elsewhere = known.any(|(_, file, by)| holds(file, by));
+            let result = if !command.starts_with("quorate ") {
+                is_elsewhere.then_some(()).ok_or_else(|| "name its test in ELSEWHERE".into())
+            } else if is_elsewhere || PARSED.contains(&words[0]) || words.contains(&"--watch") {
+                parse(&words).await
+            } else {
+                ran += 1;
+                let ended = app.cli(&words).await;
+                (ended.code == 0).then_some(()).ok_or_else(|| format!("{ended:?}"))
+            };
+            faults.extend(
+                result.err().map(|why: String| format!("{}: {command}: {why}", block.place)),
+            );
+        }
+    }
+    assert_none(&faults);
+    assert!(ran >= 7, "{ran}");
+    app.stop().await;
+}
+
+/// In a sentence a command may lack what it needs, and may name nothing that is not there.
+#[tokio::test]
+async fn every_command_in_a_sentence_has_verbs_and_options_that_the_program_knows() {
+    let (span, mut all) = (Regex::new(r"`(quorate\s+[a-z-][^`]*)`").unwrap(), BTreeSet::new());
+    for page in pages_below(&repository("")) {
+        all.extend(span.captures_iter(&read(&page).1).map(|found| {
+            found[1].replace("SHELL", "bash").replace(" URL", " https://example.net")
+        }));
+    }
+    let mut faults = Vec::new();
+    for command in &all {
+        let mut words = words(command);
+        // an option that is only named may want a value
+        let named = parse(&words).await;
+        words.push("1");
+        if named.is_err()
+            && !(words[words.len() - 2].starts_with("--") && parse(&words).await.is_ok())
+        {
+            faults.extend(named.err().map(|why| format!("{command}: {why}")));
+        }
+    }
+    assert_none(&faults);
+    assert!(all.len() > 30, "{all:?}");
+    assert!(
+        parse(&["runs", "--fuller"]).await.is_err() && parse(&["store", "mend"]).await.is_err()
+    );
+}

@@ -1,0 +1,139 @@
+//! YAML of the pages goes through `quorate check`. A part of a file is put into a whole one where its indentation says.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use super::{assert_none, blocks, holds};
+use crate::harness::{repository, said, write_paper};
+
+/// What promtool and amtool check in `tests/run alerts`. A block of theirs is a piece of one of these, letter for letter.
+const OF_OTHERS: [&str; 4] = [
+    "deploy/examples/alertmanager.yml",
+    "deploy/examples/prometheus.yml",
+    "rules/alerts/etcd.yaml",
+    "rules/alerts/kubernetes.yaml",
+];
+
+const KUBECONFIG: &str = r#"{"clusters": [{"name": "c", "cluster": {"server": "https://10.0.0.1:6443"}}], "current-context": "c",
+    "users": [{"name": "u", "user": {"token": "t"}}], "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}]}"#;
+
+/// The example that the package ships, with a part in the place of its own.
+fn configuration(part: &Value, indent: usize) -> Result<Value, String> {
+    let example = fs::read_to_string(repository("deploy/examples/quorate.yaml")).unwrap();
+    let mut whole: Value = serde_yaml::from_str(&example).unwrap();
+    let place = match indent {
+        0 => &mut whole,
+        4 => &mut whole["clusters"][0],
+        6 => &mut whole["clusters"][0]["etcd"],
+        _ => {
+            return Err(
+                "indent it as in quorate.yaml: by 0, by 4 in a cluster, by 6 in its `etcd`".into(),
+            );
+        }
+    };
+    let place = place.as_object_mut().unwrap();
+    place.extend(part.as_object().ok_or("it is neither a map nor steps")?.clone());
+    if part["etcd"]["layout"] == "statefulset" {
+        place.retain(|key, _| !["hosts", "ssh"].contains(&key.as_str()));
+    }
+    Ok(whole)
+}
+
+/// Makes the files and folders that it names, in a folder of the test.
+fn furnish(value: &mut Value, dir: &Path) {
+    for item in value.as_array_mut().into_iter().flatten() {
+        furnish(item, dir);
+    }
+    for (key, inner) in value.as_object_mut().into_iter().flatten() {
+        match inner.as_str() {
+            Some(name)
+                if ["kubeconfig", "file"].contains(&key.as_str())
+                    || (key.ends_with("_file") && key != "config_file") =>
+            {
+                let file = dir.join(Path::new(name).file_name().unwrap());
+                write_paper(&file);
+                if key == "kubeconfig" {
+                    fs::write(&file, KUBECONFIG).unwrap();
+                }
+                *inner = json!(file);
+            }
+            _ => furnish(inner, dir),
+        }
+    }
+}
+
+/// A folder with the shipped rules and a configuration of this part; its file.
+pub(super) fn write_configuration(
+    part: &Value,
+    indent: usize,
+    dir: &Path,
+) -> Result<String, String> {
+    let mut whole = configuration(part, indent)?;
+    furnish(&mut whole, dir);
+    std::os::unix::fs::symlink(repository("rules"), dir.join("rules")).unwrap();
+    let file = dir.join("quorate.yaml");
+    fs::write(&file, serde_yaml::to_string(&whole).unwrap()).unwrap();
+    Ok(file.display().to_string())
+}
+
+async fn check(text: &str) -> Result<(), String> {
+    if OF_OTHERS.iter().any(|file| holds(file, text)) {
+        return Ok(());
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let own = dir.path().join("block.yaml");
+    let part: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    if ["units", "paths", "programs"].iter().any(|key| part.get(key).is_some()) {
+        fs::write(&own, text).unwrap();
+        return quorate::config::agent(&own).map(drop).map_err(|found| format!("{found:#?}"));
+    }
+    let file = if part.get("kind").is_some() {
+        fs::write(&own, text).unwrap();
+        own.display().to_string()
+    } else if part.is_array() {
+        let head = "apiVersion: quorate/v1\nkind: Playbook\nmetadata: {name: page, description: Of a page.}\n\
+                    spec:\n  destroys: nothing\n  params: {member: {type: member}}\n  steps:\n";
+        fs::write(&own, format!("{head}{text}")).unwrap();
+        own.display().to_string()
+    } else {
+        write_configuration(&part, text.len() - text.trim_start_matches(' ').len(), dir.path())?
+    };
+    let is_scenario = part["kind"] == "Scenario";
+    let verb: &[&str] = if is_scenario {
+        &["test", "rules/responses", "rules/playbooks"]
+    } else if part["kind"] == "Response" {
+        &["check", "--format", "concise", "rules/playbooks"]
+    } else {
+        &["check", "--format", "concise"]
+    };
+    let checked = said(&[verb, &[file.as_str()]].concat(), &[]).await;
+    let is_good = checked.code == 0 && !checked.stderr.contains("is not checked");
+    if is_good { Ok(()) } else { Err(checked.stdout + &checked.stderr) }
+}
+
+#[tokio::test]
+async fn every_block_of_yaml_passes_the_check_of_who_reads_it() {
+    let (mut faults, mut count) = (Vec::new(), 0);
+    for block in blocks().filter(|block| block.language == "yaml") {
+        count += 1;
+        faults.extend(check(&block.text).await.err().map(|why| format!("{}: {why}", block.place)));
+    }
+    assert_none(&faults);
+    assert!(count >= 9, "{count}");
+}
+
+#[tokio::test]
+async fn a_wrong_key_is_found_in_each_kind_of_block() {
+    for text in [
+        "lisen: 127.0.0.1:1\n",
+        "    mod: auto\n",
+        "      data_dirs: /var/lib/etcd\n",
+        "units: [etcd.service]\npath: [/var]\n",
+        "    - {name: a, host.rum: {}}\n",
+        "route: {receiver: nobody}\n",
+        "groups: []\n",
+    ] {
+        assert!(check(text).await.is_err(), "{text}");
+    }
+}

@@ -1,0 +1,151 @@
+//! What the documents refer to exists.
+
+use std::{collections::BTreeMap, fs};
+
+use quorate::{
+    domain::base::time::{format_duration, parse_duration},
+    sim::State,
+};
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{TestApp, quorum_alert, repository, said},
+    intake::webhook::metric,
+};
+
+#[tokio::test]
+async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for() {
+    let written = fs::read_to_string(repository("docs/reference/rules.md")).unwrap();
+    assert!(
+        said(&["explain"], &[]).await.stdout == written,
+        "run `quorate explain >docs/reference/rules.md`"
+    );
+    for (id, part) in [
+        ("q217", "takes it back"),
+        ("loss_budget", "approve"),
+        ("etcd.restore", "`snapshot`"),
+        ("spec.grace.samples", "2 to 1000"),
+        ("etcd.verdict", "leaderless_alive"),
+        ("quorum", "majority"),
+    ] {
+        assert!(said(&["explain", id], &[]).await.stdout.contains(part), "{id}");
+    }
+    let wrong = said(&["explain", "etcd.restor"], &[]).await;
+    assert!(wrong.code == 1 && wrong.stderr.contains("did you mean `etcd.restore`"), "{wrong:?}");
+}
+
+fn text(path: &str) -> String {
+    fs::read_to_string(repository(path)).unwrap()
+}
+
+/// The YAML files of a folder.
+fn all_in(folder: &str) -> Vec<Value> {
+    let paths = fs::read_dir(repository(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let files = paths.filter(|path| path.extension().is_some_and(|end| end == "yaml"));
+    files.map(|path| serde_yaml::from_str(&fs::read_to_string(path).unwrap()).unwrap()).collect()
+}
+
+/// The items of the list `inner` in each item of the list `outer`.
+fn items<'v>(
+    files: &'v [Value],
+    outer: &'v str,
+    inner: &'v str,
+) -> impl Iterator<Item = &'v Value> {
+    let groups = files.iter().flat_map(move |file| file[outer].as_array().unwrap());
+    groups.filter_map(move |group| group[inner].as_array()).flatten()
+}
+
+#[test]
+fn the_runbook_has_a_section_for_each_alert_and_each_response_and_no_other() {
+    let runbook = text("docs/runbooks.md");
+    let sections = runbook.split("\n## ").skip(1).map(|part| part.split_once('\n').unwrap());
+    let mut sections: BTreeMap<&str, &str> = sections.collect();
+    let mut take = |name: &str| {
+        let section = sections.remove(name).unwrap_or_else(|| panic!("no section {name}"));
+        assert!(section.contains("**quorate:** ") && section.contains("**You:** "), "{name}");
+        section
+    };
+    for rule in items(&all_in("rules/alerts"), "groups", "rules") {
+        let (name, url) = (rule["alert"].as_str().unwrap(), &rule["annotations"]["runbook_url"]);
+        let place = format!("/docs/runbooks.md#{}", name.to_lowercase());
+        assert!(url.as_str().is_some_and(|url| url.ends_with(&place)), "{name}");
+        take(name);
+    }
+    let sent_by_quorate = take("QuorateNotice");
+    for (kind, _) in quorate::targets::notify::KINDS {
+        assert!(sent_by_quorate.contains(&format!("`{kind}`")), "{kind}");
+    }
+    for response in all_in("rules/responses") {
+        let (name, spec) = (response["metadata"]["name"].as_str().unwrap(), &response["spec"]);
+        let (section, ladder) = (take(name), spec["ladder"].as_array().unwrap());
+        let grace = parse_duration(spec["grace"]["for"].as_str().unwrap()).unwrap();
+        let playbooks =
+            ladder.iter().map(|rung| format!("`{}`", rung["playbook"].as_str().unwrap()));
+        for told in playbooks.chain([format!(" {}", format_duration(grace))]) {
+            assert!(section.contains(&told), "the section {name} lacks {told}");
+        }
+    }
+    assert!(sections.is_empty(), "{:?}", sections.keys());
+}
+
+/// `promtool test rules` compares the labels: this holds that it is asked for each alert's cluster.
+#[test]
+fn every_alert_is_seen_to_fire_with_its_cluster() {
+    let tests = all_in("rules/alerts/tests");
+    for rule in items(&all_in("rules/alerts"), "groups", "rules") {
+        let name = format!("alertname={}", rule["alert"]);
+        let is_seen = items(&tests, "tests", "promql_expr_test").any(|test| {
+            let samples = test["exp_samples"].as_array().unwrap().iter();
+            samples.map(|one| one["labels"].as_str().unwrap()).any(|labels| {
+                let is_its =
+                    labels.contains(&name) || test["expr"].as_str().unwrap().contains(&name);
+                is_its && labels.contains("cluster=")
+            })
+        });
+        assert!(is_seen, "no test of rules/alerts/tests expects {} with a cluster", rule["alert"]);
+    }
+}
+
+/// What `QuorateAsks` and `QuorateCannotRepair` rest on.
+#[tokio::test]
+async fn an_incident_that_waits_for_a_word_or_for_a_tool_is_a_series() {
+    for (reason, tools) in [("permanence", None), ("version", Some("3.3.0"))] {
+        let app = TestApp::start().await;
+        tools.inspect(|version| app.patient.set_tools(version));
+        app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+        app.patient.set("m2", State::Gone);
+        app.patient.set("m3", State::Unmounted);
+        assert!(!app.get("/metrics").await.text.contains("quorate_incidents_blocked{"));
+        app.alerts(&json!([quorum_alert()])).await;
+        app.eventually("/api/v1/incidents", |all| all["items"][0]["decision"]["reason"] == reason)
+            .await;
+        let labels = format!("cluster=\"c1\",response=\"etcd-quorum-lost\",reason=\"{reason}\"");
+        assert_eq!(
+            metric(&app, &format!("quorate_incidents_blocked{{{labels}}}")).await.to_string(),
+            "1"
+        );
+        app.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn every_verb_has_its_man_page() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(said(&["man", dir.path().to_str().unwrap()], &[]).await.code, 0);
+    assert!(fs::read_to_string(dir.path().join("quorate-approve.1")).unwrap().contains("digest"));
+    assert!(dir.path().join("quorate.1").exists() && !dir.path().join("quorate-child.1").exists());
+}
+
+/// `why` ends with what a playbook says, and a run knows its cluster.
+#[test]
+fn no_playbook_leaves_the_cluster_of_a_command_to_its_reader() {
+    for file in fs::read_dir(repository("rules/playbooks")).unwrap() {
+        let path = file.unwrap().path();
+        let said: Value = serde_yaml::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
+        assert!(
+            !said.to_string().contains(" CLUSTER"),
+            "{}: write ${{cluster.name}}",
+            path.display()
+        );
+    }
+}

@@ -1,0 +1,4 @@
+//! Receiving alerts.
+
+mod senders;
+pub(crate) mod webhook;

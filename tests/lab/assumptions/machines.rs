@@ -1,0 +1,59 @@
+//! Behaviour of the test machines with systemd and sshd.
+
+use crate::harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Unit, eventually};
+
+/// Whether the member answers, and sees a leader.
+fn is_led(etcd: &Etcd, member: &str) -> bool {
+    etcd.status(member).is_some_and(|status| status.leader.is_some())
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn members_come_back_with_their_machines_and_lose_nothing() {
+    let test = "assumptions::machines::members_come_back_with_their_machines_and_lose_nothing";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Tarball, &machines).start();
+        etcd.put_many("m1", "k", 20);
+        machines.power_cut(2);
+        machines.power_cut(3);
+        etcd.wait_leaderless("m1");
+        assert!(etcd.pid("m1").is_some() && etcd.pid("m2").is_none());
+        machines.boot(2);
+        machines.boot(3);
+        eventually(GENEROUS, "all members see a leader again", || {
+            etcd.names().all(|name| is_led(&etcd, name))
+        });
+        assert!(etcd.names().all(|name| etcd.count_keys(name, "k") == Some(20)));
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn a_machine_is_itself_after_a_reboot_and_silent_while_its_cable_is_out() {
+    let test = "assumptions::machines::a_machine_is_itself_after_a_reboot_and_silent_while_its_cable_is_out";
+    Hosts::with(2, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(2).with_tls().by_systemd(Unit::Debian, &machines).start();
+        let shell = machines.shell().clone();
+        let id = |n| shell.run(n, "cat /etc/machine-id");
+        let before = id(2);
+        assert_ne!(id(1), before, "two machines, two identities");
+        assert_eq!(shell.ask_as("quorate", 2, "sudo -n id -u").as_deref(), Ok("0"));
+        assert!(shell.run(2, "quorate version").starts_with("quorate "));
+        shell.write_file(2, "/srv/note", "kept");
+
+        machines.reboot(2);
+        assert_eq!((id(2), shell.run(2, "cat /srv/note")), (before, "kept".to_owned()));
+        etcd.wait_leader();
+        let member = etcd.pid("m2").expect("systemd has started it again");
+
+        hosts.cut(2);
+        etcd.wait_leaderless("m1");
+        let said = shell.ask(2, "true").unwrap_err();
+        assert!(said.contains("timed out") || said.contains("No route"), "{said}");
+        hosts.plug(2);
+        etcd.wait_leader();
+        assert_eq!(etcd.pid("m2"), Some(member), "it has run all the time");
+    });
+}

@@ -1,0 +1,328 @@
+//! Measures repairs over SSH against a manual script, and quorate with thousands of nodes.
+//!
+//! `benches/run hosts nodes` runs them with the release build, and holds the figures against their goals.
+
+use std::{
+    env,
+    fs::{self, File},
+    io::Write as _,
+    path::Path,
+    process::{Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Pods, Quorate, Shell,
+        Unit, Webhook, eventually, repository,
+    },
+    kubernetes::{
+        nodes,
+        rbac::{assert_lacks, await_node, order, watching},
+    },
+    platforms::{stateful_sets, static_pods},
+    steps::{
+        CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
+        await_verdict, incidents, resolve, runs,
+    },
+};
+
+/// Keys in the cluster that is rebuilt.
+const KEYS: u32 = 500;
+/// Looks and round trips of which the middle one counts.
+const ROUNDS: usize = 15;
+
+/// Where the figures go: a file that this variable names.
+const TO: &str = "QUORATE_FIGURES";
+
+fn figure(name: &str, took: Duration) {
+    tell(name, &took.as_millis().to_string());
+}
+
+fn tell(name: &str, number: &str) {
+    let line = format!("{name} {number}\n");
+    eprint!("{line}");
+    if let Some(path) = env::var_os(TO) {
+        let mut file = File::options().append(true).create(true).open(path).unwrap();
+        file.write_all(line.as_bytes()).unwrap();
+    }
+}
+
+fn median(mut once: impl FnMut()) -> Duration {
+    let round = |_| {
+        let began = Instant::now();
+        once();
+        began.elapsed()
+    };
+    let mut rounds: Vec<Duration> = (0..ROUNDS).map(round).collect();
+    rounds.sort_unstable();
+    rounds[ROUNDS / 2]
+}
+
+/// One command on each machine, all at once, over connections that stand.
+fn round_trip(config: &Path, control: &Path) {
+    let ask = |n: u8| {
+        let mut ssh = Command::new("ssh");
+        ssh.arg("-F").arg(config).args(["-oControlMaster=auto", "-oControlPersist=60"]);
+        ssh.arg(format!("-oControlPath={}/%h", control.display()));
+        ssh.args([&format!("root@h{n}"), "true"]).stdin(Stdio::null()).spawn().unwrap()
+    };
+    for mut asked in [1, 2, 3].map(ask) {
+        assert!(asked.wait().unwrap().success());
+    }
+}
+
+/// One look at everything, by every vantage.
+fn look(quorate: &Quorate) {
+    let plan = json!({"playbook": "etcd-start-members", "cluster": CLUSTER});
+    let answer = quorate.post("plans", &plan);
+    assert_eq!(answer.code, 200, "{}", answer.text);
+}
+
+/// What the agent on the first machine holds after those looks, and how long another one takes to say hello and end.
+fn agent(shell: &Shell) {
+    for (name, field) in [("agent_kb", "VmRSS"), ("agent_own_kb", "RssAnon")] {
+        let status = "/proc/$(pgrep --oldest --exact quorate)/status";
+        tell(name, &shell.run(1, &format!("awk '/^{field}/ {{ print $2 }}' {status}")));
+    }
+    let starts = format!(
+        "t=$(date +%s%N); for _ in $(seq {ROUNDS}); do quorate agent </dev/null >/dev/null; done; \
+         echo $((($(date +%s%N) - t) / {ROUNDS} / 1000))"
+    );
+    tell("agent_start_us", &shell.run(1, &starts));
+}
+
+fn time(value: &Value) -> Timestamp {
+    value.as_str().and_then(|text| text.parse().ok()).expect("a time")
+}
+
+/// From the confirmation to the end of the last run.
+fn repaired(quorate: &Quorate, run: &Value) -> Duration {
+    let incident = incidents(quorate, "etcd-quorum-lost").pop().unwrap();
+    let events = incident["timeline"].as_array().unwrap();
+    let is_it = |event: &&Value| event["text"].as_str().unwrap().starts_with("confirmed: ");
+    let confirmed = time(&events.iter().find(is_it).unwrap()["at"]);
+    time(&run["finished_at"]).duration_since(confirmed).unsigned_abs()
+}
+
+fn destroy(etcd: &Etcd) {
+    for member in ["m2", "m3"] {
+        etcd.stop(member);
+        etcd.wipe(member);
+    }
+}
+
+/// Two members end; then two lose their data, and again, for the script.
+#[test]
+#[ignore = "tier: all"]
+fn of_three_machines_over_ssh() {
+    let test = "benchmarks::of_three_machines_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", KEYS);
+        let soon = |text: &str| text.replace("cooldown: 5m", "cooldown: 1s");
+        let setup = automatic(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
+        let mut quorate = setup.start();
+        await_seen(&quorate, revision);
+        let (config, control) = (machines.shell().config().to_owned(), quorate.path("control"));
+        fs::create_dir(&control).unwrap();
+        round_trip(&config, &control);
+        figure("round_trip_ms", median(|| round_trip(&config, &control)));
+        figure("look_ms", median(|| look(&quorate)));
+        agent(machines.shell());
+
+        for member in ["m2", "m3"] {
+            etcd.stop(member);
+        }
+        // A read that a leader takes just before it steps down is held by etcd for 7 s.
+        let began = Instant::now();
+        await_verdict(&quorate, "lost");
+        figure("lost_ms", began.elapsed());
+        let began = Instant::now();
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-start-members");
+        figure("start_members_ms", began.elapsed());
+        await_verdict(&quorate, "healthy");
+        resolve(&quorate);
+        await_closed(&quorate, "etcd-quorum-lost");
+
+        destroy(&etcd);
+        let again = Webhook::firing("etcdInsufficientMembers", "2026-11-21T05:00:00Z");
+        assert_eq!(quorate.receive(&again.label("cluster", CLUSTER)).code, 200);
+        eventually(GENEROUS, "another repair begins", || runs(&quorate).len() == 2);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-rebuild-hosts");
+        assert_rebuilt(&etcd, &quorate, KEYS as usize);
+        figure("rebuild_ms", repaired(&quorate, &run));
+        eprintln!("{}", quorate.log()); // which step took the time
+
+        quorate.sigterm();
+        destroy(&etcd);
+        let began = Instant::now();
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/by-hand-ssh.sh");
+        assert!(Command::new(script).arg(&config).status().unwrap().success());
+        figure("by_hand_ms", began.elapsed());
+        assert_eq!(etcd.count_keys("m3", "k"), Some(i64::from(KEYS)));
+    });
+}
+
+/// Two members lose their data; and again, for the script.
+#[test]
+#[ignore = "tier: all"]
+fn of_static_pods() {
+    Hosts::with(3, "benchmarks::of_static_pods", |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, mut quorate)) = (machines.shell(), static_pods::begin(&machines));
+        for n in [2, 3] {
+            static_pods::restart_kubelet(shell, n, static_pods::LOSE_DATA);
+        }
+        alert(&quorate);
+        figure("rebuild_ms", repaired(&quorate, &await_run(&quorate, &["succeeded"])));
+        assert_rebuilt(&etcd, &quorate, 100);
+        quorate.sigterm();
+        for n in [2, 3] {
+            shell.run(n, static_pods::LOSE_DATA);
+        }
+        let (began, script) = (Instant::now(), repository("benches/by-hand-static-pods.sh"));
+        assert!(Command::new(script).arg(shell.config()).status().unwrap().success());
+        figure("by_hand_ms", began.elapsed());
+        assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+    });
+}
+
+/// Two members lose their volumes; and again, for a person.
+#[test]
+#[ignore = "tier: all"]
+fn of_a_stateful_set() {
+    Hosts::with(1, "benchmarks::of_a_stateful_set", |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let mut quorate = stateful_sets::watching(&pods, |setup| setup);
+        stateful_sets::lose(&pods, &["etcd-1", "etcd-2"]);
+        alert(&quorate);
+        figure("rebuild_ms", repaired(&quorate, &await_run(&quorate, &["succeeded"])));
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        quorate.sigterm();
+        stateful_sets::lose(&pods, &["etcd-1", "etcd-2"]);
+        let began = Instant::now();
+        pods.rebuild_by_hand();
+        figure("by_hand_ms", began.elapsed());
+        assert_eq!(pods.etcd.count_keys("etcd-2", "k"), Some(100));
+    });
+}
+
+/// Nodes that are ready and have leases, each as large as one with fifty images. Nobody renews them.
+fn add_nodes(kubernetes: &Kubernetes, numbers: impl Iterator<Item = usize>) {
+    let image = |n| json!({"names": [format!("images.example/app-{n}@sha256:{n:064}"), format!("images.example/app-{n}:1")]});
+    let images: Vec<Value> = (0..50).map(image).collect();
+    let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "images": images});
+    for n in numbers {
+        let metadata = json!({"name": format!("n{n}")});
+        kubernetes.make("/api/v1/nodes", &json!({"metadata": metadata, "status": status}));
+        let spec =
+            json!({"leaseDurationSeconds": 3600, "renewTime": format!("{:.6}", Timestamp::now())});
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        kubernetes.make(leases, &json!({"metadata": metadata, "spec": spec}));
+    }
+}
+
+/// Drains a node; how many requests that took, beside the one with which each look meanwhile lists the leases.
+fn drain(kubernetes: &Kubernetes, quorate: &Quorate, node: &str) -> usize {
+    let before = kubernetes.requests().len();
+    order(quorate, &["node-drain", &format!("--set=node={node}")]);
+    await_run(quorate, &["succeeded"]);
+    let all = kubernetes.requests().split_off(before);
+    let is_of_look = |path: &&String| path.contains("kube-node-lease") || path.contains("watch=");
+    assert!(all.iter().any(|path| path.contains("kube-node-lease")), "{all:#?}");
+    assert!(!all.iter().any(|path| path.contains("continue=")), "a list has pages: {all:#?}");
+    all.len() - all.iter().filter(is_of_look).count()
+}
+
+#[test]
+#[ignore = "tier: all"]
+fn of_five_thousand_nodes() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::bare(&etcd);
+    add_nodes(&kubernetes, 1..=5);
+    let mut quorate = watching(&etcd, &kubernetes);
+    tell("few_requests", &drain(&kubernetes, &quorate, "n2").to_string());
+    quorate.sigterm();
+    std::thread::scope(|scope| {
+        for first in 6..14 {
+            let kubernetes = &kubernetes;
+            scope.spawn(move || add_nodes(kubernetes, (first..=5000).step_by(8)));
+        }
+    });
+    let began = Timestamp::now();
+    quorate.start();
+    eventually(GENEROUS, "all have a verdict", || {
+        quorate.metric("quorate_nodes", &[("verdict", "ready")]) == Some(5000.0)
+    });
+    let judged = Timestamp::now();
+    // the watch is asked for when the last page is read
+    let mut requests = kubernetes.requests_at().into_iter();
+    let (_, synced) = requests.find(|(path, at)| *at > began && path.contains("watch=")).unwrap();
+    figure("sync_ms", synced.duration_since(began).unsigned_abs());
+    figure("verdicts_ms", judged.duration_since(synced).unsigned_abs());
+    tell("many_requests", &drain(&kubernetes, &quorate, "n3").to_string());
+    let resident = quorate.metric("process_resident_memory_bytes", &[]).unwrap();
+    tell("resident_mb", &format!("{:.0}", resident / 1_048_576.0));
+}
+
+/// From the alert to the new process, less the grace; with exactly the playbook's role, and then with one verb less.
+/// Rows: C14, C15.
+#[test]
+#[ignore = "tier: all"]
+fn of_a_kubelet_that_is_restarted() {
+    Hosts::with(3, "benchmarks::of_a_kubelet_that_is_restarted", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 1, By::Unit);
+        let (kubernetes, shell) = (planes.with_nodes(3), machines.shell());
+        let (playbook, grace) = ("node-restart-kubelet", Duration::from_secs(9));
+        kubernetes.allow(&Kubernetes::role_for(&[playbook]));
+        let quorate = nodes::prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.account()))
+            .start();
+        let lose = |n: u8| {
+            for node in ["n1", "n2", "n3"] {
+                await_node(&quorate, node, "ready");
+            }
+            shell.run(n, "systemctl kill --signal=KILL kubelet");
+            await_node(&quorate, &format!("n{n}"), "unreachable");
+        };
+        lose(3);
+        // the API server lets no such name or label in; the rest a kubelet may choose freely
+        let (mark, n3) = (quorate.path("reached"), "/api/v1/nodes/n3");
+        let hostile = format!("-oProxyCommand=$(mkdir -p {})", mark.display());
+        for metadata in [json!({"name": hostile}), json!({"name": "n9", "labels": {"a": hostile}})]
+        {
+            assert_eq!(kubernetes.offer("/api/v1/nodes", &json!({"metadata": metadata})), 422);
+        }
+        let labels =
+            json!({"topology.kubernetes.io/zone": "reboot", "kubernetes.io/hostname": "a--force"});
+        kubernetes
+            .patch(n3, &json!({"metadata": {"labels": labels}, "spec": {"providerID": hostile}}));
+        let addresses =
+            ["Hostname", "InternalIP"].map(|kind| json!({"type": kind, "address": hostile}));
+        kubernetes.patch(&format!("{n3}/status"), &json!({"status": {"addresses": addresses}}));
+        let alerted = Timestamp::now();
+        nodes::alert(&quorate, "n3");
+        await_run(&quorate, &["succeeded"]);
+        let since = "systemctl show --timestamp=us+utc -P ExecMainStartTimestamp kubelet";
+        let started = shell.run(3, &format!("date -Ins -d \"$({since})\""));
+        let took = started.parse::<Timestamp>().unwrap().duration_since(alerted);
+        figure("kubelet_ms", Duration::try_from(took).unwrap().saturating_sub(grace));
+        assert!(!mark.exists());
+        shell.run(3, &format!("test ! -e {}", mark.display()));
+
+        lose(2);
+        assert_lacks(&kubernetes, &quorate, &[playbook, "--set=node=n2"], ["patch", "nodes", "n2"]);
+        assert_eq!(shell.run(2, "systemctl show -P MainPID kubelet"), "0");
+    });
+}

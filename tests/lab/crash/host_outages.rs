@@ -1,0 +1,185 @@
+//! Hosts that are briefly unreachable during a repair.
+
+use std::{fs, sync::Arc};
+
+use quorate::{
+    domain::{
+        base::{id::RunId, time::Time},
+        inventory::{Transport, sample},
+        rules::{action::Call, expr::Value},
+    },
+    targets::cluster::target,
+};
+use serde_json::{Value as Json, json};
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, TestDir, Unit, eventually, use_ring, wait_for,
+    },
+    membership::replacement,
+    rebuild::{abandoned::etcdctl, failures::held_after_promotion},
+    steps::{
+        REPAIR, alert, automatic, await_reached, await_run, await_seen, cli, identities, runs,
+        script, step,
+    },
+};
+
+/// Its sshd is restarted. Whoever gave up at once would leave a member stopped, or take a whole repair back.
+/// Rows: E2, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_host_that_is_out_of_reach_for_a_moment_is_waited_for() {
+    use_ring();
+    let dir = TestDir::new("away");
+    let [first, second] = ["first", "second"].map(|name| dir.join(name).display().to_string());
+    let body = format!(
+        "if mkdir {first} || mkdir {second}; then echo 'Connection refused' >&2; exit 255; fi\nexec '{}' agent",
+        env!("CARGO_BIN_EXE_quorate")
+    );
+    let way = script(dir.path(), "way", &body).display().to_string();
+    let mut cluster = sample::cluster(["m1"]);
+    for host in cluster.hosts.values_mut() {
+        host.transport = Transport::Agent([way.clone()].into());
+    }
+    let args = [("member", "m1"), ("to", "old")];
+    let args = args.map(|(name, value)| (name.to_owned(), Value::str(value))).into();
+    let run = RunId(uuid::Uuid::now_v7());
+    let call = Call::new("etcd.data_out", args, run, Time(0));
+    let before = wait_for(target(Arc::new(cluster)).before(&call)).unwrap();
+    assert!(before.get("data").is_some(), "{before:?}");
+}
+
+/// Its power fails for some seconds right after its old member was taken out: there is no way back by then.
+/// Rows: E6, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_machine_that_boots_in_the_middle_of_a_replacement_gets_its_new_member_over_ssh() {
+    let test = "crash::host_outages::a_machine_that_boots_in_the_middle_of_a_replacement_gets_its_new_member_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Tarball, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        replacement::alert(&quorate);
+        eventually(REPAIR, "m3 is taken out", || {
+            runs(&quorate).last().is_some_and(|run| run["past_return"] == "remove")
+        });
+        machines.power_cut(3);
+        machines.boot(3);
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+        let left = machines.shell().run(3, "find /etc/systemd -name '*quorate*'");
+        assert_eq!(left, "", "nobody else takes it away");
+    });
+}
+
+/// Once taken out it could not join again: its unit cannot be kept from starting it empty.
+/// Rows: A21, E6, E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh() {
+    let test = "crash::host_outages::a_voter_keeps_its_place_while_its_machine_cannot_be_written_to_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let soon = |text: &str| text.replace("initial: 1m", "initial: 5s");
+        let quorate = setup.edit_rules("responses", soon).start();
+        await_seen(&quorate, revision);
+        let before = identities(&etcd)["m3"].0;
+        let units = "/etc/systemd/system";
+        let read_only = format!("mount --bind {units} {units} && mount -o remount,bind,ro {units}");
+        machines.shell().run(3, &read_only);
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        replacement::alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &Json::Null));
+        let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+        assert!(told.contains("Read-only file system"), "{told}");
+        let listed = etcd.member_list("m1").unwrap();
+        assert!(listed.iter().any(|one| one.id == before), "{listed:?}");
+
+        machines.shell().run(3, &format!("umount {units}"));
+        eventually(REPAIR, "it is replaced", || {
+            runs(&quorate).last().is_some_and(|run| run["state"] == "succeeded")
+        });
+        eventually(GENEROUS, "m3 has everything", || etcd.count_keys("m3", "k") == Some(50));
+    });
+}
+
+/// The joiner may have been rolled back, and the voter that is down may be the only one with a write.
+/// Rows: E1, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_ends_with_another_voter_is_not_started_before_that_one() {
+    let etcd = Layout::of(3).start();
+    let (quorate, hold) = held_after_promotion(replacement::patient(&etcd));
+    await_seen(&quorate, etcd.put_many("m1", "k", 50));
+    etcd.destroy("m3");
+    replacement::alert(&quorate);
+    await_reached(&hold);
+    etcd.kill9("m3");
+    etcd.kill9("m2");
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    assert!(run["parked"]["why"].to_string().contains("could outvote"), "{run:#}");
+    assert_eq!(etcd.pid("m3"), None);
+
+    // as it says
+    etcd.start("m2");
+    etcd.wait_leader();
+    etcd.start("m3");
+    cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "all three run"]);
+    replacement::await_joined(&etcd, &quorate);
+}
+
+/// There were two voters when it was promoted.
+/// Rows: E1, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_ends_beside_a_voter_that_people_have_added_is_not_started() {
+    assert_second_voter_stays_down(|etcd| {
+        let at = format!("--peer-urls={}", etcd.member("m3").peer);
+        eventually(GENEROUS, "a third voter is listed", || {
+            drop(etcdctl(etcd, &["member", "add", "m3", &at]));
+            etcd.member_list("m1").is_some_and(|list| list.len() == 3)
+        });
+        etcd.kill9("m2");
+        etcd.wait_leaderless("m1");
+    });
+}
+
+/// Rows: E1, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_ends_is_not_started_where_its_source_cannot_tell_whom_it_lists() {
+    assert_second_voter_stays_down(|etcd| {
+        etcd.kill9("m2");
+        etcd.wait_leaderless("m1");
+        fs::remove_file(etcd.member("m1").data.join("member/snap/db")).unwrap();
+    });
+}
+
+/// `meanwhile` comes right after the first promotion of a rebuild, and ends `m2`.
+#[track_caller]
+fn assert_second_voter_stays_down(meanwhile: impl FnOnce(&Etcd)) {
+    let etcd = Layout::of(3).start();
+    let (quorate, hold) = held_after_promotion(automatic(&etcd));
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reached(&hold);
+    meanwhile(&etcd);
+    fs::remove_file(&hold).unwrap();
+    let state = || step(&runs(&quorate)[0], "rejoin[m2].join.outvotes_nobody");
+    eventually(GENEROUS, "its start is decided", || {
+        ["done", "failed", "skipped"].contains(&state().as_str())
+    });
+    assert_eq!((state().as_str(), etcd.pid("m2")), ("failed", None));
+}

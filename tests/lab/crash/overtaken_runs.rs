@@ -1,0 +1,172 @@
+//! A reboot or a manual repair overtakes a run while quorate is down.
+
+use std::{fs, path::Path, process::Command};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually},
+    steps::{
+        CLUSTER, GRACE, alert, assert_rebuilt, automatic, await_reached, await_run, await_seen,
+        await_verdict, cli, cluster, held_at, holding, runs, script,
+    },
+};
+
+/// Three members with keys, of which two are lost for good, and a quorate that is told.
+fn lose_two(etcd: &Etcd, setup: Setup) -> Quorate {
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    quorate
+}
+
+fn kill_at(quorate: &mut Quorate, hold: &Path) {
+    await_reached(hold);
+    quorate.kill9();
+    fs::remove_file(hold).unwrap();
+    // it outlives quorate, and would mask what people have just unmasked
+    eventually(GENEROUS, "the command that was held has ended", || {
+        let pids = fs::read_to_string(hold.with_extension("reached")).unwrap();
+        pids.lines().next().is_some_and(|pid| !Path::new("/proc").join(pid).exists())
+    });
+}
+
+/// People have a member serve alone, a client is answered, and the member is stopped again.
+fn serve_once(etcd: &Etcd, name: &str, flags: &[&str]) {
+    let mut unmask = Command::new(Etcd::service_script());
+    assert!(unmask.arg(etcd.dir()).args(["unmask", name]).status().unwrap().success());
+    etcd.start_with(name, flags);
+    eventually(GENEROUS, "it takes a write", || etcd.put(name, "by-hand", "acknowledged").is_ok());
+    etcd.stop(name);
+}
+
+fn begin_anew(etcd: &Etcd, name: &str) {
+    let alone = format!("--initial-cluster={name}={}", etcd.member(name).peer);
+    serve_once(etcd, name, &[&alone, "--initial-cluster-token=by-hand"]);
+}
+
+/// The run that is taken up goes back for this reason, and the write is where the member looks for it.
+#[track_caller]
+fn assert_kept(etcd: &Etcd, mut quorate: Quorate, name: &str, why: &str) {
+    quorate.start();
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert!(run["failure"]["message"].as_str().unwrap().contains(why), "{run:#}");
+    quorate.kill9();
+    if etcd.pid(name).is_none() {
+        etcd.start(name);
+    }
+    eventually(GENEROUS, "the write is there", || etcd.get_serializable(name, "by-hand").is_some());
+}
+
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn what_the_survivor_acknowledged_while_quorate_was_away_is_not_replaced_by_its_snapshot() {
+    let etcd = Layout::of(3).start();
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "stop", "m1");
+    let mut quorate = lose_two(&etcd, setup);
+    kill_at(&mut quorate, &hold);
+    etcd.stop("m1");
+    serve_once(&etcd, "m1", &["--force-new-cluster"]);
+    assert_kept(&etcd, quorate, "m1", "written to after its snapshot");
+}
+
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_people_have_built_on_an_emptied_member_is_not_moved_aside() {
+    let etcd = Layout::of(3).start();
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "mask", "m2");
+    let mut quorate = lose_two(&etcd, setup);
+    kill_at(&mut quorate, &hold);
+    begin_anew(&etcd, "m3");
+    assert_kept(&etcd, quorate, "m3", "was not there when this run began");
+}
+
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_people_have_built_behind_the_fence_is_not_rebuilt_over() {
+    let etcd = Layout::of(3).start();
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "stop", "m1");
+    let mut quorate = lose_two(&etcd, setup);
+    kill_at(&mut quorate, &hold);
+    begin_anew(&etcd, "m3");
+    assert_kept(&etcd, quorate, "m3", "has data again since it was fenced");
+}
+
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_people_have_built_meanwhile_is_not_replaced_by_a_backup() {
+    let etcd = Layout::of(3).start();
+    let (revision, setup) = (etcd.put_many("m1", "k", 50), automatic(&etcd));
+    let hold = setup.dir().join("hold");
+    fs::write(&hold, "").unwrap();
+    let mask = holding(setup.dir(), "mask", &hold, "true");
+    let argv = json!([mask, Etcd::service_script(), etcd.dir(), "mask", "${member}"]);
+    let mut quorate = setup.set("/clusters/0/etcd/service/command/mask", argv).start();
+    await_seen(&quorate, revision);
+    cli(&quorate, &["run", "etcd-backup", "--cluster", CLUSTER, "--reason", "for later"]);
+    await_run(&quorate, &["succeeded"]);
+    for name in ["m1", "m2", "m3"] {
+        etcd.destroy(name);
+    }
+    await_verdict(&quorate, "lost");
+    let order = ["run", "etcd-restore-backup", "--cluster", CLUSTER, "--reason", "all is lost"];
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    kill_at(&mut quorate, &hold);
+    begin_anew(&etcd, "m1");
+    assert_kept(&etcd, quorate, "m1", "may hold more than the backup");
+}
+
+/// The member is started the moment that its mask is gone, as by a boot; later it ends once more.
+/// Rows: E22, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_boot_that_starts_the_restored_member_finds_the_point_of_no_return_passed() {
+    let etcd = Layout::of(3).start();
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m2");
+    let boots = r#""$@" || exit; [ "$4" != m1 ] || { "$1" "$2" start m1 && sleep 2; }"#;
+    let unmask = script(setup.dir(), "unmask", boots);
+    let argv = json!([unmask, Etcd::service_script(), etcd.dir(), "unmask", "${member}"]);
+    let quorate = lose_two(&etcd, setup.set("/clusters/0/etcd/service/command/unmask", argv));
+    await_reached(&hold);
+    etcd.stop("m1");
+    eventually(GENEROUS, "a person is told what to do first", || {
+        cli(&quorate, &["why", CLUSTER]).contains("what to do next\n  start m1 on h1")
+    });
+    etcd.start("m1");
+    fs::remove_file(&hold).unwrap();
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+    assert_eq!(runs(&quorate).len(), 1);
+    assert_eq!(quorate.get("losses").json()["items"].as_array().unwrap().len(), 1);
+}
+
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: full"]
+fn the_only_voter_is_started_again_with_its_data_and_left_to_a_person_without() {
+    let etcd = Layout::of(1).start();
+    etcd.put_many("m1", "k", 50);
+    let soon = |text: &str| text.replace("cooldown: 5m", "cooldown: 1s");
+    let setup = Setup::of(&etcd, CLUSTER).grace(GRACE).edit_rules("responses", soon);
+    let quorate = setup.start();
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == 51);
+    etcd.kill9("m1");
+    alert(&quorate);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-start-members");
+    assert_eq!(etcd.count_keys("m1", "k"), Some(50));
+    etcd.destroy("m1");
+    eventually(GENEROUS, "a person is wanted", || {
+        let why = cli(&quorate, &["why", CLUSTER]);
+        why.contains("single voter, and that is down") && why.contains("it is for a person")
+    });
+    assert_eq!((etcd.pid("m1"), runs(&quorate).len()), (None, 1));
+}

@@ -1,0 +1,433 @@
+//! Members without data that another unit keeps restarting while the survivor is stopped.
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Unit, eventually, eventually_some,
+    },
+    membership::replacement::patient,
+    steps::{
+        CLUSTER, REPAIR, alert, assert_rebuilt, automatic, await_run, await_seen, await_verdict,
+        cli, output, runs, step,
+    },
+};
+
+const LOST: [(u8, &str); 2] = [(2, "m2"), (3, "m3")];
+const WIPE: &str = "rm -r $data/member";
+
+/// Restarted without a quorum, it answers its peers alone.
+fn silence_survivor(machines: &Machines<'_>, quorate: &Quorate) {
+    let shell = machines.shell();
+    shell.run(1, "systemctl stop etcd && systemctl start --no-block etcd");
+    await_verdict(quorate, "lost");
+    eventually(GENEROUS, "it answers its peers", || {
+        let own = "journalctl -o cat _SYSTEMD_INVOCATION_ID=$(systemctl show -P InvocationID etcd)";
+        shell.run(1, own).contains("serving peer traffic")
+    });
+}
+
+/// A client that keeps crashing has systemd start what it wants, each time: a stop alone holds nobody down.
+/// `lose` is the command that takes a data directory away.
+fn pulled_in(machines: &Machines<'_>, layout: Layout, lose: &str) -> (Etcd, Quorate) {
+    let (etcd, shell) = (layout.by_systemd(Unit::Debian, machines).start(), machines.shell());
+    for (n, name) in LOST {
+        etcd.stop(name);
+        let data = etcd.member(name).data.display();
+        shell.run(n, &format!("mv {data}/member /srv/ && mount -t tmpfs -o uid=etcd,mode=700 disk {data} && mv /srv/member {data}/"));
+        etcd.start(name);
+        etcd.wait_leader();
+    }
+    let revision = etcd.put_many("m1", "k", 100);
+    let setup = automatic(&etcd).on_machines(&etcd, machines).set("/watch/timeout", json!("4s"));
+    let slow = |text: &str| {
+        let wait = "- {name: large, wait: {until: 'true', for: 6s, timeout: 1m}}\n          - name: quiet_copy";
+        text.replace("- name: quiet_copy", wait)
+            .replace("attempts: 15, delay: 1s, on: [refused", "attempts: 1, on: [refused")
+    };
+    let quorate =
+        setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("playbooks", slow).start();
+    await_seen(&quorate, revision);
+    for (n, name) in LOST {
+        etcd.stop(name);
+        shell.run(n, &format!("data={}; {lose}", etcd.member(name).data.display()));
+    }
+    silence_survivor(machines, &quorate);
+    let client = "systemd-run -p Wants=etcd.service -p Restart=always -p RestartSec=3 -p StartLimitIntervalSec=0 false";
+    for n in 1..=3 {
+        shell.run(n, client);
+    }
+    (etcd, quorate)
+}
+
+/// Says yes until the run ends or parks.
+fn at_rest(quorate: &Quorate) -> Value {
+    eventually_some(REPAIR, "the run rests", || {
+        let run = runs(quorate).pop()?;
+        if run["state"] == "awaiting_approval" {
+            quorate.cli(&["approve", run["id"].as_str()?, "--reason", "go on"]);
+        }
+        (run["outcome"].is_string() || run["state"] == "parked").then_some(run)
+    })
+}
+
+/// Rows: E2, E5, E7.
+#[test]
+#[ignore = "tier: full"]
+fn they_stay_down_while_a_silent_survivor_is_copied() {
+    Hosts::with(
+        3,
+        "fencing::blank_members::they_stay_down_while_a_silent_survivor_is_copied",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = pulled_in(&machines, Layout::of(3).with_tls(), WIPE);
+            alert(&quorate);
+            let run = at_rest(&quorate);
+            assert_eq!(run["state"], "succeeded", "{run:#}");
+            let run = await_run(&quorate, &["succeeded"]);
+            assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "answered");
+            assert_eq!(args_at(&run, "fence[m2].fence_mask")["hung"], json!([]));
+            assert_rebuilt(&etcd, &quorate, 100);
+        },
+    );
+}
+
+/// Somebody has spoilt its settings since it was last started: it comes up, and no peer hears it.
+/// Rows: E2, E5, E7.
+#[test]
+#[ignore = "tier: full"]
+fn they_stay_blocked_until_the_survivor_is_back() {
+    Hosts::with(
+        3,
+        "fencing::blank_members::they_stay_blocked_until_the_survivor_is_back",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let ((etcd, quorate), shell) =
+                (pulled_in(&machines, Layout::of(3), WIPE), machines.shell());
+            let is_blocked = |n| shell.run(n, "systemctl cat etcd").contains("AssertPathExists=!/");
+            shell.run(1, "echo ETCD_LISTEN_PEER_URLS=http://127.0.0.1:12380 >>/etc/default/etcd");
+            alert(&quorate);
+            let run = at_rest(&quorate);
+            assert!(is_blocked(2) && is_blocked(3), "{run:#}");
+            assert!(
+                run["parked"].to_string().contains("was not unblocked: it has no data"),
+                "{run:#}"
+            );
+
+            shell.run(1, "sed -i /:12380/d /etc/default/etcd; systemctl restart --no-block etcd");
+            cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "it is mended"]);
+            assert_eq!(at_rest(&quorate)["outcome"], "undone");
+            for (n, name) in LOST {
+                assert!(!is_blocked(n));
+                shell.run(n, &format!("test ! -e {}/member/wal", etcd.member(name).data.display()));
+            }
+        },
+    );
+}
+
+/// Its volume is mounted late, and the run has ended the tries of its service.
+/// Rows: E5, E19.
+#[test]
+#[ignore = "tier: all"]
+fn one_whose_data_is_back_during_the_question_is_started() {
+    Hosts::with(
+        3,
+        "fencing::blank_members::one_whose_data_is_back_during_the_question_is_started",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, shell) =
+                (Layout::of(3).by_systemd(Unit::Tarball, &machines).start(), machines.shell());
+            let quorate = patient(&etcd)
+                .on_machines(&etcd, &machines)
+                .set("/clusters/0/mode", json!("propose"))
+                .start();
+            await_seen(&quorate, etcd.put_many("m1", "k", 100));
+            let data = etcd.member("m2").data.display();
+            shell.run(2, &format!("systemctl stop etcd && mv {data}/member /srv/"));
+            etcd.stop("m3");
+            etcd.wipe("m3");
+            silence_survivor(&machines, &quorate);
+            shell.run(2, "systemctl start --no-block etcd");
+            alert(&quorate);
+            await_run(&quorate, &["awaiting_approval"]);
+            shell.run(2, &format!("rm -rf {data}/member && mv /srv/member {data}/"));
+            eventually(GENEROUS, "there is a quorum", || etcd.put("m1", "back", "again").is_ok());
+            assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+        },
+    );
+}
+
+/// Nothing is known of their data, and etcd starts on the folder below.
+fn without_disks(machines: &Machines<'_>) -> (Etcd, Quorate) {
+    let (etcd, quorate) = pulled_in(machines, Layout::of(3), "umount -l $data");
+    for (_, name) in LOST {
+        let word = ["attest", CLUSTER, name, "--gone", "--reason", "its disk has died"];
+        eventually(GENEROUS, "the word is taken between two tries", || {
+            quorate.cli(&word).code == 0
+        });
+    }
+    (etcd, quorate)
+}
+
+/// Rows: E2, E7, E21.
+#[test]
+#[ignore = "tier: full"]
+fn those_whose_disks_have_died_stay_down_too() {
+    Hosts::with(3, "fencing::blank_members::those_whose_disks_have_died_stay_down_too", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = without_disks(&machines);
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval", "succeeded"]);
+        assert_eq!(step(&run, "blank.each[m3].blank_mask"), "done");
+        let run = at_rest(&quorate);
+        assert_eq!(run["state"], "succeeded", "{run:#}");
+        assert_rebuilt(&etcd, &quorate, 100);
+    });
+}
+
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked() {
+    let test = "fencing::blank_members::no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (_etcd, quorate) = without_disks(&machines);
+        for (n, _) in LOST {
+            drop(
+                machines
+                    .shell()
+                    .ask(n, "systemctl stop ssh; pkill -KILL -x quorate; pkill -KILL sshd"),
+            );
+        }
+        alert(&quorate);
+        let run = at_rest(&quorate);
+        assert!(run["failure"].to_string().contains("could begin an empty cluster"), "{run:#}");
+        assert!(!quorate.log().contains("quiet_stop"));
+    });
+}
+
+/// What `m2` heard of the survivor, and whether it is blocked during the question, after this change of settings.
+fn heard(machines: &Machines<'_>, on: &[u8], change: &str) -> (Value, bool) {
+    let etcd = Layout::of(3).with_tls().by_systemd(Unit::Debian, machines).start();
+    let setup = patient(&etcd).on_machines(&etcd, machines);
+    let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for (_, name) in LOST {
+        etcd.stop(name);
+        etcd.wipe(name);
+    }
+    for n in on {
+        machines
+            .shell()
+            .run(*n, &format!("sed -i -e '{change}' -e /^ETCD_PEER_/d /etc/default/etcd"));
+    }
+    silence_survivor(machines, &quorate);
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert!(!run["ask"].to_string().contains("masked by somebody, or"), "{run:#}");
+    let is_blocked = machines.shell().run(2, "systemctl cat etcd").contains("AssertPathExists=!/");
+    cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "not now"]);
+    eventually(GENEROUS, "it is taken back", || runs(&quorate)[0]["outcome"].is_string());
+    (output(&run, "blank.each[m2].blank_mask")["blank"].clone(), is_blocked)
+}
+
+/// Rows: E7, E16.
+#[test]
+#[ignore = "tier: all"]
+fn a_survivor_with_a_key_of_its_own_making_is_heard() {
+    Hosts::with(
+        3,
+        "fencing::blank_members::a_survivor_with_a_key_of_its_own_making_is_heard",
+        |hosts| {
+            let found = heard(&Machines::boot_all(hosts), &[1, 2, 3], "1i ETCD_PEER_AUTO_TLS=true");
+            assert_eq!(found, (json!("answered"), false));
+        },
+    );
+}
+
+/// Rows: E7, E16.
+#[test]
+#[ignore = "tier: all"]
+fn one_whose_unit_shows_no_certificate_stays_blocked() {
+    Hosts::with(
+        3,
+        "fencing::blank_members::one_whose_unit_shows_no_certificate_stays_blocked",
+        |hosts| {
+            assert_eq!(heard(&Machines::boot_all(hosts), &[2], ""), (json!("refused"), true));
+        },
+    );
+}
+
+/// It asks, and its commands tell who is masked.
+fn by_commands(etcd: &Etcd) -> Setup {
+    let is_masked = json!(["/usr/bin/test", "-e", etcd.dir().join("${member}/masked")]);
+    let setup = patient(etcd).set("/clusters/0/etcd/service/command/is_masked", is_masked);
+    setup.set("/clusters/0/mode", json!("propose"))
+}
+
+/// Two have lost their data, and the third is stopped.
+fn down_by_commands() -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let quorate = by_commands(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.stop("m1");
+    (etcd, quorate)
+}
+
+/// Between two tries of a supervisor they look as if they were down.
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: ci"]
+fn those_that_commands_manage_are_masked_for_the_copy_alone() {
+    let (etcd, quorate) = down_by_commands();
+    etcd.start("m1");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(
+        output(&run, "blank.each[m2].blank_mask"),
+        json!({"put": true, "blank": "answered"})
+    );
+    assert!(!etcd.dir().join("m2/masked").exists());
+}
+
+/// The arguments that a step was given.
+pub(crate) fn args_at<'r>(run: &'r Value, path: &str) -> &'r Value {
+    let mut steps = run["steps"].as_array().unwrap().iter();
+    &steps.find(|step| step["path"] == path).unwrap()["args"]
+}
+
+/// A rebuild from survivors that are down, up to its question.
+fn asked_by_hand(quorate: &Quorate, down: &[&str]) -> Value {
+    for name in down {
+        let word =
+            ["attest", CLUSTER, name, "--gone", "--despite-data", "--reason", "it stays down"];
+        eventually(GENEROUS, "it is seen to be down", || quorate.cli(&word).code == 0);
+    }
+    let order = ["run", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--reason", "they are gone"];
+    eventually(GENEROUS, "a rebuild begins", || quorate.cli(&order).code == 0);
+    await_run(quorate, &["awaiting_approval"])
+}
+
+/// It may be started at any moment, and then it loads.
+/// Rows: E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_survivor_that_is_down_is_not_taken_for_one_that_hangs() {
+    let (etcd, quorate) = down_by_commands();
+    let run = asked_by_hand(&quorate, &["m1"]);
+    assert_eq!(args_at(&run, "blank.each[m2].blank_mask")["hung"], json!([]));
+    assert_eq!(output(&run, "blank.each[m2].blank_mask")["blank"], "closed");
+    assert_masked_until_denied(&etcd, &quorate, &run);
+}
+
+#[track_caller]
+fn assert_masked_until_denied(etcd: &Etcd, quorate: &Quorate, run: &Value) {
+    let (id, mask) = (run["id"].as_str().unwrap(), etcd.dir().join("m2/masked"));
+    assert!(mask.exists() && cli(quorate, &["runs", id]).contains("m2 has no data, and no other"));
+    cli(quorate, &["deny", id, "--reason", "not now"]);
+    eventually(GENEROUS, "the mask is taken back", || !mask.exists());
+}
+
+/// Of five, one has data that cannot be read and the one that is chosen is down: neither hangs.
+/// Rows: E7.
+#[test]
+#[ignore = "tier: full"]
+fn nor_is_one_whose_data_cannot_be_read() {
+    let etcd = Layout::of(5).start();
+    let quorate = by_commands(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m3", "m4", "m5"] {
+        etcd.destroy(name);
+    }
+    etcd.stop("m1");
+    etcd.stop("m2");
+    std::fs::write(etcd.member("m2").data.join("member/snap/db"), vec![7; 32_768]).unwrap();
+    let run = asked_by_hand(&quorate, &["m1", "m2"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let run = eventually_some(REPAIR, "it fences", || {
+        runs(&quorate).pop().filter(|run| step(run, "fence") == "done")
+    });
+    assert_eq!(args_at(&run, "fence[m3].fence_mask")["hung"], json!([]));
+    assert_eq!(step(&run, "fence[m3].was_masked"), "skipped");
+}
+
+/// The one that is chosen answers nobody, and the laggard that does is the first to be fenced. Then the run turns back.
+/// Rows: E5, E7.
+#[test]
+#[ignore = "tier: full"]
+fn they_are_masked_for_as_long_as_the_fence_stops_the_one_that_answers_them() {
+    let (etcd, blank) = (Layout::of(5).start(), ["m2", "m3", "m4"]);
+    let turn = "    - {name: turn, expect: {that: 'false', message: back}}\n    - name: fenced\n";
+    let turns = |text: &str| text.replace("    - name: fenced\n", turn);
+    let quorate = by_commands(&etcd).edit_rules("playbooks", turns).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m1");
+    eventually(GENEROUS, "m1 lags", || etcd.put("m5", "later", "write").is_ok());
+    etcd.stop("m5");
+    for name in blank {
+        etcd.destroy(name);
+    }
+    etcd.start("m1");
+    let run = asked_by_hand(&quorate, &["m5"]);
+    assert_eq!(run["ask"]["survivor"], "m5");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let is_free = |name: &str| !etcd.dir().join(name).join("masked").exists();
+    let run = eventually_some(REPAIR, "the run ends", || {
+        for name in blank {
+            assert!(
+                !(is_free(name) && etcd.pid("m1").is_none() && is_free(name)),
+                "{name} could begin anew"
+            );
+        }
+        runs(&quorate).pop().filter(|run| run["outcome"].is_string())
+    });
+    assert_eq!(step(&run, "fence[m1].fence_stop"), "undone", "{run:#}");
+    assert!(blank.into_iter().all(is_free));
+}
+
+/// It hangs on a volume that has died, and its port stays open.
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: all"]
+fn nobody_waits_for_the_answer_of_one_that_hangs_without_data() {
+    let etcd = Layout::of(3).start();
+    let quorate = by_commands(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.pause("m3");
+    std::fs::remove_dir_all(etcd.member("m3").data.join("member")).unwrap();
+    etcd.kill9("m1");
+    let run = asked_by_hand(&quorate, &["m1"]);
+    assert_eq!(args_at(&run, "blank.each[m2].blank_mask")["hung"], json!(["m3"]));
+    assert_masked_until_denied(&etcd, &quorate, &run);
+}
+
+/// With a file of settings etcd heeds no argument.
+/// Rows: E7.
+#[test]
+#[ignore = "tier: full"]
+fn one_that_could_not_be_told_to_join_is_named_before_the_question() {
+    let test =
+        "fencing::blank_members::one_that_could_not_be_told_to_join_is_named_before_the_question";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let setup = patient(&etcd).on_machines(&etcd, &machines);
+        let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        for (_, name) in LOST {
+            etcd.stop(name);
+            etcd.wipe(name);
+        }
+        let settings = format!("data-dir: {}\n", etcd.member("m3").data.display());
+        machines.shell().write_file(3, "/etc/etcd.yaml", settings);
+        machines.shell().run(3, "echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd");
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(told.contains("m3 could not be told") && !told.contains("m2 could not"), "{told}");
+    });
+}

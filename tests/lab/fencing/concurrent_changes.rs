@@ -1,0 +1,419 @@
+//! Changes to a host while an approval is pending or a run is parked.
+
+use serde_json::{Value, json};
+
+use crate::{
+    fencing::unresponsive_hosts::DROP_INS,
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
+    kubernetes::rbac::{approve, propose},
+    membership::replacement::{change, patient},
+    steps::{CLUSTER, alert, await_run, await_seen, await_verdict, cli, cluster, identities, pids},
+    verdicts::doctor::await_bad,
+};
+
+const REPLACE: [&str; 3] = ["etcd-replace-member", "--set", "member=m3"];
+
+/// What is done, and what takes it back.
+const MASKED: [&str; 2] = ["systemctl mask etcd", "systemctl unmask etcd"];
+const REPOINTED: [&str; 2] =
+    ["echo ETCD_DATA_DIR=/srv/etcd >>/etc/default/etcd", "sed -i '$d' /etc/default/etcd"];
+const FORCED: [&str; 2] = ["echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd", REPOINTED[1]];
+const SMALL: [&str; 2] = ["echo ETCD_QUOTA_BACKEND_BYTES=4096 >>/etc/default/etcd", REPOINTED[1]];
+
+struct Bed<'a> {
+    quorate: Quorate,
+    etcd: Etcd,
+    machines: &'a Machines<'a>,
+}
+
+impl<'a> Bed<'a> {
+    fn on(machines: &'a Machines<'a>) -> Self {
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, machines).start();
+        let setup = patient(&etcd).on_machines(&etcd, machines);
+        let quorate = setup.set("/clusters/0/mode", json!("propose")).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        Self { quorate, etcd, machines }
+    }
+
+    /// With this done on these hosts between question and yes, the run fails with these words and has touched nobody.
+    #[track_caller]
+    fn assert_refused(&self, playbook: &[&str], on: &[u8], [done, back]: [&str; 2], said: &str) {
+        let type_in = |line| on.iter().for_each(|n| drop(self.machines.shell().run(*n, line)));
+        let (asked, running) = (propose(&self.quorate, playbook), pids(&self.etcd));
+        type_in(done);
+        approve(&self.quorate, &asked);
+        let run = await_run(&self.quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains(said), "{run:#}");
+        assert!(run["past_return"].is_null(), "{run:#}");
+        assert_eq!(pids(&self.etcd), running);
+        type_in(back);
+    }
+
+    /// A run that has parked because the unit of this host did not start; by now it would.
+    fn park(&self, n: u8, playbook: &[&str]) -> String {
+        self.park_behind(n, playbook, "/bin/false")
+    }
+
+    /// The same, for what this does before etcd.
+    fn park_behind(&self, n: u8, playbook: &[&str], first: &str) -> String {
+        let (shell, file) = (self.machines.shell(), format!("{DROP_INS}/spoil.conf"));
+        shell.write_file(n, &file, format!("[Service]\nExecStartPre={first}\n"));
+        shell.run(n, "systemctl daemon-reload");
+        approve(&self.quorate, &propose(&self.quorate, playbook));
+        let run = await_run(&self.quorate, &["parked"]);
+        shell.run(n, &format!("rm {file} && systemctl daemon-reload"));
+        run["id"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    fn resume(&self, id: &str, until: &str) -> Value {
+        cli(&self.quorate, &["resume", id, "--reason", "it is mended"]);
+        await_run(&self.quorate, &[until])
+    }
+
+    fn save_on(&self, n: u8) {
+        let from = &self.etcd.member("m1").client;
+        self.machines
+            .shell()
+            .run(n, &format!("etcdctl --endpoints {from} snapshot save /srv/saved"));
+    }
+
+    /// People put what was saved in the member's place, as a cluster of its own.
+    fn restore_on(&self, n: u8) {
+        let member = self.etcd.member(&format!("m{n}"));
+        let (data, peer) = (member.data.display(), &member.peer);
+        let line = format!(
+            "etcdutl snapshot restore /srv/saved --data-dir /srv/new --name m{n} --initial-cluster m{n}={peer} \
+             --initial-advertise-peer-urls {peer} && rm -rf {data}/member && mkdir -p {data} && mv /srv/new/member {data}/ \
+             && chown etcd: {data} && chown -R etcd: {data}/member"
+        );
+        self.machines.shell().run(n, &line);
+    }
+
+    /// A rebuild that has parked at the start of m1, and a cluster that people have built on m2 since.
+    fn park_beside_theirs(&self) -> String {
+        self.save_on(2);
+        self.lose("m2");
+        self.lose("m3");
+        await_verdict(&self.quorate, "lost");
+        let id = self.park(1, &["etcd-rebuild-hosts"]);
+        self.restore_on(2);
+        self.machines.shell().run(
+            2,
+            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
+        );
+        eventually(GENEROUS, "m2 takes a write", || self.etcd.put("m2", "by", "hand").is_ok());
+        id
+    }
+
+    fn lose(&self, name: &str) {
+        self.etcd.stop(name);
+        self.etcd.wipe(name);
+        eventually(GENEROUS, "its data is seen to be gone", || {
+            let seen = cluster(&self.quorate);
+            let mut members = seen["members"].as_array().into_iter().flatten();
+            members.any(|one| one["name"] == name && one["permanence"].is_string())
+        });
+    }
+}
+
+/// Rows: E21, E25.
+#[test]
+#[ignore = "tier: all"]
+fn a_member_that_is_masked_during_the_question_is_left_alone() {
+    let test =
+        "fencing::concurrent_changes::a_member_that_is_masked_during_the_question_is_left_alone";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        let refused = |playbook, said| {
+            bed.assert_refused(&[playbook, "--set", "member=m3"], &[3], MASKED, said);
+        };
+        let id = identities(&bed.etcd)["m3"].0;
+        bed.etcd.pause("m3");
+        await_verdict(&bed.quorate, "degraded");
+        refused("etcd-restart-member", "Since the question m3 was stopped or masked");
+        bed.etcd.resume("m3");
+        bed.lose("m3");
+        refused("etcd-replace-member", "m3 is masked or disabled");
+        change(&bed.etcd, &["remove", &format!("{id:x}")]);
+        await_verdict(&bed.quorate, "healthy");
+        refused("etcd-rejoin-member", "m3 is masked or disabled");
+    });
+}
+
+/// Rows: E22, E25.
+#[test]
+#[ignore = "tier: all"]
+fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
+    let test = "fencing::concurrent_changes::no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        cli(&bed.quorate, &["run", "etcd-backup", "--cluster", CLUSTER, "--reason", "it is due"]);
+        await_run(&bed.quorate, &["succeeded"]);
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        bed.assert_refused(
+            &["etcd-rebuild-hosts"],
+            &[1],
+            REPOINTED,
+            "m1 has changed since the question",
+        );
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[1], MASKED, "Somebody has masked m1");
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[3], REPOINTED, "m3 may only have been moved");
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[3], MASKED, "m3 may only have been moved");
+        bed.lose("m1");
+        bed.assert_refused(&["etcd-restore-backup"], &[1, 2, 3], REPOINTED, "step can_still_start");
+        bed.assert_refused(
+            &["etcd-restore-backup"],
+            &[3],
+            REPOINTED,
+            "m3 may only have been moved",
+        );
+        machines.shell().run(3, REPOINTED[0]);
+        let unasked = propose(&bed.quorate, &["etcd-restore-backup"]);
+        assert!(
+            unasked["failure"].to_string().contains("m3 may only have been moved"),
+            "{unasked:#}"
+        );
+    });
+}
+
+/// Rows: E6, E7, E21.
+#[test]
+#[ignore = "tier: full"]
+fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
+    let test = "fencing::concurrent_changes::no_member_is_started_on_data_that_people_have_restored_meanwhile";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.save_on(3);
+        bed.etcd.stop("m3");
+        await_verdict(&bed.quorate, "degraded");
+        let disabled = ["systemctl disable etcd", "systemctl enable etcd"];
+        bed.assert_refused(&["etcd-start-members"], &[3], disabled, "No member could be started");
+        let asked = propose(&bed.quorate, &["etcd-start-members"]);
+        bed.restore_on(3);
+        approve(&bed.quorate, &asked);
+        await_run(&bed.quorate, &["cancelled"]);
+        assert_eq!(bed.etcd.pid("m3"), None);
+
+        bed.lose("m3");
+        let id = bed.park(3, &REPLACE);
+        bed.restore_on(3);
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("m3 has data again"), "{run:#}");
+        assert_eq!(bed.etcd.pid("m3"), None);
+
+        let data = bed.etcd.member("m3").data.display();
+        shell.run(3, &format!("mv {data} /srv/aside && mkdir {data}"));
+        bed.resume(&id, "succeeded");
+    });
+}
+
+/// Rows: E7, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
+    let test = "fencing::concurrent_changes::a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        let id = bed.park_beside_theirs();
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("no second one is started"), "{run:#}");
+        machines.shell().run(1, "! systemctl start etcd");
+        await_verdict(&bed.quorate, "single");
+        bed.etcd.stop("m2");
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("m2 has data again"), "{run:#}");
+        assert_eq!(bed.etcd.pid("m1"), None);
+        cli(&bed.quorate, &["abandon", &id, "--reason", "m2 stays"]);
+        eventually(GENEROUS, "people are told to keep m1 down", || {
+            cli(&bed.quorate, &["runs", &id])
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains("for on what was restored it would be a second one")
+        });
+    });
+}
+
+/// Rows: E7, E25.
+#[test]
+#[ignore = "tier: all"]
+fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up() {
+    let test = "fencing::concurrent_changes::nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_up";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        let data = bed.etcd.member("m3").data.display();
+        let (unmount, mount) = (format!("umount {data}"), format!("mount --bind /mnt {data}"));
+        bed.etcd.stop("m3");
+        shell.run(3, &format!("mount -t tmpfs volume /mnt && mv {data}/member /mnt && {mount} && systemctl start etcd"));
+        for key in ["on", "its volume"] {
+            await_seen(&bed.quorate, bed.etcd.put_many("m3", key, 1));
+        }
+        bed.lose("m3");
+        let id = bed.park(3, &REPLACE);
+        shell.run(3, &unmount);
+        let run = bed.resume(&id, "parked");
+        assert!(run["parked"].to_string().contains("where its data never lay"), "{run:#}");
+        cli(&bed.quorate, &["attest", CLUSTER, "m3", "--gone", "--reason", "its disk is scrapped"]);
+        bed.resume(&id, "succeeded");
+    });
+}
+
+/// Rows: E6, E8.
+#[test]
+#[ignore = "tier: all"]
+fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
+    let test = "fencing::concurrent_changes::nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m3");
+        let renamed = ["echo ETCD_NAME=third >>/etc/default/etcd", REPOINTED[1]];
+        bed.assert_refused(&REPLACE, &[3], renamed, "--name=third");
+        bed.assert_refused(&REPLACE, &[3], FORCED, "it has --force-new-cluster");
+        let data = bed.etcd.member("m3").data.display();
+        let bare = format!(
+            "install -d -o root -g root {data} && echo /dev/sdb {data} ext4 noauto >>/etc/fstab"
+        );
+        bed.assert_refused(
+            &REPLACE,
+            &[3],
+            [&bare, "sed -i '$d' /etc/fstab"],
+            "/etc/fstab has a volume",
+        );
+        bed.assert_refused(&REPLACE, &[3], SMALL, "m3 allows 4096");
+        bed.lose("m2");
+        let rejoin_after = |line: &str| {
+            shell.run(1, &format!("{line} && systemctl restart etcd"));
+            let revision = Some(bed.etcd.put_many("m1", "alone", 1));
+            eventually(GENEROUS, "it is read", || {
+                cluster(&bed.quorate)["last_seen"]["revision"].as_i64() >= revision
+            });
+            propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m3"])
+        };
+        let run = rejoin_after(FORCED[0]);
+        assert!(run["failure"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
+        approve(&bed.quorate, &rejoin_after(FORCED[1]));
+        await_run(&bed.quorate, &["succeeded"]);
+    });
+}
+
+/// A machine that is installed anew gets what its distribution has now.
+/// Rows: E14.
+#[test]
+#[ignore = "tier: full"]
+fn tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data() {
+    let test = "fencing::concurrent_changes::tools_of_another_minor_are_told_and_stand_in_the_way_only_beside_data";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        let upgrade = |n| {
+            shell.write_file(n, "/srv/newer", "#!/bin/sh\necho 'etcdutl version: 3.99.0'\n");
+            shell.run(n, "chmod +x /srv/newer && mount --bind /srv/newer /usr/bin/etcdutl");
+        };
+        upgrade(1);
+        await_bad(&bed.quorate, &["h1", "is 3.99.0"]);
+        bed.lose("m1");
+        bed.lose("m2");
+        await_verdict(&bed.quorate, "lost");
+        let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
+        assert_eq!(asked["state"], "awaiting_approval", "{asked:#}");
+        upgrade(3);
+        cli(&bed.quorate, &["deny", asked["id"].as_str().unwrap(), "--reason", "not yet"]);
+        await_run(&bed.quorate, &["cancelled"]);
+        let how = ["--cluster", CLUSTER, "--reason", "now", "--override", "approval"];
+        let said = bed.quorate.cli(&[&["run", "etcd-rebuild-hosts"][..], &how].concat());
+        assert!(said.stderr.contains("h3: etcd.tools.etcdutl"), "{}{}", said.stdout, said.stderr);
+    });
+}
+
+/// What its unit needs takes longer than a start is waited for.
+/// Rows: E8, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_restored_member_that_comes_up_late_and_ends_is_started_again() {
+    let test = "fencing::concurrent_changes::a_restored_member_that_comes_up_late_and_ends_is_started_again";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        let waits = "sh -c 'until test -e /srv/ready; do sleep 0.2; done'";
+        let id = bed.park_behind(1, &["etcd-rebuild-hosts"], waits);
+        shell.run(1, &format!("ls {DROP_INS}/zzzz-* && touch /srv/ready"));
+        await_verdict(&bed.quorate, "single");
+        shell.run(1, "systemctl kill --signal KILL etcd");
+        cli(&bed.quorate, &["abandon", &id, "--reason", "it has worked"]);
+        await_run(&bed.quorate, &["failed"]);
+        alert(&bed.quorate);
+        eventually(GENEROUS, "it takes writes", || bed.etcd.put("m1", "late", "yes").is_ok());
+        assert_eq!(await_run(&bed.quorate, &["succeeded"])["playbook"], "etcd-start-members");
+    });
+}
+
+/// People had prepared a recovery by hand.
+/// Rows: E8.
+#[test]
+#[ignore = "tier: all"]
+fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
+    let test =
+        "fencing::concurrent_changes::a_rebuild_gives_no_company_to_a_member_that_has_the_flag";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (bed, shell) = (Bed::on(&machines), machines.shell());
+        bed.lose("m2");
+        bed.lose("m3");
+        await_verdict(&bed.quorate, "lost");
+        shell.run(1, FORCED[0]);
+        shell.run(3, FORCED[0]);
+        shell.run(2, SMALL[0]);
+        let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
+        assert!(asked.to_string().contains("m2 allowed 4096"), "{asked:#}");
+        approve(&bed.quorate, &asked);
+        let run = await_run(&bed.quorate, &["parked"]);
+        assert!(run["parked"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
+        let id = run["id"].as_str().unwrap();
+        shell.run(1, &format!("{} && systemctl restart etcd", FORCED[1]));
+        let run = bed.resume(id, "parked");
+        assert!(run["parked"].to_string().contains("m3 does not join: it has --force"), "{run:#}");
+        assert!(run["parked"].to_string().contains("m2 allows 4096 bytes"), "{run:#}");
+        bed.etcd.put("m1", "still", "writable").unwrap();
+        shell.run(2, SMALL[1]);
+        shell.run(3, FORCED[1]);
+        bed.resume(id, "succeeded");
+    });
+}
+
+/// The rebuilt one comes up after all, and its revision is the higher.
+/// Rows: E5, E21.
+#[test]
+#[ignore = "tier: all"]
+fn a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up() {
+    let test = "fencing::concurrent_changes::a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bed = Bed::on(&machines);
+        let id = bed.park_beside_theirs();
+        await_verdict(&bed.quorate, "single");
+        machines.shell().run(
+            1,
+            &format!("rm {DROP_INS}/zzzz-*; systemctl daemon-reload; systemctl start etcd"),
+        );
+        cli(&bed.quorate, &["abandon", &id, "--reason", "m2 stays"]);
+        await_run(&bed.quorate, &["failed"]);
+        let revision = Some(bed.etcd.put_many("m1", "late", 1));
+        eventually(GENEROUS, "it is read", || {
+            cluster(&bed.quorate)["last_seen"]["revision"].as_i64() >= revision
+        });
+        let run = propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m2"]);
+        assert!(run["failure"].to_string().contains("another cluster serves"), "{run:#}");
+    });
+}

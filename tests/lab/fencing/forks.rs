@@ -1,0 +1,160 @@
+//! Clusters that operators built from a member without quorate seeing it.
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, eventually},
+    kubernetes::rbac::propose,
+    membership::replacement::{alert, await_joined, begin, change, listed_id, patient},
+    rebuild::abandoned::etcdctl_at,
+    steps::{CLUSTER, await_run, await_seen, await_verdict, cli, pids, runs},
+};
+
+const FORCE: &str = "--force-new-cluster";
+
+/// `m3` runs for a while with these flags, takes a write, and is stopped; the others do not hear of it.
+#[track_caller]
+fn fork(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str]) {
+    fork_and(etcd, quorate, flags, || {});
+}
+
+/// The same, with more that is done to it.
+#[track_caller]
+fn fork_and(etcd: &Etcd, quorate: &mut Quorate, flags: &[&str], more: impl FnOnce()) {
+    let running = ["m1", "m2"].into_iter().filter(|name| etcd.pid(name).is_some());
+    let running: Vec<&str> = running.collect();
+    quorate.sigterm();
+    for name in &running {
+        etcd.pause(name);
+    }
+    etcd.start_with("m3", flags);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    more();
+    etcd.stop("m3");
+    for name in &running {
+        etcd.resume(name);
+    }
+    quorate.start();
+}
+
+/// A run fails with these words, and has started and stopped nobody.
+#[track_caller]
+fn assert_refused(etcd: &Etcd, quorate: &Quorate, playbook: &[&str], said: &str) {
+    let running = pids(etcd);
+    let run = propose(quorate, playbook);
+    assert!(run["state"] == "failed" && run.to_string().contains(said), "{run:#}");
+    assert_eq!(pids(etcd), running);
+}
+
+/// Rows: E4, E21, E23.
+#[test]
+#[ignore = "tier: full"]
+fn the_keys_of_another_cluster_that_is_stopped_are_left_alone_until_people_move_them() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    change(&etcd, &["remove", &format!("{:x}", listed_id(&etcd))]);
+    await_verdict(&quorate, "healthy");
+    let anew = format!("--initial-cluster=m3={}", etcd.member("m3").peer);
+    for (flag, said) in [(FORCE, "as after a --force"), (&anew, "keys of another cluster")] {
+        fork(&etcd, &mut quorate, &[flag]);
+        await_verdict(&quorate, "healthy");
+        assert_refused(&etcd, &quorate, &["etcd-rejoin-member", "--set", "member=m3"], said);
+        assert!(etcd.member("m3").data.join("member/wal").is_dir());
+        etcd.wipe("m3");
+    }
+    alert(&quorate);
+    await_joined(&etcd, &quorate);
+}
+
+/// They have followed their runbook up to the first `member add`.
+/// Rows: E4, E5.
+#[test]
+#[ignore = "tier: full"]
+fn a_fork_of_a_member_that_was_given_up_is_left_alone_also_where_it_has_grown() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    change(&etcd, &["remove", &format!("{:x}", listed_id(&etcd))]);
+    await_verdict(&quorate, "healthy");
+    fork_and(&etcd, &mut quorate, &[FORCE], || {
+        let add = ["member", "add", "m4", "--learner", "--peer-urls=http://127.0.0.1:1"];
+        eventually(GENEROUS, "it has a learner", || etcdctl_at(&etcd, "m3", &add).is_ok());
+    });
+    await_verdict(&quorate, "healthy");
+    let rejoin = ["etcd-rejoin-member", "--set", "member=m3"];
+    assert_refused(&etcd, &quorate, &rejoin, "as after a --force");
+}
+
+/// Started, it would tell the others that they were removed, and they would end.
+/// Rows: E4, E5, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
+    let (etcd, mut quorate) = begin();
+    etcd.kill9("m3"); // its database is ahead of what its log calls committed, and keeps a member that is thrown out
+    fork(&etcd, &mut quorate, &[FORCE]);
+    await_verdict(&quorate, "degraded");
+    etcd.put_many("m1", "ours", 5);
+    assert_refused(
+        &etcd,
+        &quorate,
+        &["etcd-start-members"],
+        "m3 is not started: its data lists none",
+    );
+    etcd.stop("m1");
+    etcd.stop("m2");
+    await_verdict(&quorate, "lost");
+    assert_refused(&etcd, &quorate, &["etcd-start-members"], "the data of m3 lists none");
+    cli(&quorate, &["attest", CLUSTER, "m3", "--gone", "--despite-data", "--reason", "a mistake"]);
+    let how = ["--cluster", CLUSTER, "--override", "backoff", "--reason", "as it says"];
+    cli(&quorate, &[&["run", "etcd-start-members"][..], &how].concat());
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!((etcd.count_keys("m1", "ours"), etcd.pid("m3")), (Some(5), None));
+}
+
+/// They acknowledged what the forced one lacks. One of them is refused, and that keeps the other one not out.
+/// Rows: E1, E4, E5.
+#[test]
+#[ignore = "tier: full"]
+fn a_majority_that_was_forced_out_keeps_its_data_and_whoever_has_none_joins() {
+    let etcd = Layout::of(3).start();
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 1s");
+    let mut quorate = patient(&etcd).edit_rules("responses", soon).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    quorate.sigterm();
+    etcd.stop("m3");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m1", "only", "here").is_ok());
+    etcd.stop("m1");
+    etcd.stop("m2");
+    etcd.start_with("m3", &[FORCE]);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    etcd.stop("m3");
+    etcd.start("m3");
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "still").is_ok());
+    etcd.wipe("m2");
+    quorate.start();
+    await_verdict(&quorate, "single");
+    alert(&quorate);
+    eventually(GENEROUS, "m2 joins", || {
+        runs(&quorate).iter().any(|run| run["state"] == "succeeded")
+    });
+    let first = &runs(&quorate)[0];
+    assert!(first["failure"].to_string().contains("The data of m1 holds keys"), "{first:#}");
+    assert!(etcd.member("m1").data.join("member/wal").is_dir() && etcd.pid("m1").is_none());
+}
+
+/// Rows: E4, E25.
+#[test]
+#[ignore = "tier: full"]
+fn another_cluster_in_the_place_of_a_voter_is_given_up_only_by_who_says_so() {
+    let (etcd, mut quorate) = begin();
+    etcd.stop("m3");
+    etcd.wipe("m3");
+    let anew = format!("--initial-cluster=m3={}", etcd.member("m3").peer);
+    fork(&etcd, &mut quorate, &[&anew, "--initial-cluster-token=theirs"]);
+    etcd.destroy("m2");
+    await_verdict(&quorate, "lost");
+    let word = ["attest", CLUSTER, "m3", "--gone", "--reason", "its disk is new"];
+    let said = quorate.cli(&word);
+    assert!(said.code != 0 && said.stderr.contains("another member's data"), "{}", said.stdout);
+    cli(&quorate, &[&word[..], &["--despite-data"]].concat());
+    let asked = propose(&quorate, &["etcd-rebuild-hosts"]);
+    assert!(asked.to_string().contains("m3 held keys of another cluster"), "{asked:#}");
+}

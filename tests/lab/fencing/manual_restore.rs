@@ -1,0 +1,238 @@
+//! A cluster that an operator restored from an older backup is never stopped.
+
+use std::{fs, path::Path, process::Command};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Tools, eventually},
+    rebuild::abandoned::etcdctl,
+    steps::{
+        CLUSTER, alert, assert_left_alone, attest, automatic, await_run, await_seen, await_verdict,
+        cli, cluster, pids, runs, soon_again,
+    },
+};
+
+#[track_caller]
+fn tool(command: &mut Command) {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+/// What the page on disaster recovery says, for each member.
+#[track_caller]
+fn restore(etcd: &Etcd, backup: &Path, token: &str) {
+    let members = etcd.members();
+    let all: Vec<String> = members.iter().map(|one| format!("{}={}", one.name, one.peer)).collect();
+    etcd.names().for_each(|name| etcd.stop(name));
+    for member in members {
+        fs::rename(&member.data, etcd.dir().join(format!("{}-before", member.name))).unwrap();
+        let mut restore = Command::new(&Tools::find().etcdutl);
+        restore.args(["snapshot", "restore"]).arg(backup).args(["--name", &member.name]);
+        restore.arg("--data-dir").arg(&member.data).args(["--initial-cluster", &all.join(",")]);
+        restore.args(["--initial-cluster-token", token]);
+        tool(restore.args(["--initial-advertise-peer-urls", &member.peer]));
+    }
+    etcd.start_all();
+    etcd.wait_leader();
+}
+
+#[track_caller]
+fn check(token: &str) {
+    let etcd = Layout::of(3).start();
+    etcd.put_many("m1", "k", 50);
+    let backup = etcd.dir().join("backup.db");
+    let mut save = Command::new(&Tools::find().etcdctl);
+    save.args(["--endpoints", &etcd.member("m1").client, "snapshot", "save"]);
+    tool(save.arg(&backup));
+    let revision = etcd.put_many("m1", "late", 200);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    restore(&etcd, &backup, token);
+    let before = pids(&etcd);
+    alert(&quorate);
+    eventually(GENEROUS, "quorate says that it is another history", || {
+        let reason = cluster(&quorate)["reason"].to_string();
+        reason.contains("takes writes at revision") && reason.contains("not to be stopped")
+    });
+    assert_left_alone(&etcd, &quorate);
+    assert!(!quorate.log().contains("an old member is back"), "{}", quorate.log());
+    attest(&quorate, &["m1", "m2", "m3"]);
+    await_verdict(&quorate, "healthy");
+    assert_eq!(pids(&etcd), before);
+    assert_eq!(runs(&quorate).len(), 0);
+    assert!(etcd.put("m1", "writable", "still").is_ok());
+    assert_eq!(etcd.count_keys("m2", "k"), Some(50));
+}
+
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_restored_under_the_old_ids_is_left_alone_and_believed_on_people_s_word() {
+    check("lab");
+}
+
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_restored_under_new_ids_is_left_alone_and_believed_on_people_s_word() {
+    check("restored");
+}
+
+/// Somebody sees a member that ended, and has it started; nothing was alerted.
+/// Rows: B18.
+#[test]
+#[ignore = "tier: full"]
+fn a_person_has_a_member_started_that_ended() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    await_verdict(&quorate, "healthy");
+    etcd.stop("m3");
+    await_verdict(&quorate, "degraded");
+    let order = ["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "m3 is down"];
+    let said = cli(&quorate, &order);
+    assert!(said.starts_with("run_"), "{said}");
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(run["by"].as_str().unwrap().ends_with("by hand: m3 is down"), "{run:#}");
+    await_verdict(&quorate, "healthy");
+}
+
+/// As kubeadm's first member does when it has lost its data. Believed, it would have the one member with the true
+/// data join it.
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_began_anew_alone_is_not_believed_however_much_it_is_written_to() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start_with("m1", &[&format!("--initial-cluster=m1={}", etcd.member("m1").peer)]);
+    let await_told = |revision: i64| {
+        eventually(
+            GENEROUS,
+            &format!("another history is told of, at revision {revision}"),
+            || {
+                let told = format!("takes writes at revision {revision},");
+                cluster(&quorate)["reason"].to_string().contains(&told)
+            },
+        );
+    };
+    await_told(1);
+    await_told(etcd.put_many("m1", "other", 40));
+    assert_eq!(cluster(&quorate)["last_seen"]["revision"], revision);
+}
+
+/// All members end while quorate is away. `begin` starts some of them without data, and those are written to until they
+/// are past the revision that was seen.
+#[track_caller]
+fn check_unseen(etcd: &Etcd, begin: impl FnOnce()) {
+    let revision = etcd.put_many("m1", "k", 20);
+    let mut quorate = automatic(etcd).start();
+    await_seen(&quorate, revision);
+    quorate.sigterm();
+    etcd.names().for_each(|name| etcd.kill9(name));
+    begin();
+    etcd.wait_leader();
+    etcd.put_many("m1", "other", 60);
+    quorate.start();
+    alert(&quorate);
+    assert_left_alone(etcd, &quorate);
+    let seen = cluster(&quorate);
+    assert_eq!(seen["last_seen"]["revision"], revision, "{seen:#}");
+    assert!(seen["reason"].to_string().contains("`quorate attest"), "{seen:#}");
+    attest(&quorate, &["m1", "m2", "m3"]);
+    eventually(GENEROUS, "it is believed", || cluster(&quorate)["last_seen"]["revision"] == 61);
+}
+
+fn begin_alone(etcd: &Etcd) {
+    etcd.wipe("m1");
+    etcd.start_with("m1", &[&format!("--initial-cluster=m1={}", etcd.member("m1").peer)]);
+}
+
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_began_anew_alone_is_not_believed_although_nobody_saw_it_behind() {
+    let etcd = Layout::of(3).start();
+    check_unseen(&etcd, || begin_alone(&etcd));
+}
+
+/// Grown from `m1`, as kubeadm does it: alone and without data, that has the old ids again.
+fn grown() -> Etcd {
+    let etcd = Layout::of(3).start();
+    etcd.names().for_each(|name| etcd.kill9(name));
+    begin_alone(&etcd);
+    let mut all = format!("--initial-cluster=m1={}", etcd.member("m1").peer);
+    for name in ["m2", "m3"] {
+        etcd.wait_leader();
+        let peer = &etcd.member(name).peer;
+        let add = ["member", "add", name, "--peer-urls", peer];
+        eventually(GENEROUS, "it is added", || {
+            etcdctl(&etcd, &add).err().is_none_or(|said| said.contains("already exists"))
+        });
+        all = format!("{all},{name}={peer}");
+        etcd.wipe(name);
+        etcd.start_with(name, &[&all, "--initial-cluster-state=existing"]);
+    }
+    etcd.wait_leader();
+    etcd
+}
+
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_first_member_that_began_anew_under_the_old_ids_is_not_believed() {
+    let etcd = grown();
+    check_unseen(&etcd, || begin_alone(&etcd));
+}
+
+/// It has compacted all that it could be compared by.
+/// Rows: E1, E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
+    let etcd = grown();
+    let revision = etcd.put_many("m1", "k", 20);
+    let mut quorate = automatic(&etcd).edit_rules("responses", soon_again).start();
+    await_seen(&quorate, revision);
+    quorate.sigterm();
+    etcd.kill9("m1");
+    etcd.destroy("m2");
+    etcd.wait_leaderless("m3");
+    // its calls for a vote would unseat the other one
+    etcd.pause("m3");
+    begin_alone(&etcd);
+    eventually(GENEROUS, "it serves", || etcd.put("m1", "other", "v").is_ok());
+    etcd.compact("m1", etcd.put_many("m1", "other", 60) - 5);
+    etcd.stop("m1");
+    etcd.resume("m3");
+    quorate.start();
+    alert(&quorate);
+    let await_refusal = |words: &str| {
+        eventually(GENEROUS, words, || {
+            runs(&quorate).iter().any(|run| run["failure"].to_string().contains(words))
+        });
+    };
+    await_refusal("because of m1: its data is not what it ran on");
+    attest(&quorate, &["m1"]);
+    await_refusal("cannot be compared with that of m3");
+    assert_eq!((etcd.pid("m1"), etcd.count_keys("m3", "k")), (None, Some(20)));
+}
+
+/// Ids and member list are the old ones. Its log lacks the entries that leases took.
+/// Rows: E4, E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_majority_that_began_anew_is_not_believed_although_nobody_saw_it_behind() {
+    let etcd = Layout::of(3).start();
+    for _ in 0..15 {
+        eventually(GENEROUS, "a lease", || etcdctl(&etcd, &["lease", "grant", "900"]).is_ok());
+    }
+    check_unseen(&etcd, || {
+        for name in ["m1", "m2"] {
+            etcd.wipe(name);
+            etcd.start(name);
+        }
+    });
+}

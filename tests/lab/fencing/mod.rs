@@ -1,0 +1,10 @@
+//! Keeping a rebuild from splitting the cluster.
+
+pub(crate) mod blank_members;
+mod concurrent_changes;
+mod forks;
+mod manual_restore;
+mod old_members;
+mod other_operators;
+mod unresponsive_hosts;
+mod unstartable;

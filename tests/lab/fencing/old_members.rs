@@ -1,0 +1,198 @@
+//! The old majority returns after a rebuild, with its data and on the same network.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Alertmanager, Etcd, GENEROUS, Layout, eventually},
+    rebuild::losses::assert_losses_are_true,
+    steps::{
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_reached, await_run,
+        await_seen, await_verdict, cli, cluster, held_at, identities, pids, runs,
+    },
+};
+
+/// `m3` is rolled back to its old disk at its old address, `m2` comes back elsewhere: together they
+/// are two of the old three, elect a leader and answer. The rebuilt cluster goes on without them.
+/// Rows: E4, E5, E6.
+#[test]
+#[ignore = "tier: full"]
+fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    let old = ["m2", "m3"].map(|name| {
+        etcd.kill9(name);
+        let kept = keep(&etcd, name);
+        etcd.wipe(name);
+        kept
+    });
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+    let rebuilt = identities(&etcd);
+
+    etcd.stop("m3");
+    let place = &etcd.member("m3").data;
+    fs::rename(place, etcd.dir().join("new-m3")).unwrap();
+    fs::rename(&old[1], place).unwrap();
+    etcd.start("m3");
+    let mut second = etcd.revive("m2", &old[0]);
+    eventually(GENEROUS, "the old two have a leader of their own", || {
+        assert!(second.daemon.is_running(), "{}", second.daemon.log());
+        etcd.status("m3").is_some_and(|status| status.leader.is_some())
+    });
+    let back = identities(&etcd);
+    assert_eq!(back["m3"], before["m3"], "it is the old member of the old cluster");
+
+    // Reported: what it is, and that it is not ours.
+    let finding = format!("{:x}", before["m3"].1);
+    eventually(GENEROUS, "the old member is reported", || {
+        let findings = cluster(&quorate)["findings"].clone();
+        let mut texts =
+            findings.as_array().into_iter().flatten().map(|one| one["text"].to_string());
+        texts.any(|text| text.contains("m3") && text.contains(&finding))
+    });
+    eventually(GENEROUS, "the log tells it", || {
+        quorate.log().contains("an old member is back with its old data")
+    });
+
+    // Rejected, and nothing harmed: ids, keys and writes.
+    eventually(GENEROUS, "the new members refuse the old one", || {
+        etcd.log("m1").contains("cluster ID mismatch")
+    });
+    for name in ["m1", "m2"] {
+        assert_eq!(back[name], rebuilt[name]);
+        assert_eq!(etcd.count_keys(name, "k"), Some(100));
+        assert_eq!(etcd.member_list(name).map(|list| list.len()), Some(3));
+    }
+    let written = etcd.put("m1", "k-new", "after the return").unwrap();
+    eventually(GENEROUS, "m2 has the new write", || {
+        etcd.status("m2").is_some_and(|status| status.revision >= written)
+    });
+    await_verdict(&quorate, "degraded");
+    assert_eq!(runs(&quorate).len(), 1, "nothing is repaired: a person takes the old data away");
+
+    // And back to three, as the report says.
+    second.daemon.kill9();
+    etcd.stop("m3");
+    fs::rename(place, etcd.dir().join("old-m3-again")).unwrap();
+    fs::rename(etcd.dir().join("new-m3"), place).unwrap();
+    etcd.start("m3");
+    assert_rebuilt(&etcd, &quorate, 101);
+    assert_eq!(identities(&etcd), rebuilt);
+}
+
+/// The old two come back while the survivor's restored member starts: two clusters take writes, and which
+/// one lives is for a person to say. Nobody is added, nobody is stopped.
+/// Rows: E5, E20.
+#[test]
+#[ignore = "tier: full"]
+fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m1");
+    let manager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
+    let quorate =
+        setup.alertmanager(&manager).set("/notify", json!({"alertmanager": true})).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    let old = ["m2", "m3"].map(|name| {
+        etcd.kill9(name);
+        let kept = keep(&etcd, name);
+        etcd.wipe(name);
+        (name, kept)
+    });
+    alert(&quorate);
+    await_reached(&hold);
+    for (name, kept) in &old {
+        let place = &etcd.member(name).data;
+        if place.exists() {
+            fs::rename(place, etcd.dir().join(format!("fenced-{name}"))).unwrap();
+        }
+        fs::rename(kept, place).unwrap();
+        fs::remove_file(etcd.dir().join(name).join("masked")).unwrap();
+        etcd.start(name);
+    }
+    eventually(GENEROUS, "the old two have a leader of their own", || {
+        etcd.status("m2").is_some_and(|status| status.leader.is_some())
+    });
+    let running = pids(&etcd);
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    let old_cluster = format!("{:016x}", before["m2"].1);
+    let said = run.to_string();
+    assert!(said.contains("members of two clusters") && said.contains(&old_cluster), "{run:#}");
+    let listed = etcd.member_list("m1").unwrap();
+    assert_eq!(listed.len(), 1, "nobody was added, and no learner is left: {listed:?}");
+    assert_eq!(identities(&etcd)["m2"], before["m2"]);
+    for name in ["m2", "m3"] {
+        assert_eq!(pids(&etcd)[name], running[name], "{name} was touched");
+    }
+    eventually(GENEROUS, "people are called, and told that before all else", || {
+        manager.alerts().to_string().contains(r#""kind":"split""#)
+            && cli(&quorate, &["why", CLUSTER])
+                .contains("what to do next\n  members of two clusters")
+    });
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// The same, while a learner is already in and has yet to vote: it is taken out again.
+/// Rows: E5, E6.
+#[test]
+#[ignore = "tier: all"]
+fn a_learner_that_is_in_when_the_old_majority_returns_is_removed_and_the_run_parks() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m2");
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    let old = ["m2", "m3"].map(|name| {
+        etcd.kill9(name);
+        let kept = keep(&etcd, name);
+        etcd.wipe(name);
+        kept
+    });
+    alert(&quorate);
+    await_reached(&hold);
+    let listed = etcd.member_list("m1").unwrap();
+    assert!(listed.len() == 2 && listed.iter().any(|member| member.learner), "{listed:?}");
+    fs::rename(&old[1], &etcd.member("m3").data).unwrap();
+    fs::remove_file(etcd.dir().join("m3/masked")).unwrap();
+    etcd.start("m3");
+    let mut second = etcd.revive("m2", &old[0]);
+    eventually(GENEROUS, "the old two have a leader of their own", || {
+        assert!(second.daemon.is_running(), "{}", second.daemon.log());
+        etcd.status("m3").is_some_and(|status| status.leader.is_some())
+    });
+    let running = etcd.pid("m3");
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    let said = run.to_string();
+    let old_cluster = format!("{:016x}", before["m3"].1);
+    assert!(said.contains("members of two clusters") && said.contains(&old_cluster), "{run:#}");
+    let listed = etcd.member_list("m1").unwrap();
+    assert_eq!(listed.len(), 1, "the learner is left in: {listed:?}");
+    assert_eq!((etcd.pid("m2"), etcd.pid("m3")), (None, running), "{run:#}");
+    assert!(etcd.put("m1", "k-later", "v").is_ok(), "the rebuilt cluster takes writes");
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// A copy of a stopped member's disk.
+#[track_caller]
+fn keep(etcd: &Etcd, name: &str) -> PathBuf {
+    let from: &Path = &etcd.member(name).data;
+    let to = etcd.dir().join(format!("old-{name}"));
+    let done = Command::new("cp").arg("-a").args([from, &to]).status().unwrap();
+    assert!(done.success());
+    to
+}

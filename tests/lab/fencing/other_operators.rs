@@ -1,0 +1,255 @@
+//! Another quorate server, or an operator with etcdctl, works on the same cluster.
+
+use std::{fs, path::PathBuf, process::Command};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, free_port},
+    membership::replacement,
+    rebuild::{abandoned::etcdctl, losses::assert_losses_are_true},
+    steps::{
+        CLUSTER, GRACE, alert, assert_new_cluster, assert_rebuilt, automatic, await_closed,
+        await_reached, await_reason, await_run, await_seen, await_verdict, cli, held_at,
+        identities, incidents, pids, runs,
+    },
+};
+
+/// A quorate beside another one: its store and its backups are its own.
+fn second(etcd: &Etcd) -> Setup {
+    let setup = automatic(etcd);
+    let backups = setup.dir().join("backups");
+    setup.set("/clusters/0/etcd/backups/dir", json!(backups))
+}
+
+/// The claim of a run that is over, as a host keeps it that was silent when the run ended.
+fn left_claim(quorate: &Quorate) -> String {
+    cli(quorate, &["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "a try"]);
+    let run = await_run(quorate, &["failed", "succeeded"]);
+    json!({"run": run["id"], "by": "quorate", "since": "2026-01-02T03:04:05.000Z"}).to_string()
+}
+
+/// It stands beside a member's data, and cannot be taken away as long as this does.
+struct Stuck(PathBuf);
+
+impl Stuck {
+    fn at(etcd: &Etcd, member: &str, claim: &str) -> Self {
+        let dir = etcd.member(member).data.join(".quorate");
+        fs::create_dir_all(&dir).unwrap();
+        let stuck = Self(dir.join("claim"));
+        fs::write(&stuck.0, claim).unwrap();
+        assert!(
+            Command::new("mount").arg("--bind").args([&stuck.0; 2]).status().unwrap().success()
+        );
+        stuck
+    }
+}
+
+impl Drop for Stuck {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg(&self.0).status());
+    }
+}
+
+/// Once it parked a rebuild past its point of no return, and on a disk that took no writes it held all repairs back.
+/// Needs root, to mount.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_claim_that_a_finished_run_left_holds_no_later_one_back_even_where_it_cannot_be_removed() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let soon = |text: &str| {
+        text.replace("cooldown: 5m", "cooldown: 1s").replace("initial: 1m", "initial: 1s")
+    };
+    let quorate = automatic(&etcd).edit_rules("responses", soon).start();
+    await_seen(&quorate, revision);
+    let _stuck = Stuck::at(&etcd, "m3", &left_claim(&quorate));
+    etcd.destroy("m2");
+    etcd.kill9("m3");
+    fs::remove_dir_all(etcd.member("m3").data.join("member")).unwrap();
+    alert(&quorate);
+    eventually(GENEROUS, "another run begins", || runs(&quorate).len() > 1);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-rebuild-hosts");
+    assert_rebuilt(&etcd, &quorate, 100);
+}
+
+/// How many runs went past the point where they could be taken back.
+fn rebuilds(quorate: &Quorate) -> usize {
+    runs(quorate).iter().filter(|run| !run["past_return"].is_null()).count()
+}
+
+/// The first one is held where it starts the restored member: the cluster is down, with data that looks
+/// as if it only had to be started.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m1");
+    let mut first = setup.start();
+    let second = second(&etcd).start();
+    await_seen(&first, revision);
+    await_seen(&second, revision);
+    let before = identities(&etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&first);
+    await_reached(&hold);
+    let stopped = pids(&etcd);
+    alert(&second);
+    await_reason(&second, "conflict");
+    let incident = incidents(&second, "etcd-quorum-lost").pop().unwrap();
+    let (id, own) = (incident["id"].as_str().unwrap(), runs(&first).pop().unwrap());
+    let why = cli(&second, &["why", id]);
+    let process = format!("process {}", first.daemon().pid().unwrap());
+    for told in [own["id"].as_str().unwrap(), "quorate on ", &process] {
+        assert!(why.contains(told), "{told} is not told:\n{why}");
+    }
+    assert_eq!((runs(&second), pids(&etcd)), (Vec::<Value>::new(), stopped));
+
+    let left = etcd.member("m1").data.join(".quorate/claim");
+    let claim = fs::read(&left).unwrap();
+    fs::remove_file(&hold).unwrap();
+    await_run(&first, &["succeeded"]);
+    assert_rebuilt(&etcd, &first, 100);
+    assert_new_cluster(&etcd, &before);
+    assert_eq!(await_closed(&second, "etcd-quorum-lost"), "recovered_by_itself");
+    assert_eq!((runs(&second).len(), runs(&first).len()), (0, 1));
+    assert!(!left.exists(), "the cluster is claimed by nobody any more");
+
+    // as on a host that was silent when the run ended
+    fs::write(&left, claim).unwrap();
+    cli(&first, &["plan", "etcd-start-members", "--cluster", CLUSTER]);
+    eventually(GENEROUS, "a claim that was left behind is taken back", || !left.exists());
+}
+
+/// Both wait for the end of the same grace.
+/// Rows: C7, E21.
+#[test]
+#[ignore = "tier: full"]
+fn two_quorates_that_begin_at_once_rebuild_a_cluster_once() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let both = [automatic(&etcd).start(), second(&etcd).start()];
+    for quorate in &both {
+        await_seen(quorate, revision);
+    }
+    let before = identities(&etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    both.iter().for_each(alert);
+    let ends = both.each_ref().map(|quorate| await_closed(quorate, "etcd-quorum-lost"));
+    assert_eq!(both.iter().map(rebuilds).sum::<usize>(), 1, "{ends:?}");
+    let winner = usize::from(rebuilds(&both[1]) == 1);
+    assert_eq!(ends[winner], "recovered");
+    // the repair may begin before the other one's grace is over
+    assert!(
+        ["recovered_by_itself", "not_confirmed"].contains(&ends[1 - winner].as_str()),
+        "{ends:?}"
+    );
+    assert_rebuilt(&etcd, &both[winner], 100);
+    assert_new_cluster(&etcd, &before);
+    assert_eq!(both[1 - winner].get("losses").json()["items"], json!([]));
+}
+
+/// Whoever was woken does not wait for the question, and makes the survivor a cluster of its own.
+/// Rows: E21, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_person_who_repairs_by_hand_while_a_run_asks_is_left_alone() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_run(&quorate, &["awaiting_approval"]);
+    etcd.stop("m1");
+    etcd.start_with("m1", &["--force-new-cluster"]);
+    etcd.wait_leader();
+    let running = pids(&etcd);
+    let run = await_run(&quorate, &["cancelled"]);
+    assert!(run.to_string().contains("quorum is back"), "{run:#}");
+    assert_eq!(pids(&etcd), running);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(100));
+    assert_eq!(quorate.get("losses").json()["items"], json!([]));
+}
+
+/// While the run brings the second one back, a person adds a voter who never starts: no further one can join.
+/// Rows: E21, E6, E11.
+#[test]
+#[ignore = "tier: all"]
+fn a_voter_that_a_person_adds_during_a_rejoin_is_named_with_what_to_do() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "unmask", "m2");
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reached(&hold);
+    let stranger = format!("http://127.0.0.1:{}", free_port());
+    let peers = format!("--peer-urls={stranger}");
+    etcdctl(&etcd, &["member", "add", "m9", &peers]).unwrap();
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    let told = format!("Somebody else added {stranger}");
+    assert!(why.contains(&told) && why.contains("etcdctl member remove"), "{why}");
+}
+
+/// While the run adds a member, a person removes it and adds another one, which has yet to start.
+/// Rows: E21, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_person_who_changes_the_members_during_a_rejoin_parks_the_run_and_is_told() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m2");
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reached(&hold);
+    let added = etcd.member_list("m1").unwrap().into_iter().find(|member| member.learner).unwrap();
+    let stranger = format!("http://127.0.0.1:{}", free_port());
+    etcdctl(&etcd, &["member", "remove", &format!("{:x}", added.id)]).unwrap();
+    let peers = format!("--peer-urls={stranger}");
+    etcdctl(&etcd, &["member", "add", "m9", "--learner", &peers]).unwrap();
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    for told in ["Somebody else is changing the members", &stranger] {
+        assert!(why.contains(told), "{told} is not told:\n{why}");
+    }
+    let listed = etcd.member_list("m1").unwrap();
+    assert!(listed.len() == 2 && listed.iter().any(|one| one.learner), "{listed:?}");
+    assert_eq!(etcd.count_keys("m1", "k"), Some(100));
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// While quorate is away a cluster of one gets a second voter, which does not run.
+/// Rows: E6, E21.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_joins_a_cluster_that_was_last_read_as_one_voter_and_has_no_leader() {
+    let (etcd, mut quorate) = replacement::begin();
+    for name in ["m2", "m3"] {
+        let id = format!("{:x}", identities(&etcd)[name].0);
+        replacement::change(&etcd, &["remove", &id]);
+    }
+    await_verdict(&quorate, "single");
+    quorate.sigterm();
+    replacement::change(&etcd, &["add", "m2", &format!("--peer-urls={}", etcd.member("m2").peer)]);
+    etcd.wait_leaderless("m1");
+    quorate.start();
+    replacement::alert(&quorate);
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert!(run["failure"].to_string().contains("the cluster has no quorum"), "{run}");
+    assert!(etcd.member("m2").data.join("member").exists());
+}

@@ -1,0 +1,206 @@
+//! Hosts that stop answering between the start of a rebuild and the fence.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Pods, Quorate, Setup, Unit, eventually},
+    kubernetes::rbac::approve,
+    membership::replacement::patient,
+    platforms::stateful_sets::{lose, watching},
+    steps::{
+        REPAIR, alert, assert_rebuilt, attest, await_run, await_seen, await_verdict, cli, cluster,
+        runs, step,
+    },
+};
+
+pub(crate) const DROP_INS: &str = "/etc/systemd/system/etcd.service.d";
+
+/// Has runs wait before a step until this holds, in a step `gate`.
+fn gated(setup: Setup, playbook: &str, before: &str, until: &str) -> Setup {
+    let (name, next) = (format!("  name: {playbook}\n"), format!("\n    - name: {before}\n"));
+    let gate = format!(
+        "\n    - {{name: gate, wait: {{until: '{until}', timeout: 2m, poll: 500ms}}}}{next}"
+    );
+    setup.edit_rules("playbooks", |text| {
+        if text.contains(&name) { text.replace(&next, &gate) } else { text.into() }
+    })
+}
+
+#[track_caller]
+fn await_done(quorate: &Quorate, path: &str) {
+    eventually(REPAIR, &format!("{path} is done"), || {
+        let run = runs(quorate).pop().unwrap_or_default();
+        assert!(run["failure"].is_null(), "{run:#}");
+        step(&run, path) == "done"
+    });
+}
+
+/// Gives quorate's account these verbs for the leases of nodes and for volumes.
+fn allow(pods: &Pods, verbs: &[&str]) {
+    for (roles, group, resource) in [
+        ("namespaces/kube-node-lease/roles", "coordination.k8s.io", "leases"),
+        ("clusterroles", "", "persistentvolumes"),
+    ] {
+        let path = format!("/apis/rbac.authorization.k8s.io/v1/{roles}/quorate-statefulset");
+        let rule = json!({"apiGroups": [group], "resources": [resource], "verbs": verbs});
+        pods.kubernetes.patch(&path, &json!({"rules": [rule]}));
+    }
+}
+
+/// For some looks the API server tells neither whether the lost pods run nor whether their volumes are gone.
+/// Rows: E18, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_set_is_rebuilt_although_the_looks_at_its_fence_miss_a_pod() {
+    let test =
+        "fencing::unresponsive_hosts::a_set_is_rebuilt_although_the_looks_at_its_fence_miss_a_pod";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let missed = r#"["etcd-0", "etcd-2"].all(m, !has(etcd.members[m].alive))"#;
+        let quorate =
+            watching(&pods, |setup| gated(setup, "etcd-rebuild-statefulset", "fence", missed));
+        lose(&pods, &["etcd-0", "etcd-2"]);
+        alert(&quorate);
+        await_done(&quorate, "gitops");
+        allow(&pods, &["watch"]);
+        await_done(&quorate, "gate");
+        let mut looks = BTreeSet::new();
+        eventually(GENEROUS, "it looks twice more", || {
+            looks.extend(cluster(&quorate)["looked_at"].as_str().map(str::to_owned));
+            looks.len() > 2
+        });
+        allow(&pods, &["get", "list"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(runs(&quorate).len(), 1);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+    });
+}
+
+/// Two of three have lost their data, with quorate in this mode.
+fn wiped(machines: &Machines<'_>, mode: &str) -> (Etcd, Quorate) {
+    wiped_with(machines, |setup| setup.set("/clusters/0/mode", json!(mode)))
+}
+
+fn wiped_with(machines: &Machines<'_>, edit: impl FnOnce(Setup) -> Setup) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).by_systemd(Unit::Debian, machines).start();
+    let quorate = edit(patient(&etcd).on_machines(&etcd, machines)).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 100));
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        etcd.wipe(name);
+    }
+    await_verdict(&quorate, "lost");
+    (etcd, quorate)
+}
+
+fn id(run: &Value) -> &str {
+    run["id"].as_str().unwrap()
+}
+
+/// Its host answers, a link to itself fails every look at its disk, and then it lets nobody in.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild() {
+    let test = "fencing::unresponsive_hosts::a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let ((etcd, quorate), shell) = (wiped(&machines, "propose"), machines.shell());
+        attest(&quorate, &["m3"]);
+        let data = etcd.member("m3").data.display();
+        shell.run(3, &format!("mkdir -p {data}/member && ln -s snap {data}/member/snap"));
+        alert(&quorate);
+        let asked = await_run(&quorate, &["awaiting_approval"]);
+        assert_eq!(step(&asked, "unread[m3].lies"), "failed");
+        let told = cli(&quorate, &["runs", id(&asked)]);
+        hosts.refuse_port(3, "22");
+        approve(&quorate, &asked);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("Not fenced: m3 on h3"), "{run:#}");
+        assert!(told.contains("could not be read whether m3 can join"), "{told}");
+        assert_eq!(step(&run, "fence[m2].fence_mask"), "undone");
+        assert_eq!(etcd.count_keys("m1", "k"), Some(100), "the survivor still serves");
+    });
+}
+
+/// Its start fails, and leaves a folder where its block would be written. By its own settings it is a cluster alone.
+/// Rows: E6, E7, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_joiner_that_cannot_be_masked_begins_no_cluster_after_the_run_is_given_up() {
+    let test = "fencing::unresponsive_hosts::a_joiner_that_cannot_be_masked_begins_no_cluster_after_the_run_is_given_up";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let ((etcd, quorate), shell) = (wiped(&machines, "propose"), machines.shell());
+        let spoil = format!(
+            "[Service]\nExecStartPre=/bin/mkdir -p {DROP_INS}/zzzz-quorate-block.conf/in\nExecStartPre=/bin/false\n"
+        );
+        shell.write_file(3, &format!("{DROP_INS}/spoil.conf"), spoil);
+        let alone = format!("ETCD_INITIAL_CLUSTER=m3={}", etcd.member("m3").peer);
+        shell.run(3, &format!("echo {alone} >>/etc/default/etcd; systemctl daemon-reload"));
+        alert(&quorate);
+        approve(&quorate, &await_run(&quorate, &["awaiting_approval"]));
+        let run = await_run(&quorate, &["parked"]);
+        assert!(run["parked"].to_string().contains("zzzz-quorate-block"), "{run:#}");
+        cli(&quorate, &["abandon", id(&run), "--reason", "m3 follows later"]);
+        eventually(GENEROUS, "the run ends", || runs(&quorate)[0]["outcome"].is_string());
+        assert_eq!(etcd.member_list("m1").unwrap().len(), 2, "no learner is left");
+
+        shell.run(3, &format!("cd {DROP_INS} && rm -r spoil.conf zzzz-quorate-block.conf && systemctl daemon-reload"));
+        assert!(
+            shell.ask(3, "systemctl start etcd").is_err(),
+            "m3 serves: {:?}",
+            etcd.status("m3")
+        );
+        eventually(GENEROUS, "it has tried to join", || {
+            shell.run(3, "journalctl -o cat -u etcd").contains("member count is unequal")
+        });
+        assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+    });
+}
+
+/// Their hosts show that the data is gone, and could not keep them from starting.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_person_is_asked_and_warned_where_systemd_does_not_answer() {
+    let test =
+        "fencing::unresponsive_hosts::a_person_is_asked_and_warned_where_systemd_does_not_answer";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (_etcd, quorate) = wiped(&machines, "auto");
+        attest(&quorate, &["m2", "m3"]);
+        for n in [2, 3] {
+            machines.shell().run(n, "mount --bind /usr/bin/false /usr/bin/systemctl");
+        }
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        assert!(run["ask"].to_string().contains("powered off before you approve"), "{run:#}");
+    });
+}
+
+/// Rows: E19, E25.
+#[test]
+#[ignore = "tier: all"]
+fn a_rebuild_asks_nobody_while_a_voter_stays_unheard() {
+    Hosts::with(
+        3,
+        "fencing::unresponsive_hosts::a_rebuild_asks_nobody_while_a_voter_stays_unheard",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = wiped_with(&machines, |setup| {
+                let setup = setup.set("/clusters/0/mode", json!("propose"));
+                gated(setup, "etcd-rebuild-hosts", "ask", r#"!hosts["h3"].reachable"#)
+            });
+            alert(&quorate);
+            await_done(&quorate, "joiners.each[m3].unit");
+            hosts.refuse_port(3, "22");
+            let run = await_run(&quorate, &["failed"]);
+            assert!(run["ask"].is_null() && run["failure"].to_string().contains("m3"), "{run:#}");
+            assert_eq!(etcd.count_keys("m1", "k"), Some(100), "the survivor still serves");
+        },
+    );
+}

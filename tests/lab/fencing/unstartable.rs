@@ -1,0 +1,285 @@
+//! Members that their units could not restart as they were.
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, Webhook, eventually},
+    steps::{CLUSTER, REPAIR, alert, automatic, await_run, await_seen, runs, soon_again},
+};
+
+fn seen_over_ssh(machines: &Machines<'_>, unit: Unit) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).by_systemd(unit, machines).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let setup = automatic(&etcd).on_machines(&etcd, machines);
+    let quorate = setup
+        .set("/watch/timeout", json!("3s"))
+        .grace("{for: 7s, samples: 2, max_gap: 7s}")
+        .start();
+    await_seen(&quorate, revision);
+    (etcd, quorate)
+}
+
+/// People restore into new directories, one host after the other: the old data stays as it was.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_is_started_while_a_unit_names_another_data_directory() {
+    let test = "fencing::unstartable::nobody_is_started_while_a_unit_names_another_data_directory";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        machines.shell().run(1, "echo ETCD_DATA_DIR=/var/lib/etcd/restored >>/etc/default/etcd");
+        etcd.names().for_each(|name| etcd.stop(name));
+        alert(&quorate);
+        let said = await_run(&quorate, &["failed"])["failure"].to_string();
+        assert!(
+            said.contains("m1: etcd.service would start it on /var/lib/etcd/restored"),
+            "{said}"
+        );
+        assert!(etcd.names().all(|name| etcd.pid(name).is_none()));
+    });
+}
+
+/// The only one with data has settings that etcd does not take.
+/// Rows: E2, E6.
+#[test]
+#[ignore = "tier: full"]
+fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
+    let test =
+        "fencing::unstartable::no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        etcd.names().for_each(|name| etcd.stop(name));
+        etcd.wipe("m2");
+        etcd.wipe("m3");
+        let spoil = "echo ETCD_HEARTBEAT_INTERVAL=junk >>/etc/default/etcd; ! systemctl start etcd";
+        machines.shell().run(1, spoil);
+        quorate.cli(&[
+            "attest",
+            CLUSTER,
+            "m1",
+            "--gone",
+            "--despite-data",
+            "--reason",
+            "it does not start",
+        ]);
+        alert(&quorate);
+        let is_refused =
+            || quorate.log().contains("rebuilt on m1, and etcd.service last ended with status 1");
+        eventually(GENEROUS, "it is refused", is_refused);
+        assert!(runs(&quorate).iter().all(|run| run["past_return"].is_null()));
+    });
+}
+
+/// Its database is damaged, and systemd starts it again and again.
+/// Rows: E2, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_keeps_crashing_vetoes_no_rebuild() {
+    Hosts::with(
+        3,
+        "fencing::unstartable::a_member_that_keeps_crashing_vetoes_no_rebuild",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = seen_over_ssh(&machines, Unit::Tarball);
+            etcd.stop("m3");
+            etcd.wipe("m3");
+            etcd.stop("m2");
+            let db = etcd.member("m2").data.join("member/snap/db");
+            let spoil = format!("dd if=/dev/zero of={} bs=4k count=8 conv=notrunc", db.display());
+            machines.shell().run(2, &format!("{spoil} && systemctl start --no-block etcd"));
+            let word =
+                ["attest", CLUSTER, "m2", "--gone", "--despite-data", "--reason", "it panics"];
+            eventually(GENEROUS, "the word is taken", || quorate.cli(&word).code == 0);
+            alert(&quorate);
+            await_run(&quorate, &["succeeded"]);
+            assert_eq!(etcd.count_keys("m2", "k"), Some(5));
+        },
+    );
+}
+
+/// People move the data of the majority to new disks.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_was_moved_with_its_unit_is_not_rebuilt_over() {
+    Hosts::with(
+        3,
+        "fencing::unstartable::data_that_was_moved_with_its_unit_is_not_rebuilt_over",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+            for (n, name) in [(2, "m2"), (3, "m3")] {
+                etcd.stop(name);
+                let (data, named) = (etcd.member(name).data.display(), "ETCD_DATA_DIR=/srv/etcd");
+                machines
+                    .shell()
+                    .run(n, &format!("mv {data} /srv/etcd; echo {named} >>/etc/default/etcd"));
+            }
+            alert(&quorate);
+            let run = await_run(&quorate, &["failed"]);
+            assert!(run["failure"].to_string().contains("may only have been moved"), "{run}");
+        },
+    );
+}
+
+/// Parked, the run would keep every other repair away.
+/// Rows: E10.
+#[test]
+#[ignore = "tier: full"]
+fn a_restart_whose_member_does_not_come_up_ends() {
+    Hosts::with(3, "fencing::unstartable::a_restart_whose_member_does_not_come_up_ends", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+        etcd.pause("m3");
+        let fails = "mkdir -p /run/systemd/system/etcd.service.d && cd /run/systemd/system/etcd.service.d \
+            && printf '[Service]\\nExecStartPre=/bin/false\\n' >fails.conf && systemctl daemon-reload";
+        machines.shell().run(3, fails);
+        let down = Webhook::firing("etcdMembersDown", "2026-11-21T05:00:00Z");
+        assert_eq!(quorate.receive(&down.label("cluster", CLUSTER)).code, 200);
+        eventually(GENEROUS, "the restart has failed", || {
+            let mut runs = runs(&quorate).into_iter();
+            runs.any(|run| run["playbook"] == "etcd-restart-member" && run["state"] == "failed")
+        });
+    });
+}
+
+/// People move the logs of the majority to faster disks, and have not told anybody yet.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn databases_whose_logs_are_away_are_given_up_by_a_person_alone() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = automatic(&etcd).edit_rules("responses", soon_again).start();
+    await_seen(&quorate, revision);
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let data = &etcd.member(name).data;
+        std::fs::rename(data.join("member/wal"), data.with_file_name("faster")).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("its database is there"), "{run}");
+    for name in ["m2", "m3"] {
+        assert_eq!(quorate.cli(&["attest", CLUSTER, name, "--gone", "--reason", "lost"]).code, 0);
+    }
+    eventually(GENEROUS, "it is rebuilt", || etcd.count_keys("m2", "k") == Some(5));
+}
+
+/// The logs lie on disks of their own, and people move the rest.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
+    let etcd = Layout::of(3).start();
+    let log = |name: &str| etcd.member(name).data.with_file_name("log");
+    let mut setup = automatic(&etcd);
+    for (at, name) in [(1, "m2"), (2, "m3")] {
+        etcd.stop(name);
+        std::fs::rename(etcd.member(name).data.join("member/wal"), log(name)).unwrap();
+        etcd.start_with(name, &[&format!("--wal-dir={}", log(name).display())]);
+        setup = setup.set(&format!("/clusters/0/etcd/members/{at}/wal_dir"), json!(log(name)));
+    }
+    etcd.wait_leader();
+    let quorate = setup.start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let data = &etcd.member(name).data;
+        std::fs::rename(data.join("member"), data.with_file_name("larger")).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("its log is there"), "{run}");
+}
+
+/// Its data directory is the root of a volume, its unit names a discovery, and at first it is masked while it runs.
+/// Rows: E2, E6, E15.
+#[test]
+#[ignore = "tier: all"]
+fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end() {
+    let test = "fencing::unstartable::a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebuild_from_its_end";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, shell) =
+            (Layout::of(3).by_systemd(Unit::Debian, &machines).start(), machines.shell());
+        let setup =
+            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("3s"));
+        let soon = |text: &str| text.replace("initial: 1m", "initial: 15s");
+        let setup = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").edit_rules("responses", soon);
+        let quorate = setup.start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        for (n, name) in [(2, "m2"), (3, "m3")] {
+            etcd.stop(name);
+            etcd.wipe(name);
+            shell.run(n, "echo ETCD_DISCOVERY_SRV=example.invalid >>/etc/default/etcd");
+        }
+        let data = etcd.member("m1").data.display();
+        shell.run(1, &format!("chown root:etcd {data} && chmod 770 {data}"));
+        etcd.stop("m1");
+        etcd.start("m1");
+        shell.run(1, "systemctl mask etcd");
+        let running = etcd.pid("m1");
+        alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("somebody has masked its unit"), "{run:#}");
+        assert_eq!(etcd.pid("m1"), running);
+        shell.run(1, "systemctl unmask etcd");
+        eventually(REPAIR, "it is rebuilt", || {
+            let run = runs(&quorate).pop().unwrap();
+            if run["state"] == "awaiting_approval" {
+                quorate.cli(&["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+            }
+            assert_ne!(run["state"], "parked", "{run:#}");
+            run["state"] == "succeeded"
+        });
+        assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+    });
+}
+
+/// People have moved the data of the majority to volumes that are not mounted yet.
+/// Rows: E7, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    for name in ["m2", "m3"] {
+        etcd.stop(name);
+        let member = etcd.member(name).data.join("member");
+        std::fs::rename(&member, etcd.dir().join(format!("moved-{name}"))).unwrap();
+        std::os::unix::fs::symlink(etcd.dir().join("unmounted/member"), member).unwrap();
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("a link that leads nowhere"), "{run}");
+}
+
+/// Its unit was given a configuration file, with which etcd would not hear that it is to join.
+/// Rows: E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_could_not_be_told_to_join_is_not_removed() {
+    Hosts::with(
+        3,
+        "fencing::unstartable::a_member_that_could_not_be_told_to_join_is_not_removed",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let (etcd, quorate) = seen_over_ssh(&machines, Unit::Debian);
+            etcd.stop("m3");
+            etcd.wipe("m3");
+            let named = "echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd";
+            machines.shell().run(3, &format!("echo 'name: m3' >/etc/etcd.yaml; {named}"));
+            crate::membership::replacement::alert(&quorate);
+            let said = await_run(&quorate, &["failed"])["failure"].to_string();
+            assert!(
+                said.contains("m3 could not join: etcd.service has a configuration file"),
+                "{said}"
+            );
+            assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+        },
+    );
+}

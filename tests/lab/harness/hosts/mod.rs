@@ -1,0 +1,8 @@
+//! Test hosts: network namespaces, machines and their disks.
+
+pub(super) mod cgroup;
+pub(super) mod machines;
+pub(super) mod netns;
+mod reservation;
+pub(super) mod ssh;
+pub(super) mod volume;

@@ -1,0 +1,198 @@
+//! Hosts as network namespaces. `h1` is 10.99.0.1, and the test itself is 10.99.0.100.
+//!
+//! Nothing is routed to the machine's own network, so the test has to run inside: it starts itself
+//! again in the control namespace. Needs root. Tests that run at once have the same addresses, each
+//! set in namespaces of its own.
+
+use std::{
+    env,
+    net::{IpAddr, Ipv4Addr},
+    process::{Command, Stdio},
+};
+
+use super::reservation::Claim;
+
+/// Set for the inner run: the common part of the namespaces' names.
+const INSIDE: &str = "QUORATE_LAB_HOSTS";
+
+const CLIENT_PORT: &str = "2379";
+const PEER_PORT: &str = "2380";
+
+/// Namespaces of one test.
+#[derive(Debug)]
+pub(crate) struct Hosts {
+    id: String,
+    count: u8,
+    /// Of the outer run, which ends everything.
+    claim: Option<Claim>,
+}
+
+impl Hosts {
+    /// Runs `body` of the test called `test` (as the test runner names it) among `count` hosts.
+    #[track_caller]
+    pub(crate) fn with(count: u8, test: &str, body: impl FnOnce(&Self)) {
+        if let Ok(id) = env::var(INSIDE) {
+            return body(&Self { id, count, claim: None });
+        }
+        let hosts = Self::create(count);
+        // Mounts of its own, which end with it. `ip netns exec` would take the control groups away.
+        let inner = Command::new("unshare")
+            .args(["--mount", "nsenter", &format!("--net=/run/netns/{}", hosts.control())])
+            .arg(env::current_exe().unwrap())
+            .args(["--exact", test, "--nocapture", "--include-ignored"])
+            .env(INSIDE, &hosts.id)
+            .stderr(if env::args().any(|arg| arg == "--nocapture") {
+                Stdio::inherit()
+            } else {
+                Stdio::piped()
+            })
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&inner.stdout);
+        // A name that is not a test's would pass without having run.
+        let passed = inner.status.success() && said.contains("1 passed");
+        let errors = String::from_utf8_lossy(&inner.stderr);
+        assert!(passed, "{test} in its namespaces:\n{said}\n{errors}");
+        eprint!("{errors}");
+    }
+
+    /// The address of host `n`, from 1.
+    pub(crate) fn address(&self, n: u8) -> IpAddr {
+        assert!((1..=self.count).contains(&n), "no host {n}");
+        Ipv4Addr::new(10, 99, 0, n).into()
+    }
+
+    /// How many there are.
+    pub(crate) fn count(&self) -> u8 {
+        self.count
+    }
+
+    /// What the names of everything that belongs to them begin with.
+    pub(in crate::harness) fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// What makes a command run on host `n`.
+    pub(crate) fn prefix(&self, n: u8) -> String {
+        format!("ip netns exec {}", self.host(n))
+    }
+
+    /// Drops what goes between the peer ports of host `n` and all others; the test still reaches it.
+    pub(crate) fn cut_peer_port(&self, n: u8) {
+        for other in (1..=self.count).filter(|other| *other != n) {
+            let from = self.address(other).to_string();
+            for side in ["--dport", "--sport"] {
+                let rule = ["-A", "INPUT", "-s", &from, "-p", "tcp", side, PEER_PORT, "-j", "DROP"];
+                iptables(&self.host(n), &rule);
+            }
+        }
+    }
+
+    /// Drops what comes over connections that host `from` makes to the peer port of host `to`; those in the
+    /// other direction stay.
+    pub(crate) fn cut_calls(&self, from: u8, to: u8) {
+        let from = self.address(from).to_string();
+        let rule = ["-A", "INPUT", "-s", &from, "-p", "tcp", "--dport", PEER_PORT, "-j", "DROP"];
+        iptables(&self.host(to), &rule);
+    }
+
+    /// Refuses the test this port of host `n`.
+    pub(crate) fn refuse_port(&self, n: u8, port: &str) {
+        let to = self.address(n).to_string();
+        let rule = ["-A", "OUTPUT", "-d", &to, "-p", "tcp", "--dport", port, "-j", "REJECT"];
+        iptables(&self.control(), &rule);
+    }
+
+    /// Drops everything between host `n` and the test.
+    pub(crate) fn cut_from_control(&self, n: u8) {
+        let from = self.address(n).to_string();
+        iptables(&self.control(), &["-A", "INPUT", "-s", &from, "-j", "DROP"]);
+    }
+
+    /// Drops what goes between the client port of host `n` and the test: its other ports answer, and
+    /// everybody else still writes.
+    pub(crate) fn cut_client_port(&self, n: u8) {
+        let from = self.address(n).to_string();
+        let rule = ["-A", "INPUT", "-s", &from, "-p", "tcp", "--sport", CLIENT_PORT, "-j", "DROP"];
+        iptables(&self.control(), &rule);
+    }
+
+    /// Pulls the cable of host `n` at the switch: nothing comes or goes, and nobody is told.
+    pub(crate) fn cut(&self, n: u8) {
+        self.set_port(n, "0");
+    }
+
+    /// Plugs it in again.
+    pub(crate) fn plug(&self, n: u8) {
+        self.set_port(n, "3");
+    }
+
+    /// The state of a bridge's port: 0 is disabled, 3 forwards.
+    fn set_port(&self, n: u8, state: &str) {
+        let port = format!("port{n}");
+        run(&["bridge", "-n", &self.control(), "link", "set", "dev", &port, "state", state]);
+    }
+
+    /// Takes back every cut.
+    pub(crate) fn heal(&self) {
+        (1..=self.count).for_each(|n| self.plug(n));
+        iptables(&self.control(), &["-F", "INPUT"]);
+        (1..=self.count).for_each(|n| iptables(&self.host(n), &["-F", "INPUT"]));
+    }
+
+    fn create(count: u8) -> Self {
+        let claim = Claim::take();
+        let hosts = Self { id: claim.id(), count, claim: Some(claim) };
+        let control = hosts.control();
+        run(&["ip", "netns", "add", &control]);
+        let inside = ["ip", "-n", &control];
+        let in_control = |args: &[&str]| run(&[&inside[..], args].concat());
+        in_control(&["link", "set", "lo", "up"]);
+        in_control(&["link", "add", "br0", "type", "bridge"]);
+        in_control(&["addr", "add", "10.99.0.100/24", "dev", "br0"]);
+        in_control(&["link", "set", "br0", "up"]);
+        for n in 1..=count {
+            let (host, port) = (hosts.host(n), format!("port{n}"));
+            let address = format!("{}/24", hosts.address(n));
+            run(&["ip", "netns", "add", &host]);
+            run(&[
+                "ip", "link", "add", &port, "netns", &control, "type", "veth", "peer", "name",
+                "eth0", "netns", &host,
+            ]);
+            in_control(&["link", "set", &port, "master", "br0", "up"]);
+            run(&["ip", "-n", &host, "addr", "add", &address, "dev", "eth0"]);
+            run(&["ip", "-n", &host, "link", "set", "eth0", "up"]);
+            run(&["ip", "-n", &host, "link", "set", "lo", "up"]);
+        }
+        hosts
+    }
+
+    fn control(&self) -> String {
+        format!("{}-control", self.id)
+    }
+
+    /// The namespace of host `n`.
+    pub(crate) fn host(&self, n: u8) -> String {
+        format!("{}-h{n}", self.id)
+    }
+}
+
+impl Drop for Hosts {
+    fn drop(&mut self) {
+        // Also what an inner run that was cut short left.
+        if let Some(claim) = &self.claim {
+            claim.clear();
+        }
+    }
+}
+
+fn iptables(namespace: &str, rule: &[&str]) {
+    run(&[&["ip", "netns", "exec", namespace, "iptables", "-w"], rule].concat());
+}
+
+#[track_caller]
+fn run(argv: &[&str]) {
+    let output = Command::new(argv[0]).args(&argv[1..]).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}: {said} (network namespaces need root)", argv.join(" "));
+}

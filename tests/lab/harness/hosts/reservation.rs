@@ -1,0 +1,97 @@
+//! Reserves a number for each test, which keeps its names apart from those of concurrent tests.
+//!
+//! A lock ends with its process. Who finds a number free first ends what a killed test left under it.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::cgroup::Group;
+
+const DIR: &str = "/run/quorate-lab";
+const NAMESPACES: &str = "/run/netns";
+
+/// A number that nobody else on this machine has while this lives.
+#[derive(Debug)]
+pub(in crate::harness) struct Claim {
+    number: u32,
+    _lock: File,
+}
+
+impl Claim {
+    /// Takes the first free number, and clears all that are free.
+    #[track_caller]
+    pub(in crate::harness) fn take() -> Self {
+        fs::create_dir_all(DIR).unwrap_or_else(|error| panic!("{DIR}: {error} (needs root)"));
+        let mut ours = None;
+        for number in 1.. {
+            let path = lock(number);
+            if ours.is_some() && !path.exists() {
+                break;
+            }
+            let file = File::options().create(true).append(true).open(path).unwrap();
+            if file.try_lock().is_ok() {
+                clear(number);
+                ours.get_or_insert(Self { number, _lock: file });
+            }
+        }
+        ours.expect("there is always one more number")
+    }
+
+    /// What the names of everything under this number begin with.
+    pub(in crate::harness) fn id(&self) -> String {
+        id(self.number)
+    }
+
+    /// Ends everything under this number.
+    pub(super) fn clear(&self) {
+        clear(self.number);
+    }
+}
+
+/// Has a folder removed with what belongs to `id`, should this process be killed.
+pub(super) fn leave(id: &str, folder: &Path) {
+    fs::write(note(id), folder.as_os_str().as_encoded_bytes()).unwrap();
+}
+
+/// Takes that back: whoever owns the folder has looked after it.
+pub(super) fn take_back(id: &str) {
+    drop(fs::remove_file(note(id)));
+}
+
+fn id(number: u32) -> String {
+    format!("quorate-lab{number}")
+}
+
+fn lock(number: u32) -> PathBuf {
+    Path::new(DIR).join(number.to_string())
+}
+
+fn note(id: &str) -> PathBuf {
+    Path::new(DIR).join(format!("{id}.folder"))
+}
+
+fn clear(number: u32) {
+    let id = id(number);
+    Group::all_of(&id).iter().for_each(Group::end);
+    let mine = format!("{id}-");
+    for namespace in fs::read_dir(NAMESPACES).into_iter().flatten().flatten() {
+        let namespace = namespace.file_name().to_string_lossy().into_owned();
+        if !namespace.starts_with(&mine) {
+            continue;
+        }
+        // These namespaces hold nothing else.
+        if let Ok(left) = Command::new("ip").args(["netns", "pids", &namespace]).output() {
+            for pid in String::from_utf8_lossy(&left.stdout).split_whitespace() {
+                drop(Command::new("kill").args(["-9", pid]).status());
+            }
+        }
+        drop(Command::new("ip").args(["netns", "del", &namespace]).status());
+    }
+    if let Ok(folder) = fs::read_to_string(note(&id)) {
+        drop(fs::remove_dir_all(folder));
+        take_back(&id);
+    }
+}

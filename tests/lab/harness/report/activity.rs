@@ -1,0 +1,249 @@
+//! Reads what one server did to one cluster from its log and journal, even after it has exited.
+
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use quorate::{
+    domain::{
+        base::{
+            id::RunId,
+            time::{Time, format_duration},
+        },
+        etcd::recovery::loss::LossRecord,
+        incident::IncidentEvent,
+        journal::record::Record,
+        rules::playbook::model::{ActionCall, Destroys, StepKind},
+        run::{
+            event::{EntryKey, List, Outcome, RunEvent},
+            path::Path as StepPath,
+            plan::Plan,
+        },
+    },
+    store::{StreamName, inspect},
+};
+use serde_json::Value;
+
+/// The cells of a row that quorate's own records fill.
+#[derive(Debug, Default)]
+pub(in crate::harness) struct Activity {
+    /// Every verdict, with the second in which it was reached.
+    pub(in crate::harness) verdicts: Vec<String>,
+    /// What was decided and for which reason, what was run and how that ended.
+    pub(in crate::harness) decisions: Vec<String>,
+    /// What was changed of the cluster's members, for each in order.
+    pub(in crate::harness) touched: Vec<String>,
+    /// Every recorded loss, in revisions and as a span of time.
+    pub(in crate::harness) losses: Vec<String>,
+    /// Where it has tried to rebuild the cluster.
+    pub(in crate::harness) rebuild: Option<Rebuild>,
+}
+
+/// The last run that was to build a cluster anew.
+#[derive(Debug)]
+pub(in crate::harness) struct Rebuild {
+    pub(in crate::harness) layout: String,
+    pub(in crate::harness) outcome: &'static str,
+    /// From its start to its success, which is a healthy cluster.
+    pub(in crate::harness) took: Option<Duration>,
+}
+
+impl Activity {
+    /// Of the cluster called `name`, by a quorate that logged `log` and keeps its store in `data`; `now`
+    /// is the verdict that it gives where it still runs.
+    pub(in crate::harness) fn of(
+        (name, layout): (&str, &str),
+        log: &str,
+        data: &Path,
+        now: Option<&str>,
+    ) -> Self {
+        let (mut records, mut times) = (Vec::new(), Vec::new());
+        if let Ok(store) = inspect(data) {
+            let stream = StreamName::Cluster(name.into());
+            store.entries(|entry| {
+                let Some(entry) = entry.ok().filter(|entry| entry.stream == stream) else { return };
+                records.extend(Record::decode(&entry.kind, entry.ver, &entry.body));
+                times.resize(records.len(), entry.at);
+            });
+        }
+        let mut verdicts = verdicts(name, log);
+        // one that is healthy at the first look after a start is no line of the log
+        let last = verdicts.last().and_then(|last| last.split(' ').next());
+        if let Some(now) = now.filter(|now| last != Some(now)) {
+            verdicts.push(format!("{now} at the end"));
+        }
+        let losses = records.iter().filter_map(|record| match record {
+            Record::LossRecorded(loss) => Some(interval(loss)),
+            _ => None,
+        });
+        let losses = losses.collect();
+        let (decisions, rebuild) = (decisions(&records), rebuild(&records, &times, layout));
+        Self { verdicts, decisions, touched: touched(&records), losses, rebuild }
+    }
+}
+
+fn rebuild(records: &[Record], times: &[Time], layout: &str) -> Option<Rebuild> {
+    let (mut begun, mut found) = (None, None);
+    for (record, at) in records.iter().zip(times) {
+        let Record::Run(record) = record else { continue };
+        let (outcome, is_well) = match &record.event {
+            RunEvent::RunStarted { plan, .. } => {
+                begun = (plan.destroys == Destroys::Data).then_some(*at);
+                ("open", false)
+            }
+            RunEvent::RunParked { .. } => ("parked", false),
+            RunEvent::RunFinished { outcome, .. } => {
+                (outcome.label(), *outcome == Outcome::Succeeded)
+            }
+            _ => continue,
+        };
+        let Some(begun) = begun else { continue };
+        let took = is_well.then(|| at.since(begun));
+        found = Some(Rebuild { layout: layout.to_owned(), outcome, took });
+    }
+    found
+}
+
+fn verdicts(name: &str, log: &str) -> Vec<String> {
+    let cluster = format!(" cluster={name} verdict=\"");
+    let time = |line: &str| line.split_whitespace().next()?.parse::<Time>().ok();
+    let began = log.lines().find_map(time);
+    let mut verdicts: Vec<String> = Vec::new();
+    for line in log.lines() {
+        let Some((_, fields)) = line.rsplit_once(&cluster) else { continue };
+        let Some((is, was)) = fields.split_once("\" before=\"") else { continue };
+        if verdicts.is_empty() && was.starts_with("healthy") {
+            verdicts.push("healthy".to_owned());
+        }
+        let after = began.zip(time(line)).map_or(0, |(began, at)| at.since(began).as_secs());
+        verdicts.push(format!("{is} at {after} s"));
+    }
+    verdicts
+}
+
+fn decisions(records: &[Record]) -> Vec<String> {
+    let mut said = Vec::new();
+    for record in records {
+        said.extend(match record {
+            Record::Incident(record) => match &record.event {
+                IncidentEvent::Decided { reason: Some(reason), action, .. } => {
+                    Some(format!("{action} ({reason})"))
+                }
+                IncidentEvent::Dispatched { playbook, .. } => Some(playbook.to_string()),
+                IncidentEvent::RungEnded { outcome, .. } => Some(outcome.label().to_owned()),
+                IncidentEvent::IncidentClosed { outcome, .. } => {
+                    Some(format!("closed as {}", outcome.label()))
+                }
+                _ => None,
+            },
+            Record::Run(record) => match &record.event {
+                RunEvent::ApprovalAsked { .. } => Some("asked".to_owned()),
+                RunEvent::Approved { .. } => Some("approved".to_owned()),
+                RunEvent::Denied { .. } => Some("denied".to_owned()),
+                RunEvent::RunParked { .. } => Some("parked".to_owned()),
+                RunEvent::RunResumed { .. } => Some("resumed".to_owned()),
+                _ => None,
+            },
+            _ => None,
+        });
+    }
+    said.dedup();
+    said
+}
+
+fn interval(loss: &LossRecord) -> String {
+    let most = loss.loss.upper.most().map_or("?".to_owned(), |most| most.to_string());
+    let span = loss.loss.window.span();
+    let within = span.map_or(String::new(), |span| format!(" within {}", format_duration(span)));
+    format!("{}..{most}{within}", loss.loss.lower)
+}
+
+/// A step, or an entry of its `undo` or `finally`.
+type Place = (RunId, StepPath, Option<(List, usize)>);
+
+/// What was begun, until it is known to have changed something or not.
+#[derive(Default)]
+struct Touched {
+    plans: BTreeMap<RunId, Arc<Plan>>,
+    begun: BTreeMap<Place, (String, String)>,
+    of_members: BTreeMap<String, Vec<String>>,
+}
+
+fn touched(records: &[Record]) -> Vec<String> {
+    let mut all = Touched::default();
+    for record in records {
+        let Record::Run(record) = record else { continue };
+        let run = record.run;
+        let entry = |key: &EntryKey| (run, key.step.clone(), Some((key.list, key.index)));
+        match &record.event {
+            RunEvent::RunStarted { plan, .. } => drop(all.plans.insert(run, Arc::clone(plan))),
+            RunEvent::StepStarted { step, args, .. } => all.begin((run, step.clone(), None), args),
+            RunEvent::StepDone { step, changed, .. } => {
+                all.end(&(run, step.clone(), None), *changed);
+            }
+            RunEvent::StepDisproved { step, .. } => all.end(&(run, step.clone(), None), false),
+            RunEvent::EntryStarted { entry: key, args, .. } => all.begin(entry(key), args),
+            RunEvent::EntryDone { entry: key, changed, .. } => all.end(&entry(key), *changed),
+            _ => {}
+        }
+    }
+    all.told()
+}
+
+impl Touched {
+    fn begin(&mut self, place: Place, args: &Value) {
+        let Some(call) = self.call(&place) else { return };
+        if !call.traits.changes.is_of_cluster() {
+            return;
+        }
+        // a change of membership names an id: the loop around it names the member
+        let item = || place.1.segs().iter().rev().find_map(|seg| seg.item.as_deref());
+        let member = args["member"].as_str().or_else(item).unwrap_or("cluster").to_owned();
+        let action = call.action.rsplit('.').next().unwrap_or_default();
+        let action = action.trim_start_matches("member_").to_owned();
+        self.begun.insert(place, (member, action));
+    }
+
+    fn end(&mut self, place: &Place, changed: bool) {
+        if let Some((member, action)) = self.begun.remove(place).filter(|_| changed) {
+            self.of_members.entry(member).or_default().push(action);
+        }
+    }
+
+    fn call(&self, (run, path, entry): &Place) -> Option<&ActionCall> {
+        let step = self.plans.get(run)?.step(path)?;
+        match (entry, &step.kind) {
+            (Some((List::Undo, index)), _) => Some(&step.undo.get(*index)?.call),
+            (Some((List::Finally, index)), _) => Some(&step.finally.get(*index)?.call),
+            (None, StepKind::Action(call)) => Some(call),
+            (None, _) => None,
+        }
+    }
+
+    /// A line for all members to which the same was done.
+    fn told(mut self) -> Vec<String> {
+        // it failed, or its end was never recorded: it may have changed something
+        for (member, action) in self.begun.into_values() {
+            self.of_members.entry(member).or_default().push(format!("{action}?"));
+        }
+        let mut alike: BTreeMap<Vec<String>, String> = BTreeMap::new();
+        for (member, actions) in self.of_members {
+            match alike.entry(actions) {
+                Entry::Vacant(first) => drop(first.insert(member)),
+                Entry::Occupied(mut others) => {
+                    others.get_mut().push(' ');
+                    others.get_mut().push_str(&member);
+                }
+            }
+        }
+        let mut told: Vec<String> = alike
+            .into_iter()
+            .map(|(actions, who)| format!("{who}: {}", actions.join(" ")))
+            .collect();
+        told.sort();
+        told
+    }
+}

@@ -1,0 +1,229 @@
+//! The summary table: each failure, quorate's decision and the data lost.
+//!
+//! A test that drives quorate against real etcd writes its row by itself, whether it passes or not,
+//! once the last of its cluster and its quorate is gone. `tests/run` names a folder and prints what
+//! lies in it: a file for each test, so that tests may run at once. Without one a row is printed.
+
+use std::{
+    env,
+    fmt::Write as _,
+    fs::{self, OpenOptions},
+    io::Write as _,
+    path::Path,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    thread,
+    time::Instant,
+};
+
+use super::activity::Activity;
+
+/// Names the folder for the rows.
+const FOLDER: &str = "QUORATE_LAB_TABLE";
+
+/// Names the file for the table of rebuilds, which all stages share; `tests/run` has its header.
+const REBUILDS: &str = "QUORATE_LAB_REBUILDS";
+
+/// The file that is printed after those of all tests.
+const LAST: &str = "zz";
+
+/// What stands above each column, and how wide it is: 160 characters in all, with two between.
+const COLUMNS: [(&str, usize); 6] = [
+    ("situation", 40),
+    ("verdict over time", 29),
+    ("decision", 31),
+    ("touched", 34),
+    ("recorded loss", 11),
+    ("true loss", 5),
+];
+
+/// What a cluster has at the end, of what its clients wrote.
+#[derive(Debug)]
+pub(in crate::harness) struct Left {
+    pub(in crate::harness) version: String,
+    pub(in crate::harness) keys_before: usize,
+    pub(in crate::harness) keys_after: usize,
+    /// Acknowledged writes that are gone.
+    pub(in crate::harness) lost: usize,
+}
+
+/// The row of one cluster, which its members and every quorate beside it share.
+#[derive(Debug)]
+pub(in crate::harness) struct Row {
+    test: String,
+    began: Instant,
+    accounts: Mutex<Vec<Activity>>,
+    left: Mutex<Option<Left>>,
+}
+
+impl Row {
+    /// Of the test that runs now.
+    pub(in crate::harness) fn new() -> Self {
+        let (accounts, left) = (Mutex::default(), Mutex::default());
+        Self { test: test(), began: Instant::now(), accounts, left }
+    }
+
+    /// What a quorate says that it did.
+    pub(in crate::harness) fn add(&self, account: Activity) {
+        locked(&self.accounts).push(account);
+    }
+
+    /// Whether a quorate was beside the cluster, or still is: it holds the row, too.
+    pub(in crate::harness) fn is_told(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > 1 || !locked(&self.accounts).is_empty()
+    }
+
+    /// What the cluster has at the end.
+    pub(in crate::harness) fn left(&self, left: Option<Left>) {
+        *locked(&self.left) = left;
+    }
+
+    /// Its line in the table of rebuilds, with tabs between the cells.
+    fn of_rebuild(&self) -> Option<String> {
+        let (accounts, left) = (locked(&self.accounts), locked(&self.left));
+        let (account, rebuild) =
+            accounts.iter().rev().find_map(|it| Some((it, it.rebuild.as_ref()?)))?;
+        let of_left = |cell: fn(&Left) -> String| left.as_ref().map_or("-".into(), cell);
+        let predicted = account.losses.last().and_then(|loss| loss.split(' ').next());
+        let cells = [
+            of_left(|left| left.version.clone()),
+            rebuild.layout.clone(),
+            rebuild.outcome.to_owned(),
+            rebuild.took.map_or("-".into(), |took| format!("{:.1} s", took.as_secs_f64())),
+            of_left(|left| format!("{} -> {}", left.keys_before, left.keys_after)),
+            predicted.unwrap_or("-").to_owned(),
+            of_left(|left| left.lost.to_string()),
+            self.test.replace("::", ": ").replace('_', " "),
+        ];
+        Some(cells.join("\t") + "\n")
+    }
+
+    fn text(&self, failed: bool) -> String {
+        let state = if failed { ", FAILED" } else { "" };
+        let took = self.began.elapsed().as_secs();
+        let test = self.test.replace("::", ": ").replace('_', " ");
+        let accounts = locked(&self.accounts);
+        let all = |cells: &dyn Fn(&Activity) -> &[String], between: &str, none: &str| {
+            let cells = accounts.iter().map(|account| match cells(account) {
+                [] => none.to_owned(),
+                cells => cells.join(between),
+            });
+            cells.collect::<Vec<_>>().join("\n")
+        };
+        let lost = locked(&self.left).as_ref().map_or("-".to_owned(), |left| left.lost.to_string());
+        line(&[
+            &format!("{test} ({took} s{state})"),
+            &all(&|account| &account.verdicts, ", ", "not looked at"),
+            &all(&|account| &account.decisions, ", ", "nothing to decide"),
+            &all(&|account| &account.touched, "\n", "nothing"),
+            &all(&|account| &account.losses, "\n", "-"),
+            &lost,
+        ])
+    }
+}
+
+impl Drop for Row {
+    fn drop(&mut self) {
+        let failed = thread::panicking();
+        if locked(&self.accounts).is_empty() && !failed {
+            return; // no quorate was there
+        }
+        if let Some((file, line)) = env::var_os(REBUILDS).zip(self.of_rebuild()) {
+            drop(append(Path::new(&file), &line));
+        }
+        let text = self.text(failed);
+        let written = env::var_os(FOLDER).map(|at| write(Path::new(&at), &self.test, &text));
+        if !matches!(written, Some(Ok(()))) {
+            eprintln!("{}{text}", header());
+        }
+    }
+}
+
+/// A failed assertion of another thread harms no row.
+fn locked<T>(cell: &Mutex<T>) -> MutexGuard<'_, T> {
+    cell.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The test's name: of its thread, or of the process where it runs alone.
+fn test() -> String {
+    let named = thread::current().name().filter(|name| name.contains("::")).map(str::to_owned);
+    let asked = || env::args().find(|arg| arg.contains("::"));
+    named.or_else(asked).unwrap_or_else(|| "?".to_owned())
+}
+
+/// Says something of the running test below the table.
+pub(crate) fn tell(text: &str) {
+    let text = format!("{}: {text}\n", test());
+    let written = env::var_os(FOLDER).map(|at| append(&Path::new(&at).join(LAST), &text));
+    if !matches!(written, Some(Ok(()))) {
+        eprint!("{text}");
+    }
+}
+
+/// Puts the row in the test's file, below those of its other clusters; the header's file comes first.
+fn write(folder: &Path, test: &str, rows: &str) -> std::io::Result<()> {
+    fs::write(folder.join("0"), header())?;
+    append(&folder.join(test), rows)
+}
+
+fn append(path: &Path, text: &str) -> std::io::Result<()> {
+    OpenOptions::new().create(true).append(true).open(path)?.write_all(text.as_bytes())
+}
+
+fn header() -> String {
+    let rule = COLUMNS.map(|(_, width)| "-".repeat(width));
+    line(&COLUMNS.map(|(title, _)| title)) + &line(&rule.each_ref().map(String::as_str))
+}
+
+/// One row: each cell broken into lines of its column.
+fn line(cells: &[&str; COLUMNS.len()]) -> String {
+    let cells: Vec<Vec<String>> =
+        cells.iter().zip(COLUMNS).map(|(cell, (_, width))| wrapped(cell, width)).collect();
+    let height = cells.iter().map(Vec::len).max().unwrap_or_default();
+    let mut text = String::new();
+    for n in 0..height {
+        let mut row = String::new();
+        for (cell, (_, width)) in cells.iter().zip(COLUMNS) {
+            let part = cell.get(n).map_or("", String::as_str);
+            write!(row, "{part:width$}  ").expect("a text takes everything");
+        }
+        text.push_str(row.trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+/// Breaks a text between words, and within those that are too long.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines = Vec::new();
+    for paragraph in text.lines() {
+        let mut line = String::new();
+        for word in paragraph.split(' ') {
+            let mut word: Vec<char> = word.chars().collect();
+            if !line.is_empty() && line.chars().count() + 1 + word.len() > width {
+                lines.push(std::mem::take(&mut line));
+            }
+            while word.len() > width {
+                lines.push(word.drain(..width).collect());
+            }
+            if !line.is_empty() {
+                line.push(' ');
+            }
+            line.extend(word);
+        }
+        lines.push(line);
+    }
+    lines
+}
+
+#[test]
+fn a_row_is_aligned_below_its_titles_and_fits_a_screen() {
+    let long = "word ".repeat(30) + &"x".repeat(70);
+    let text = header() + &line(&[&long, "healthy, lost at 3 s", "a\nb", "", "0..40", "12"]);
+    assert!(text.lines().all(|line| line.chars().count() <= 160), "{text}");
+    let titles = text.lines().next().unwrap();
+    let first = text.lines().find(|line| line.starts_with("word")).unwrap();
+    for (title, cell) in [("verdict", "healthy"), ("decision", "a"), ("recorded", "0..40")] {
+        assert_eq!(titles.find(title), first.find(&format!("  {cell}")).map(|at| at + 2), "{text}");
+    }
+    assert_eq!(text.matches('x').count(), 70, "nothing is left out");
+}

@@ -1,0 +1,301 @@
+//! API servers on separate machines, run by systemd or a kubelet.
+//!
+//! All keep what they have in the etcd beside them, and show one certificate. A kubelet and its containers are
+//! real (`units/node`), or played where it has to leave a pod down (`units/kubelet`).
+
+use std::{fmt::Write as _, fs, path::Path};
+
+use serde_json::{Value, json};
+
+use super::kubernetes::{Kubernetes, LEASE, ask, stages, write_keys};
+use crate::harness::{Etcd, GENEROUS, Machines, Shell, TestDir, eventually};
+
+const PORT: u16 = 6443;
+const MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
+
+/// What starts an API server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum By {
+    /// A unit of its own.
+    Unit,
+    /// What plays a kubelet, by a manifest.
+    Kubelet,
+    /// A real kubelet, in a container. Every machine is a node then: `n1` and on.
+    Containerd,
+}
+
+/// The API servers on the first machines.
+#[derive(Debug)]
+pub(crate) struct Planes {
+    by: By,
+    count: u8,
+    shell: Shell,
+    urls: Vec<String>,
+    dir: TestDir,
+}
+
+impl Planes {
+    /// Starts one on each of the first `count` machines, and waits until all are ready.
+    #[track_caller]
+    pub(crate) fn start(etcd: &Etcd, machines: &Machines<'_>, count: u8, by: By) -> Self {
+        let (dir, hosts) = (TestDir::new("planes"), machines.hosts());
+        let addresses: Vec<_> = (1..=count).map(|n| hosts.address(n)).collect();
+        let urls = addresses.iter().map(|at| format!("https://{at}:{PORT}")).collect();
+        write_keys(dir.path());
+        let certs = crate::harness::Certs::write(&dir.join("certs"), &addresses, None);
+        let planes = Self { by, count, shell: machines.shell().clone(), urls, dir };
+        planes.write_kubeconfig(&certs.ca(), &addresses[0].to_string());
+        for n in (1..=hosts.count()).filter(|_| by == By::Containerd) {
+            planes.give_kubeconfig(n, "/etc/kubernetes");
+            planes.shell.write_file(n, "/run/node", include_str!("../units/node"));
+            planes.shell.run(n, &format!("bash /run/node n{n} {}", hosts.address(n)));
+        }
+        let clients: Vec<&str> = etcd.members().iter().map(|one| one.client.as_str()).collect();
+        for (n, address) in (1..).zip(&addresses) {
+            for (name, file) in [("server.crt", "crt"), ("server.key", "key")] {
+                let text = fs::read(certs.file("server", file)).unwrap();
+                planes.shell.write_file(n, &format!("/etc/kubernetes/pki/{name}"), text);
+            }
+            for name in ["sa.key", "sa.pub", "tokens"] {
+                let text = fs::read(planes.dir.join(name)).unwrap();
+                planes.shell.write_file(n, &format!("/etc/kubernetes/pki/{name}"), text);
+            }
+            let mut argv = arguments(&clients.join(","), &address.to_string());
+            let of_etcd = etcd.certs().into_iter().flat_map(|certs| {
+                let own = |kind| certs.file("client", kind);
+                [("ca", certs.ca()), ("cert", own("crt")), ("key", own("key"))]
+            });
+            for (name, file) in of_etcd {
+                let path = format!("/etc/kubernetes/pki/etcd-{name}");
+                planes.shell.write_file(n, &path, fs::read(file).unwrap());
+                argv.push(format!("--etcd-{name}file={path}"));
+            }
+            planes.install(n, &argv);
+        }
+        for n in 1..=count {
+            eventually(GENEROUS, &format!("the API server on h{n} is ready"), || {
+                planes.is_ready(n)
+            });
+        }
+        planes
+    }
+
+    fn install(&self, n: u8, argv: &[String]) {
+        let unit = |command: &str| {
+            format!(
+                "[Service]\nExecStart={command}\nRestart=on-failure\nKillMode=process\n\
+                 [Install]\nWantedBy=multi-user.target\n"
+            )
+        };
+        let name = match self.by {
+            By::Containerd => {
+                return self.shell.write_file(n, MANIFEST, static_pod("kube-apiserver", argv));
+            }
+            By::Unit => {
+                let unit = unit(&argv.join(" "));
+                self.shell.write_file(n, "/etc/systemd/system/kube-apiserver.service", unit);
+                "kube-apiserver"
+            }
+            By::Kubelet => {
+                let mut words = String::new();
+                for word in argv {
+                    writeln!(words, "    - {word}").unwrap();
+                }
+                let manifest = format!(
+                    "apiVersion: v1\nkind: Pod\nmetadata: {{name: kube-apiserver, namespace: kube-system}}\n\
+                     spec:\n  containers:\n  - name: kube-apiserver\n    command:\n{words}"
+                );
+                self.shell.write_file(n, MANIFEST, manifest);
+                self.shell.write_file(
+                    n,
+                    "/usr/local/bin/kubelet",
+                    include_str!("../units/kubelet"),
+                );
+                let unit = unit("/bin/bash /usr/local/bin/kubelet");
+                self.shell.write_file(n, "/etc/systemd/system/kubelet.service", unit);
+                "kubelet"
+            }
+        };
+        self.shell.run(n, &format!("systemctl daemon-reload && systemctl enable -q --now {name}"));
+    }
+
+    fn write_kubeconfig(&self, ca: &Path, name: &str) {
+        let cluster = json!({
+            "server": self.urls[0], "certificate-authority": ca, "tls-server-name": name,
+        });
+        let kubeconfig = json!({
+            "apiVersion": "v1", "kind": "Config", "current-context": "lab",
+            "clusters": [{"name": "lab", "cluster": cluster}],
+            "users": [{"name": "admin", "user": {"token": super::kubernetes::TOKEN}}],
+            "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "admin"}}],
+        });
+        fs::write(self.dir.join("kubeconfig"), serde_yaml::to_string(&kubeconfig).unwrap())
+            .unwrap();
+    }
+
+    /// What names them in the configuration of quorate: the way to the first, and which service each is.
+    pub(crate) fn entry(&self) -> Value {
+        let service = match self.by {
+            By::Unit => "kube-apiserver.service",
+            By::Kubelet | By::Containerd => MANIFEST,
+        };
+        json!({"kubeconfig": self.dir.join("kubeconfig"), "services": {"api_server": service}})
+    }
+
+    /// What the first one has.
+    pub(crate) fn first(&self) -> Kubernetes {
+        self.on(1)
+    }
+
+    /// What the one on machine `n` has.
+    pub(crate) fn on(&self, n: u8) -> Kubernetes {
+        Kubernetes::at(&self.urls[usize::from(n) - 1], &self.dir.join("kubeconfig"))
+    }
+
+    /// Has each ask only the member of its own machine, as kubeadm does. For those of `By::Unit`.
+    #[track_caller]
+    pub(crate) fn stack_on(&self, etcd: &Etcd) {
+        for (n, member) in (1..=self.count).zip(etcd.members()) {
+            let own = format!("s|--etcd-servers=[^ ]*|--etcd-servers={}|", member.client);
+            let anew = "systemctl daemon-reload && systemctl restart kube-apiserver";
+            self.shell.run(
+                n,
+                &format!("sed -i '{own}' /etc/systemd/system/kube-apiserver.service && {anew}"),
+            );
+            eventually(GENEROUS, &format!("the API server on h{n} is ready"), || self.is_ready(n));
+        }
+    }
+
+    /// The same, with controllers that run until it is dropped.
+    pub(crate) fn with_controllers(&self) -> Kubernetes {
+        let mut kubernetes = self.first();
+        kubernetes.start_controllers("");
+        kubernetes
+    }
+
+    /// Gives the first machine this program of a control plane as a further static pod. For those of `By::Containerd`.
+    pub(crate) fn add_pod(&self, name: &str) {
+        self.give_kubeconfig(1, "/etc/kubernetes/pki");
+        let command = format!(
+            "/usr/bin/{name} --kubeconfig=/etc/kubernetes/pki/kubeconfig --leader-elect=false --secure-port=0"
+        );
+        let argv: Vec<String> = command.split(' ').map(str::to_owned).collect();
+        let manifest = MANIFEST.replace("kube-apiserver", name);
+        self.shell.write_file(1, &manifest, static_pod(name, &argv));
+    }
+
+    fn give_kubeconfig(&self, n: u8, folder: &str) {
+        let ca = self.dir.join("certs/ca.crt");
+        let kubeconfig = fs::read_to_string(self.dir.join("kubeconfig")).unwrap();
+        let kubeconfig = kubeconfig.replace(ca.to_str().unwrap(), "ca.crt");
+        self.shell.write_file(n, &format!("{folder}/ca.crt"), fs::read(&ca).unwrap());
+        self.shell.write_file(n, &format!("{folder}/kubeconfig"), kubeconfig);
+    }
+
+    /// Starts the controllers, and makes machine `n` the node `n<n>`, for each of the first `count`: kwok is its
+    /// `kubelet.service`, and reports the machine's own id.
+    #[track_caller]
+    pub(crate) fn with_nodes(&self, count: u8) -> Kubernetes {
+        let kubernetes = self.with_controllers();
+        for n in 1..=count {
+            let unit = format!(
+                "[Service]\nEnvironment=HOME=/root\nExecStart=/usr/bin/kwok --kubeconfig=/etc/kwok/kubeconfig \
+                 --config=/etc/kwok/stages --manage-single-node=n{n} --node-lease-duration-seconds={LEASE}\n\
+                 [Install]\nWantedBy=multi-user.target\n"
+            );
+            self.shell.write_file(n, "/etc/systemd/system/kubelet.service", unit);
+            self.give_kubeconfig(n, "/etc/kwok");
+            self.shell.write_file(n, "/etc/kwok/stages", stages());
+            let id = self.shell.run(n, "systemctl enable -q --now kubelet && cat /etc/machine-id");
+            let node = json!({"metadata": {"name": format!("n{n}")}, "status": {"nodeInfo": {"machineID": id}}});
+            kubernetes.make("/api/v1/nodes", &node);
+        }
+        kubernetes
+    }
+
+    /// The job by which Prometheus scrapes them.
+    pub(crate) fn job(&self, cluster: &str) -> Value {
+        let targets: Vec<&str> = self.urls.iter().map(|url| &url["https://".len()..]).collect();
+        json!({
+            "job_name": "apiserver", "scheme": "https", "metrics_path": "/metrics/slis",
+            "tls_config": {"ca_file": self.dir.join("certs/ca.crt")},
+            "authorization": {"credentials": super::kubernetes::TOKEN},
+            "static_configs": [{"targets": targets, "labels": {"cluster": cluster}}],
+        })
+    }
+
+    /// Whether the API server on machine `n` says that it is ready.
+    pub(crate) fn is_ready(&self, n: u8) -> bool {
+        let url = &self.urls[usize::from(n) - 1];
+        ask(url, &reqwest::Method::GET, "/readyz", None).code == 200
+    }
+
+    /// The processes of the API server on machine `n`.
+    pub(crate) fn pids(&self, n: u8) -> String {
+        self.shell.ask(n, "pgrep -x kube-apiserver").unwrap_or_default()
+    }
+
+    /// It ends on every machine, and nobody starts it again.
+    #[track_caller]
+    pub(crate) fn stop_all(&self) {
+        for n in 1..=self.count {
+            self.shell.run(n, "pkill -TERM -x kube-apiserver");
+        }
+        for n in 1..=self.count {
+            eventually(GENEROUS, &format!("the API server on h{n} ends"), || {
+                self.pids(n).is_empty()
+            });
+        }
+    }
+
+    /// The API server on machine `n` finds that its certificate is an expired one.
+    pub(crate) fn expire(&self, n: u8) {
+        for kind in ["crt", "key"] {
+            let text = fs::read(self.dir.join(&format!("certs/expired-server.{kind}"))).unwrap();
+            self.shell.write_file(n, &format!("/etc/kubernetes/pki/server.{kind}"), text);
+        }
+    }
+
+    /// From its next start on it ends at once, on machine `n`: somebody gave it an argument that it does not know.
+    #[track_caller]
+    pub(crate) fn misguide(&self, n: u8) {
+        let file = match self.by {
+            By::Unit => "/etc/systemd/system/kube-apiserver.service",
+            By::Kubelet | By::Containerd => MANIFEST,
+        };
+        self.shell.run(
+            n,
+            &format!("sed -i s/--secure-port/--secure-door/ {file} && systemctl daemon-reload"),
+        );
+    }
+}
+
+/// Without a probe of its own: no kubelet restarts it when it hangs.
+fn static_pod(name: &str, argv: &[String]) -> String {
+    let shared = [("programs", "/usr/bin"), ("libraries", "/lib"), ("keys", "/etc/kubernetes/pki")];
+    let container = json!({
+        "name": name, "image": "lab.example/base:1", "imagePullPolicy": "Never", "command": argv,
+        "volumeMounts": shared.map(|(name, path)| json!({"name": name, "mountPath": path})),
+    });
+    let spec = json!({
+        "hostNetwork": true, "terminationGracePeriodSeconds": 2, "containers": [container],
+        "volumes": shared.map(|(name, path)| json!({"name": name, "hostPath": {"path": path}})),
+    });
+    let metadata = json!({"name": name, "namespace": "kube-system"});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec});
+    serde_yaml::to_string(&pod).unwrap()
+}
+
+fn arguments(etcd: &str, address: &str) -> Vec<String> {
+    let pki = "/etc/kubernetes/pki";
+    let text = format!(
+        "/usr/bin/kube-apiserver --etcd-servers={etcd} --secure-port={PORT} --bind-address=0.0.0.0 \
+         --advertise-address={address} --endpoint-reconciler-type=none \
+         --tls-cert-file={pki}/server.crt --tls-private-key-file={pki}/server.key \
+         --service-account-issuer=https://lab --service-account-signing-key-file={pki}/sa.key \
+         --service-account-key-file={pki}/sa.pub --token-auth-file={pki}/tokens \
+         --authorization-mode=Node,RBAC --service-cluster-ip-range=10.96.0.0/16 \
+         --disable-admission-plugins=ServiceAccount --kubelet-preferred-address-types=InternalIP"
+    );
+    text.split_whitespace().map(str::to_owned).collect()
+}

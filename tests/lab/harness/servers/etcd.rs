@@ -1,0 +1,319 @@
+//! A real etcd cluster whose members can be started, stopped, killed and wiped.
+//!
+//! Every start and stop goes through `deploy/demo/etcd-service`, the script that quorate's
+//! `command` service manager gets too: what one starts the other can stop. On `Machines` it is
+//! systemd that both ask.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    process::Command,
+    sync::{Arc, OnceLock},
+    thread,
+    time::Duration,
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use self::units::Units;
+pub(crate) use self::{layout::Layout, units::Unit};
+use crate::harness::{
+    Certs, GENEROUS, TestDir, Tools, daemon::Daemon, eventually, free_ports, report::table::Row,
+    tools::repository, traffic::acknowledged::Acknowledged,
+};
+
+mod client;
+mod layout;
+mod units;
+
+/// One member, whether it runs or not.
+#[derive(Debug)]
+pub(crate) struct Member {
+    /// `m1` and on.
+    pub(crate) name: String,
+    /// Client URL.
+    pub(crate) client: String,
+    /// Peer URL.
+    pub(crate) peer: String,
+    /// URL of the metrics listener, always plain HTTP.
+    pub(crate) metrics: String,
+    /// Data directory.
+    pub(crate) data: PathBuf,
+    /// The host's name in quorate's configuration.
+    pub(crate) host: String,
+    /// Address of all its ports.
+    pub(crate) address: IpAddr,
+    prefix: String,
+}
+
+impl Member {
+    /// What etcd needs to be this one of `members`, on this data and these listeners: for clients, for
+    /// peers, for metrics.
+    fn flags(
+        &self,
+        members: &[Self],
+        data: &Path,
+        [client, peer, metrics]: [&str; 3],
+    ) -> Vec<String> {
+        let peers: Vec<String> =
+            members.iter().map(|member| format!("{}={}", member.name, member.peer)).collect();
+        vec![
+            format!("--name={}", self.name),
+            format!("--data-dir={}", data.display()),
+            format!("--listen-client-urls={client}"),
+            format!("--advertise-client-urls={client}"),
+            format!("--listen-peer-urls={peer}"),
+            format!("--initial-advertise-peer-urls={}", self.peer),
+            format!("--listen-metrics-urls={metrics}"),
+            format!("--initial-cluster={}", peers.join(",")),
+            "--initial-cluster-token=lab".to_owned(),
+        ]
+    }
+}
+
+/// A process of a former member. Dropping it ends it.
+#[derive(Debug)]
+pub(crate) struct Revived {
+    /// The process.
+    pub(crate) daemon: Daemon,
+    /// Client URL.
+    pub(crate) client: String,
+    /// URL of the metrics listener.
+    pub(crate) metrics: String,
+}
+
+/// A cluster of real processes. Dropping it ends them.
+#[derive(Debug)]
+pub(crate) struct Etcd {
+    dir: TestDir,
+    members: Vec<Member>,
+    args: Vec<String>,
+    certs: Option<Certs>,
+    /// Of `root`, once users are demanded.
+    password: OnceLock<String>,
+    written: Acknowledged,
+    row: Arc<Row>,
+    /// Where systemd keeps the members running, and not the script.
+    units: Option<Units>,
+}
+
+impl Etcd {
+    /// The cluster's folder, which holds everything of it.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// All members of the layout.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// The names of all members.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.members.iter().map(|member| member.name.as_str())
+    }
+
+    /// What this test's clients got acknowledged.
+    pub(crate) fn written(&self) -> &Acknowledged {
+        &self.written
+    }
+
+    /// The row of the suite's table that tells of this cluster.
+    pub(in crate::harness) fn row(&self) -> Arc<Row> {
+        Arc::clone(&self.row)
+    }
+
+    /// The certificates, with TLS.
+    pub(crate) fn certs(&self) -> Option<&Certs> {
+        self.certs.as_ref()
+    }
+
+    /// A member by name.
+    #[track_caller]
+    pub(crate) fn member(&self, name: &str) -> &Member {
+        let found = self.members.iter().find(|member| member.name == name);
+        found.unwrap_or_else(|| panic!("no member {name}"))
+    }
+
+    /// The script that runs the members, to be called with the folder, a verb and a name.
+    pub(crate) fn service_script() -> PathBuf {
+        repository("deploy/demo/etcd-service")
+    }
+
+    /// Starts every member.
+    #[track_caller]
+    pub(crate) fn start_all(&self) {
+        self.names().for_each(|name| self.start(name));
+    }
+
+    /// Starts a member.
+    #[track_caller]
+    pub(crate) fn start(&self, name: &str) {
+        self.start_with(name, &[]);
+    }
+
+    /// Starts a member with more flags, which win over the usual ones.
+    #[track_caller]
+    pub(crate) fn start_with(&self, name: &str, flags: &[&str]) {
+        self.try_start(name, flags).unwrap();
+    }
+
+    /// Starts a member that may refuse; the error is what the script said.
+    pub(crate) fn try_start(&self, name: &str, flags: &[&str]) -> Result<(), String> {
+        self.service("start", name, flags)
+    }
+
+    /// SIGTERM, and proof that the process is gone.
+    #[track_caller]
+    pub(crate) fn stop(&self, name: &str) {
+        self.service("stop", name, &[]).unwrap();
+    }
+
+    /// The member's pid while it runs.
+    pub(crate) fn pid(&self, name: &str) -> Option<u32> {
+        if let Some(units) = &self.units {
+            return units.pid(name);
+        }
+        let output = self.script("status", name).output().unwrap();
+        String::from_utf8_lossy(&output.stdout).trim().parse().ok()
+    }
+
+    /// SIGKILL, and waits until the process is gone.
+    #[track_caller]
+    pub(crate) fn kill9(&self, name: &str) {
+        kill(self.pid(name).unwrap_or_else(|| panic!("{name} does not run")));
+        eventually(GENEROUS, &format!("{name} is gone"), || self.pid(name).is_none());
+    }
+
+    /// SIGSTOP: it hangs, and answers nobody.
+    #[track_caller]
+    pub(crate) fn pause(&self, name: &str) {
+        self.signal(name, Signal::STOP);
+    }
+
+    /// SIGCONT: it goes on as if nothing had been.
+    #[track_caller]
+    pub(crate) fn resume(&self, name: &str) {
+        self.signal(name, Signal::CONT);
+    }
+
+    #[track_caller]
+    fn signal(&self, name: &str, signal: Signal) {
+        let pid = self.pid(name).unwrap_or_else(|| panic!("{name} does not run"));
+        kill_process(Pid::from_raw(i32::try_from(pid).unwrap()).unwrap(), signal).unwrap();
+    }
+
+    /// Removes a stopped member's data directory, as a lost disk does.
+    #[track_caller]
+    pub(crate) fn wipe(&self, name: &str) {
+        assert!(self.pid(name).is_none(), "{name} runs: a wipe would not be one");
+        let data = &self.member(name).data;
+        match &self.units {
+            Some(units) => units.remove(name, &data.join("member")),
+            None => fs::remove_dir_all(data).unwrap(),
+        }
+    }
+
+    /// SIGKILL and a wiped disk: the member is gone for good.
+    #[track_caller]
+    pub(crate) fn destroy(&self, name: &str) {
+        self.kill9(name);
+        self.wipe(name);
+    }
+
+    /// Starts a member's process on other data and other ports: an old host that comes back while
+    /// its place is taken. `data` is best in the cluster's folder.
+    pub(crate) fn revive(&self, name: &str, data: &Path) -> Revived {
+        let member = self.member(name);
+        let scheme = if self.certs.is_some() { "https" } else { "http" };
+        let port = free_ports(3);
+        let client = format!("{scheme}://{}:{port}", member.address);
+        let peer = format!("{scheme}://{}:{}", member.address, port + 1);
+        let metrics = format!("http://{}:{}", member.address, port + 2);
+        let mut argv: Vec<String> = member.prefix.split_whitespace().map(str::to_owned).collect();
+        argv.push(Tools::find().etcd.display().to_string());
+        argv.extend(member.flags(&self.members, data, [&client, &peer, &metrics]));
+        argv.extend(self.args.iter().cloned());
+        let mut daemon =
+            Daemon::new(argv, self.dir(), &self.dir.join(&format!("{name}-revived.log")));
+        daemon.start();
+        Revived { daemon, client, metrics }
+    }
+
+    /// What a member has printed, from all its starts.
+    pub(crate) fn log(&self, name: &str) -> String {
+        if let Some(units) = &self.units {
+            return units.log(name);
+        }
+        let text = fs::read(self.dir.join(name).join("etcd.log")).unwrap_or_default();
+        String::from_utf8_lossy(&text).into_owned()
+    }
+
+    /// The pids of all etcd processes that run on something of this cluster, members or not.
+    pub(crate) fn processes(&self) -> BTreeSet<u32> {
+        processes_in(self.dir()).into_iter().collect()
+    }
+
+    fn service(&self, verb: &str, name: &str, flags: &[&str]) -> Result<(), String> {
+        if let Some(units) = &self.units {
+            assert!(flags.is_empty(), "the unit of {name} says how it starts");
+            return units.ask(verb, name);
+        }
+        let output = self.script(verb, name).args(flags).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr).into_owned();
+        if output.status.success() { Ok(()) } else { Err(said) }
+    }
+
+    fn script(&self, verb: &str, name: &str) -> Command {
+        let mut command = Command::new(Self::service_script());
+        command.arg(self.dir()).args([verb, name]);
+        command
+    }
+}
+
+impl Drop for Etcd {
+    fn drop(&mut self) {
+        if self.row.is_told() {
+            // in a thread of its own: a panic in here would end the process where the test has failed
+            let left = thread::scope(|scope| scope.spawn(|| self.left()).join());
+            self.row.left(left.ok().flatten());
+        }
+        // Members, and copies that something started from this folder and did not end.
+        // A process that is ending still writes: gone first, so that the folder can be removed.
+        for _ in 0..100 {
+            let left = processes_in(self.dir());
+            if left.is_empty() {
+                break;
+            }
+            left.into_iter().for_each(kill);
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+/// The etcd processes whose command line names something in `dir`, which only this test knows.
+fn processes_in(dir: &Path) -> Vec<u32> {
+    let needle = format!("{}/", dir.display());
+    let mut pids = Vec::new();
+    for entry in fs::read_dir("/proc").unwrap().flatten() {
+        let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else {
+            continue;
+        };
+        // Empty for a process that has just ended.
+        let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        let line = String::from_utf8_lossy(&line);
+        let program = line.split('\0').next().unwrap_or_default();
+        if program.ends_with("/etcd") && line.contains(&needle) {
+            pids.push(pid);
+        }
+    }
+    pids
+}
+
+fn kill(pid: u32) {
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).expect("a pid of a process");
+    // It may have ended by itself meanwhile.
+    kill_process(pid, Signal::KILL).ok();
+}

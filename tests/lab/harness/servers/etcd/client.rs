@@ -1,0 +1,344 @@
+//! Asks and writes, each call to one named member and with a bound on its time.
+//!
+//! Reads are serializable: what this member has on its own disk, with or without a quorum.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    ops::RangeInclusive,
+    time::Duration,
+};
+
+use etcd_client::{
+    AlarmAction, AlarmOptions, AlarmType, Certificate, Client, ConnectOptions, Error, GetOptions,
+    Identity, KeyValue, TlsOptions, UserAddOptions,
+};
+
+use super::Etcd;
+use crate::harness::{
+    GENEROUS, eventually_some,
+    report::table::Left,
+    traffic::acknowledged::{Ack, now},
+    wait_for,
+};
+
+/// A call that takes longer has no answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// What a member says of itself.
+#[derive(Clone, Debug)]
+pub(crate) struct Status {
+    /// The member's id.
+    pub(crate) id: u64,
+    /// The cluster's id.
+    pub(crate) cluster: u64,
+    /// The leader's id, if it sees one.
+    pub(crate) leader: Option<u64>,
+    /// Revision of its store.
+    pub(crate) revision: i64,
+    /// Raft index.
+    pub(crate) index: u64,
+    /// Raft term.
+    pub(crate) term: u64,
+    /// Whether it is a learner.
+    pub(crate) learner: bool,
+    /// Of its program.
+    pub(crate) version: String,
+}
+
+/// A row of the member list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Listed {
+    /// The member's id.
+    pub(crate) id: u64,
+    /// Its name, empty before its first start.
+    pub(crate) name: String,
+    /// Whether it is a learner.
+    pub(crate) learner: bool,
+    /// Its peer URLs.
+    pub(crate) peers: Vec<String>,
+}
+
+/// A hash over all keys at a revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Hash {
+    /// The hash itself.
+    pub(crate) value: u32,
+    /// The compact revision it depends on.
+    pub(crate) compact_revision: i64,
+    /// The member's revision when it answered.
+    pub(crate) revision: i64,
+}
+
+impl Etcd {
+    /// What the member says of itself; `None` when it does not answer.
+    pub(crate) fn status(&self, name: &str) -> Option<Status> {
+        // without a user, as far as it goes (3.5): a login needs a leader, and whoever asks may want to know that
+        // there is none
+        let asked = async {
+            let answer = self.connect(name, None).await?.status().await;
+            let (Err(_), Some(user)) = (&answer, self.password()) else { return answer };
+            self.connect(name, Some(user)).await?.status().await
+        };
+        // The client's own limits leave out a TLS handshake that is never answered.
+        let answer = wait_for(async { tokio::time::timeout(TIMEOUT * 2, asked).await });
+        let answer = answer.ok()?.ok()?;
+        let header = answer.header()?;
+        Some(Status {
+            id: header.member_id(),
+            cluster: header.cluster_id(),
+            leader: Some(answer.leader()).filter(|leader| *leader != 0),
+            revision: header.revision(),
+            index: answer.raft_index(),
+            term: answer.raft_term(),
+            learner: answer.is_learner(),
+            version: answer.version().to_owned(),
+        })
+    }
+
+    /// Waits until all members that run agree on a leader among them; returns its name.
+    #[track_caller]
+    pub(crate) fn wait_leader(&self) -> String {
+        eventually_some(GENEROUS, "the running members agree on a leader", || {
+            let running: Vec<&str> = self.names().filter(|name| self.pid(name).is_some()).collect();
+            let mut leader = None;
+            let mut seen = None;
+            for name in running {
+                let status = self.status(name)?;
+                if *seen.get_or_insert(status.leader?) != status.leader? {
+                    return None;
+                }
+                if status.leader == Some(status.id) {
+                    leader = Some(name.to_owned());
+                }
+            }
+            leader
+        })
+    }
+
+    /// Waits until the member answers and sees no leader.
+    #[track_caller]
+    pub(crate) fn wait_leaderless(&self, name: &str) -> Status {
+        eventually_some(GENEROUS, &format!("{name} sees no leader"), || {
+            self.status(name).filter(|status| status.leader.is_none())
+        })
+    }
+
+    /// Writes one key; returns its revision.
+    pub(crate) fn put(&self, name: &str, key: &str, value: &str) -> Result<i64, Error> {
+        wait_for(async {
+            self.told(&mut self.connect(name, self.password()).await?, key, value).await
+        })
+        .map(|ack| ack.revision)
+    }
+
+    /// Writes one key; who took it, where anybody did.
+    pub(crate) fn write(&self, name: &str, key: &str) -> Option<Ack> {
+        wait_for(async {
+            self.told(&mut self.connect(name, self.password()).await?, key, "v").await
+        })
+        .ok()
+    }
+
+    /// Writes, and remembers what came of it.
+    async fn told(&self, client: &mut Client, key: &str, value: &str) -> Result<Ack, Error> {
+        let sent = now();
+        let answer = client.put(key, value, None).await;
+        let acked = now();
+        let answer = answer.inspect_err(|_| self.written().add_untold())?;
+        let header = answer.header().expect("etcd always sends a header");
+        let (cluster, revision) = (header.cluster_id(), header.revision());
+        let ack = Ack { key: key.to_owned(), cluster, revision, sent, acked };
+        self.written().add(ack.clone());
+        Ok(ack)
+    }
+
+    /// Every key with this prefix that the member has; `None` when it does not answer.
+    pub(crate) fn keys(&self, name: &str, prefix: &str) -> Option<BTreeSet<String>> {
+        let options = GetOptions::new().with_serializable().with_prefix().with_keys_only();
+        let ask = self.ask(name, async |mut client| client.get(prefix, Some(options)).await);
+        let keys = ask.ok()?;
+        Some(keys.kvs().iter().map(|pair| pair.key_str().unwrap().to_owned()).collect())
+    }
+
+    /// What is left of the acknowledged writes; `None` where nothing was written, or the cluster does not
+    /// serve: what stands on disks may still come back.
+    pub(super) fn left(&self) -> Option<Left> {
+        let acks = self.written().acks();
+        let leads = |name: &&str| self.status(name).is_some_and(|status| status.leader.is_some());
+        let options = || GetOptions::new().with_prefix().with_keys_only();
+        let kept = self.names().filter(|_| !acks.is_empty()).filter(leads).find_map(|name| {
+            self.ask(name, async |mut client| client.get("", Some(options())).await).ok()
+        })?;
+        // a key tells of its first and its last write, and what lies in between was written to it
+        let kept = kept
+            .kvs()
+            .iter()
+            .map(|pair| (pair.key_str().unwrap(), pair.create_revision()..=pair.mod_revision()));
+        let kept: BTreeMap<&str, RangeInclusive<i64>> = kept.collect();
+        let is_kept = |ack: &&Ack| {
+            kept.get(ack.key.as_str()).is_some_and(|written| written.contains(&ack.revision))
+        };
+        let keys: BTreeSet<&str> = acks.iter().map(|ack| ack.key.as_str()).collect();
+        Some(Left {
+            version: self.names().find_map(|name| self.status(name))?.version,
+            keys_before: keys.len(),
+            keys_after: keys.iter().filter(|key| kept.contains_key(*key)).count(),
+            lost: acks.iter().filter(|ack| !is_kept(ack)).count(),
+        })
+    }
+
+    /// Writes `prefix00000` and on, each key a revision of its own; returns the last revision.
+    #[track_caller]
+    pub(crate) fn put_many(&self, name: &str, prefix: &str, count: u32) -> i64 {
+        let value = "v".repeat(64);
+        wait_for(async {
+            let mut client = self.connect(name, self.password()).await.unwrap();
+            let mut revision = 0;
+            for n in 0..count {
+                let key = format!("{prefix}{n:05}");
+                revision = self.told(&mut client, &key, &value).await.unwrap().revision;
+            }
+            revision
+        })
+    }
+
+    /// Writes 200 kB at a time over so many keys until the quota refuses it; returns the last revision.
+    #[track_caller]
+    pub(crate) fn fill(&self, name: &str, keys: usize) -> i64 {
+        let value = "f".repeat(200_000);
+        let mut revision = 0;
+        for n in 0.. {
+            match self.put(name, &format!("fill{}", n % keys), &value) {
+                Ok(at) => revision = at,
+                Err(error) if error.to_string().contains("space exceeded") => break,
+                Err(error) => panic!("{name} takes no write: {error}"),
+            }
+        }
+        revision
+    }
+
+    /// Raises the alarm that a member's data is not what the others have.
+    #[track_caller]
+    pub(crate) fn call_corrupt(&self, name: &str) {
+        let mut about = AlarmOptions::new();
+        about.with_member(self.status(name).unwrap().id);
+        let raise = async |mut client: Client| {
+            client.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(about)).await
+        };
+        self.ask(name, raise).unwrap();
+    }
+
+    /// How many alarms stand, as the member tells.
+    pub(crate) fn alarms(&self, name: &str) -> usize {
+        let ask =
+            async |mut client: Client| client.alarm(AlarmAction::Get, AlarmType::None, None).await;
+        self.ask(name, ask).unwrap().alarms().len()
+    }
+
+    /// The value this member has for the key.
+    pub(crate) fn get_serializable(&self, name: &str, key: &str) -> Option<String> {
+        let options = GetOptions::new().with_serializable();
+        let answer =
+            self.ask(name, async |mut client| client.get(key, Some(options)).await).ok()?;
+        answer.kvs().first().map(|pair: &KeyValue| pair.value_str().unwrap().to_owned())
+    }
+
+    /// How many keys with this prefix the member has; `None` when it does not answer.
+    pub(crate) fn count_keys(&self, name: &str, prefix: &str) -> Option<i64> {
+        let options = GetOptions::new().with_serializable().with_prefix().with_count_only();
+        let ask = self.ask(name, async |mut client| client.get(prefix, Some(options)).await);
+        ask.ok().map(|answer| answer.count())
+    }
+
+    /// The member list as this member has it, by id; `None` when it does not answer.
+    pub(crate) fn member_list(&self, name: &str) -> Option<Vec<Listed>> {
+        let answer = self.ask(name, async |mut client| client.member_list().await).ok()?;
+        let mut members: Vec<Listed> = answer
+            .members()
+            .iter()
+            .map(|member| Listed {
+                id: member.id(),
+                name: member.name().to_owned(),
+                learner: member.is_learner(),
+                peers: member.peer_urls().to_vec(),
+            })
+            .collect();
+        members.sort_by_key(|member| member.id);
+        Some(members)
+    }
+
+    /// The hash over all keys at `revision`, or at the member's newest for 0.
+    pub(crate) fn hashkv(&self, name: &str, revision: i64) -> Option<Hash> {
+        let ask = self.ask(name, async |mut client| client.hash_kv(revision).await);
+        let answer = ask.ok()?;
+        Some(Hash {
+            value: answer.hash(),
+            compact_revision: answer.compact_version(),
+            revision: answer.header()?.revision(),
+        })
+    }
+
+    /// Forgets the history up to `revision`.
+    #[track_caller]
+    pub(crate) fn compact(&self, name: &str, revision: i64) {
+        self.ask(name, async |mut client| client.compact(revision, None).await).unwrap();
+    }
+
+    fn ask<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        name: &str,
+        call: impl FnOnce(Client) -> F,
+    ) -> Result<T, Error> {
+        wait_for(async { call(self.connect(name, self.password()).await?).await })
+    }
+
+    /// Turns RBAC on: `root` with this password, and one user without any, who is known by the common
+    /// name of a certificate; both may do everything. From now on everything is asked as `root`.
+    #[track_caller]
+    pub(crate) fn demand_users(&self, password: &str, certified: &str) {
+        wait_for(async {
+            let mut client = self.connect("m1", None).await.unwrap();
+            client.role_add("root").await.unwrap();
+            client.user_add("root", password, None).await.unwrap();
+            let by_certificate = UserAddOptions::new().with_no_pwd();
+            client.user_add(certified, "", Some(by_certificate)).await.unwrap();
+            for user in ["root", certified] {
+                client.user_grant_role(user, "root").await.unwrap();
+            }
+            client.auth_enable().await.unwrap();
+        });
+        self.password.set(password.to_owned()).unwrap();
+    }
+
+    /// The names of all users, as `root` sees them.
+    pub(crate) fn users(&self, name: &str) -> Vec<String> {
+        let answer = self.ask(name, async |mut client| client.user_list().await);
+        answer.unwrap().users().to_vec()
+    }
+
+    /// What a read without a user is answered.
+    pub(crate) fn read_as_nobody(&self, name: &str) -> Result<i64, Error> {
+        let asked = async { self.connect(name, None).await?.get("k", None).await };
+        wait_for(asked).map(|answer| answer.count())
+    }
+
+    fn password(&self) -> Option<&str> {
+        self.password.get().map(String::as_str)
+    }
+
+    async fn connect(&self, name: &str, password: Option<&str>) -> Result<Client, Error> {
+        let mut options = ConnectOptions::new().with_timeout(TIMEOUT).with_connect_timeout(TIMEOUT);
+        if let Some(password) = password {
+            options = options.with_user("root", password);
+        }
+        if let Some(certs) = self.certs() {
+            let read = |name: &str, kind: &str| std::fs::read(certs.file(name, kind)).unwrap();
+            let tls = TlsOptions::new()
+                .ca_certificate(Certificate::from_pem(read("ca", "crt")))
+                .identity(Identity::from_pem(read("client", "crt"), read("client", "key")));
+            options = options.with_tls(tls);
+        }
+        Client::connect([self.member(name).client.as_str()], Some(options)).await
+    }
+}

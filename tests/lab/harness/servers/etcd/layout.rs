@@ -1,0 +1,166 @@
+//! What a cluster is to look like, before it is there.
+
+use std::{
+    fmt::Write as _,
+    fs,
+    net::{IpAddr, Ipv4Addr},
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+};
+
+use jiff::civil::Date;
+
+use super::{Etcd, Member, Unit, units::Units};
+use crate::harness::{
+    Certs, Hosts, Machines, TestDir, Tools, free_ports, report::table::Row,
+    traffic::acknowledged::Acknowledged,
+};
+
+/// What a cluster is to look like; `start` makes it.
+#[derive(Debug)]
+pub(crate) struct Layout<'h> {
+    members: u8,
+    #[expect(clippy::option_option, reason = "without TLS; with it; with it until a day")]
+    tls: Option<Option<Date>>,
+    hosts: Option<&'h Hosts>,
+    units: Option<(Unit, &'h Machines<'h>)>,
+    args: Vec<String>,
+    program: Option<PathBuf>,
+}
+
+impl<'h> Layout<'h> {
+    /// So many members, `m1` and on, on free ports of loopback and without TLS.
+    pub(crate) fn of(members: u8) -> Self {
+        Self { members, tls: None, hosts: None, units: None, args: Vec::new(), program: None }
+    }
+
+    /// Mutual TLS on client and peer ports.
+    pub(crate) fn with_tls(mut self) -> Self {
+        self.tls = Some(None);
+        self
+    }
+
+    /// The same, with certificates that end then.
+    pub(crate) fn with_tls_until(mut self, end: Date) -> Self {
+        self.tls = Some(Some(end));
+        self
+    }
+
+    /// Member `m1` on the first host, and so on, with etcd's usual ports.
+    pub(crate) fn on(mut self, hosts: &'h Hosts) -> Self {
+        self.hosts = Some(hosts);
+        self
+    }
+
+    /// The same, kept running by systemd on the machines of these hosts.
+    pub(crate) fn by_systemd(mut self, unit: Unit, machines: &'h Machines<'h>) -> Self {
+        self.units = Some((unit, machines));
+        self.on(machines.hosts())
+    }
+
+    /// Runs this etcd instead of the installed one.
+    pub(crate) fn program(mut self, path: &Path) -> Self {
+        self.program = Some(path.to_owned());
+        self
+    }
+
+    /// A flag for every member.
+    pub(crate) fn arg(mut self, flag: &str) -> Self {
+        self.args.push(flag.to_owned());
+        self
+    }
+
+    /// Starts all members and waits for a leader.
+    #[track_caller]
+    pub(crate) fn start(self) -> Etcd {
+        let row = Arc::new(Row::new());
+        let dir = TestDir::new("etcd");
+        let members: Vec<Member> = (1..=self.members).map(|n| self.member(n, &dir)).collect();
+        let certs = self.tls.map(|end| {
+            let mut addresses: Vec<IpAddr> = members.iter().map(|member| member.address).collect();
+            addresses.push(Ipv4Addr::LOCALHOST.into());
+            Certs::write(&dir.join("tls"), &addresses, end)
+        });
+        let units = self.units.map(|(unit, machines)| {
+            Units::install(unit, machines, &members, certs.as_ref(), &self.args, &dir.join("units"))
+        });
+        let mut args = self.args;
+        args.extend(certs.iter().flat_map(Certs::etcd_args));
+        let program = self.program.as_ref().unwrap_or(&Tools::find().etcd);
+        fs::write(dir.join("members.env"), members_env(program, &members, &args)).unwrap();
+        let (password, written) = (OnceLock::new(), Acknowledged::default());
+        let etcd = Etcd { dir, members, args, certs, password, written, row, units };
+        etcd.start_all();
+        etcd.wait_leader();
+        etcd
+    }
+
+    /// Members `etcd-0` and on at this address, which somebody else is to start. The last digit of each port is
+    /// the ordinal.
+    pub(in crate::harness) fn of_pods(&self, address: IpAddr) -> Etcd {
+        let (dir, scheme) =
+            (TestDir::new("pods"), if self.tls.is_some() { "https" } else { "http" });
+        let certs = self.tls.map(|end| Certs::write(&dir.join("tls"), &[address], end));
+        let member = |n| Member {
+            name: format!("etcd-{n}"),
+            client: format!("{scheme}://{address}:301{n}"),
+            peer: format!("{scheme}://{address}:302{n}"),
+            metrics: format!("http://{address}:303{n}"),
+            data: "/data/etcd".into(),
+            host: format!("etcd-{n}"),
+            address,
+            prefix: String::new(),
+        };
+        unstarted(dir, (0..self.members).map(member).collect(), certs)
+    }
+
+    /// The same members, which another program has within it. The test puts its certificates in the place of these.
+    pub(crate) fn embedded(self) -> Etcd {
+        let dir = TestDir::new("embedded");
+        let members = (1..=self.members).map(|n| self.member(n, &dir)).collect();
+        let certs = Certs::write(&dir.join("tls"), &[Ipv4Addr::LOCALHOST.into()], None);
+        unstarted(dir, members, Some(certs))
+    }
+
+    fn member(&self, n: u8, dir: &TestDir) -> Member {
+        let name = format!("m{n}");
+        let scheme = if self.tls.is_some() { "https" } else { "http" };
+        let (address, port, prefix) = match self.hosts {
+            Some(hosts) => (hosts.address(n), 2379, hosts.prefix(n)),
+            None => (Ipv4Addr::LOCALHOST.into(), free_ports(3), String::new()),
+        };
+        Member {
+            client: format!("{scheme}://{address}:{port}"),
+            peer: format!("{scheme}://{address}:{}", port + 1),
+            metrics: format!("http://{address}:{}", port + 2),
+            data: match self.units {
+                Some((unit, _)) => unit.data().into(),
+                None => dir.join(&name).join("data"),
+            },
+            host: format!("h{n}"),
+            name,
+            address,
+            prefix,
+        }
+    }
+}
+
+fn unstarted(dir: TestDir, members: Vec<Member>, certs: Option<Certs>) -> Etcd {
+    let (password, written, row) = (OnceLock::new(), Acknowledged::default(), Arc::new(Row::new()));
+    Etcd { dir, members, args: Vec::new(), certs, password, written, row, units: None }
+}
+
+fn members_env(program: &Path, members: &[Member], args: &[String]) -> String {
+    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    let etcd = program.display();
+    let mut text = format!("etcd={etcd}\ntoken=lab\nmembers=({})\n", names.join(" "));
+    for member in members {
+        let Member { name, client, peer, metrics, data, prefix, .. } = member;
+        let data = data.display();
+        writeln!(text, "client[{name}]={client}\npeer[{name}]={peer}").unwrap();
+        writeln!(text, "metrics[{name}]={metrics}\ndata[{name}]={data}").unwrap();
+        writeln!(text, "prefix[{name}]='{prefix}'").unwrap();
+    }
+    writeln!(text, "args=({})", args.join(" ")).unwrap();
+    text
+}

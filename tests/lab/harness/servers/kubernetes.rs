@@ -1,0 +1,507 @@
+//! A real Kubernetes control plane on a test etcd. A simulated kubelet stops when its node loses a label.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::{Value, json};
+
+use crate::harness::{
+    Etcd, GENEROUS, PROGRAM, TestDir, Tools, daemon::Daemon, eventually, free_port, free_ports,
+    repository, traffic::http::Answer, use_ring,
+};
+
+pub(super) const TOKEN: &str = "admin-of-the-lab";
+/// The label by which a node has a kubelet.
+const ALIVE: &str = "alive";
+/// Seconds that the lease of a node lasts; it is renewed four times as often.
+pub(super) const LEASE: u8 = 8;
+/// The label by which its kubelet finds its network broken.
+const BROKEN: &str = "broken";
+/// Who `deploy/kubernetes/patient` makes of quorate, and the token by which it is known here.
+const ACCOUNT: (&str, &str) = ("system:serviceaccount:quorate:quorate", "token-of-quorate");
+
+/// A control plane with its nodes. Dropping it ends it.
+#[derive(Debug)]
+pub(crate) struct Kubernetes {
+    url: String,
+    kubeconfig: PathBuf,
+    daemons: Vec<Daemon>,
+    dir: TestDir,
+}
+
+impl Kubernetes {
+    /// Starts one that keeps all it has in `etcd`, with these nodes, and waits until they are ready.
+    #[track_caller]
+    pub(crate) fn on(etcd: &Etcd, nodes: &[&str]) -> Self {
+        let mut kubernetes = Self::bare(etcd);
+        kubernetes.start_controllers("");
+        kubernetes.start_kubelets();
+        kubernetes.add_nodes(nodes);
+        kubernetes
+    }
+
+    /// Starts an API server, and nobody who acts on what it has.
+    #[track_caller]
+    pub(crate) fn bare(etcd: &Etcd) -> Self {
+        let (dir, port) = (TestDir::new("kubernetes"), free_port());
+        let url = format!("https://127.0.0.1:{port}");
+        write_files(&dir, &url);
+        let mut kubernetes =
+            Self { url, kubeconfig: dir.join("kubeconfig"), daemons: Vec::new(), dir };
+        let members: Vec<&str> = etcd.members().iter().map(|one| one.client.as_str()).collect();
+        let args = format!(
+            "--etcd-servers={} --secure-port={port} --bind-address=127.0.0.1 \
+             --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir=certs \
+             --service-account-issuer=https://lab --service-account-signing-key-file=sa.key \
+             --service-account-key-file=sa.pub --token-auth-file=tokens --authorization-mode=Node,RBAC \
+             --service-cluster-ip-range=10.96.0.0/16 --disable-admission-plugins=ServiceAccount \
+             --allow-privileged --audit-policy-file=audit.yaml --audit-log-path=audit",
+            members.join(",")
+        );
+        kubernetes.start(&Tools::kubernetes().join("kube-apiserver"), &args);
+        kubernetes.await_api();
+        kubernetes
+    }
+
+    /// That of an API server that runs elsewhere.
+    pub(in crate::harness) fn at(url: &str, kubeconfig: &Path) -> Self {
+        let (url, kubeconfig) = (url.to_owned(), kubeconfig.to_owned());
+        let dir = TestDir::new("kubernetes");
+        Self { url, kubeconfig, daemons: Vec::new(), dir }
+    }
+
+    fn start(&mut self, program: &Path, args: &str) {
+        self.daemons.push(self.launch(program, args));
+    }
+
+    fn launch(&self, program: &Path, args: &str) -> Daemon {
+        let name = program.file_name().unwrap().to_str().unwrap();
+        let words = program.to_str().into_iter().chain(args.split_whitespace()).map(str::to_owned);
+        let mut daemon = Daemon::new(words.collect(), self.dir.path(), &self.dir.join(name));
+        daemon.env("PATH", self.dir.path().to_str().unwrap());
+        daemon.start();
+        daemon
+    }
+
+    /// Pods that name no node are given one until this is dropped.
+    pub(crate) fn scheduler(&self) -> Daemon {
+        let kubeconfig = self.kubeconfig.display();
+        // it may miss that a claim was bound, and would try that pod again after five minutes
+        let args = format!(
+            "--kubeconfig={kubeconfig} --leader-elect=false --secure-port=0 --pod-max-in-unschedulable-pods-duration=5s"
+        );
+        self.launch(&Tools::kubernetes().join("kube-scheduler"), &args)
+    }
+
+    /// Nodes count as lost after 10 s and not after 50. Of the controllers only those run that most tests meet,
+    /// and `more`, each behind a comma.
+    pub(super) fn start_controllers(&mut self, more: &str) {
+        let keys = "--service-account-private-key-file=sa.key --root-ca-file=certs/apiserver.crt";
+        let args = format!(
+            "--kubeconfig={} --leader-elect=false --secure-port=0 {} --node-monitor-period=1s \
+             --node-monitor-grace-period=10s --controllers=nodelifecycle,taint-eviction-controller,podgc,\
+             daemonset,deployment,replicaset,statefulset,disruption,serviceaccount-token{more} \
+             --pvclaimbinder-sync-period=1s",
+            self.kubeconfig.display(),
+            if self.dir.join("sa.key").exists() { keys } else { "" }
+        );
+        self.start(&Tools::kubernetes().join("kube-controller-manager"), &args);
+    }
+
+    /// A command in a pod is one of this control plane's folder, and runs on this machine.
+    fn start_kubelets(&mut self) {
+        let exec = json!({
+            "apiVersion": "kwok.x-k8s.io/v1alpha1", "kind": "ClusterExec",
+            "metadata": {"name": "here"}, "spec": {"execs": [{"local": {}}]},
+        });
+        let config = format!("{}\n---\n{}", stages(), serde_yaml::to_string(&exec).unwrap());
+        fs::write(self.dir.join("kwok.yaml"), config).unwrap();
+        let args = format!(
+            "--kubeconfig=kubeconfig --manage-nodes-with-label-selector={ALIVE}=true --config=kwok.yaml \
+             --node-lease-duration-seconds={LEASE} --node-port={port} --server-address=127.0.0.1:{port} \
+             --tls-cert-file=certs/apiserver.crt --tls-private-key-file=certs/apiserver.key",
+            port = free_port()
+        );
+        self.start(&Tools::kwok(), &args);
+    }
+
+    /// Starts the controller of `MachineHealthCheck`s, for its own nodes: they are the cluster `lab` of Cluster API.
+    #[track_caller]
+    pub(crate) fn start_health_checks(&mut self) {
+        let built = Command::new(repository("tests/versions/health-check")).output().unwrap();
+        assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+        let built = PathBuf::from(String::from_utf8(built.stdout).unwrap().trim());
+        self.define_healers();
+        for plural in ["clusters", "machinepools"] {
+            let file = fs::read(built.join(format!("cluster.x-k8s.io_{plural}.yaml"))).unwrap();
+            self.define(&serde_yaml::from_slice(&file).unwrap());
+        }
+        let (version, metadata) = ("cluster.x-k8s.io/v1beta2", json!({"name": "lab"}));
+        let clusters = format!("/apis/{version}/namespaces/default/clusters");
+        let cluster = json!({"apiVersion": version, "kind": "Cluster", "metadata": metadata, "spec": {"paused": false}});
+        self.make(&clusters, &cluster);
+        let conditions = ["ControlPlaneInitialized", "InfrastructureReady"].map(|name| {
+            json!({"type": name, "status": "True", "reason": "Lab", "message": "", "lastTransitionTime": "2026-01-02T03:04:05Z"})
+        });
+        let begun = json!({"infrastructureProvisioned": true, "controlPlaneInitialized": true});
+        let status = json!({"status": {"initialization": begun, "conditions": conditions}});
+        self.patch(&format!("{clusters}/lab/status"), &status);
+        let metadata =
+            json!({"name": "lab-kubeconfig", "labels": {"cluster.x-k8s.io/cluster-name": "lab"}});
+        let way = json!({"value": fs::read_to_string(&self.kubeconfig).unwrap()});
+        self.make(
+            "/api/v1/namespaces/default/secrets",
+            &json!({"metadata": metadata, "stringData": way}),
+        );
+        self.start(
+            &built.join("health-check"),
+            &format!("--kubeconfig={}", self.kubeconfig.display()),
+        );
+    }
+
+    /// Starts kube-state-metrics; its URL.
+    pub(crate) fn start_state_metrics(&mut self) -> String {
+        let port = free_ports(2);
+        let args = format!(
+            "--kubeconfig={} --resources=nodes --host=127.0.0.1 --port={port} --telemetry-host=127.0.0.1 \
+             --telemetry-port={}",
+            self.kubeconfig.display(),
+            port + 1
+        );
+        self.start(&Tools::kwok().with_file_name("kube-state-metrics"), &args);
+        format!("http://127.0.0.1:{port}")
+    }
+
+    /// Makes nodes, each with the provider id `lab://NAME`, and waits until they are ready.
+    #[track_caller]
+    pub(crate) fn add_nodes(&self, nodes: &[&str]) {
+        for node in nodes {
+            let labels = json!({ALIVE: "true", "topology.kubernetes.io/zone": "a"});
+            let spec = json!({"providerID": format!("lab://{node}")});
+            self.make(
+                "/api/v1/nodes",
+                &json!({"metadata": {"name": node, "labels": labels}, "spec": spec}),
+            );
+        }
+        eventually(GENEROUS, "its nodes are ready", || {
+            nodes.iter().all(|node| self.ready(node) == "True")
+        });
+    }
+
+    /// The process of its API server.
+    pub(crate) fn api_server(&mut self) -> &mut Daemon {
+        &mut self.daemons[0]
+    }
+
+    /// The process of its controller-manager.
+    pub(crate) fn controllers(&mut self) -> &mut Daemon {
+        &mut self.daemons[1]
+    }
+
+    /// Waits until the API server is ready.
+    #[track_caller]
+    pub(crate) fn await_api(&self) {
+        let ready = || self.ask(&reqwest::Method::GET, "/readyz", None).code == 200;
+        eventually(GENEROUS, "the API server is ready", ready);
+    }
+
+    /// Its folder.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// A kubeconfig of quorate's own account, which may do what `allow` was given last.
+    pub(crate) fn account(&self) -> PathBuf {
+        let (admin, own) = (
+            fs::read_to_string(&self.kubeconfig).unwrap(),
+            self.kubeconfig.with_file_name("account"),
+        );
+        fs::write(&own, admin.replace(TOKEN, ACCOUNT.1)).unwrap();
+        own
+    }
+
+    /// The role that `quorate rbac` prints for these shipped playbooks.
+    #[track_caller]
+    pub(crate) fn role_for(playbooks: &[&str]) -> Value {
+        let files =
+            playbooks.iter().map(|name| repository(&format!("rules/playbooks/{name}.yaml")));
+        let printed = Command::new(PROGRAM).arg("rbac").args(files).output().unwrap();
+        assert!(printed.status.success(), "{printed:?}");
+        serde_yaml::from_slice(&printed.stdout).unwrap()
+    }
+
+    /// Gives quorate's account this role, in place of the one that it had.
+    #[track_caller]
+    pub(crate) fn allow(&self, role: &Value) {
+        let rbac = "/apis/rbac.authorization.k8s.io/v1";
+        if !self.get(&format!("{rbac}/clusterroles/quorate")).is_null() {
+            return self.patch(&format!("{rbac}/clusterroles/quorate"), role);
+        }
+        self.make(&format!("{rbac}/clusterroles"), role);
+        let binding = json!({
+            "metadata": {"name": "quorate"}, "roleRef": {"kind": "ClusterRole", "name": "quorate"},
+            "subjects": [{"kind": "User", "name": ACCOUNT.0}],
+        });
+        self.make(&format!("{rbac}/clusterrolebindings"), &binding);
+    }
+
+    /// The paths of all objects and lists that quorate's account has asked for so far.
+    pub(crate) fn requests(&self) -> Vec<String> {
+        self.requests_at().into_iter().map(|(path, _)| path).collect()
+    }
+
+    /// The same, each with the time at which it came.
+    pub(crate) fn requests_at(&self) -> Vec<(String, jiff::Timestamp)> {
+        let log = fs::read_to_string(self.dir.join("audit")).unwrap_or_default();
+        let events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        let told =
+            events.map(|event| json!([event["requestURI"], event["requestReceivedTimestamp"]]));
+        told.map(|pair| serde_json::from_value(pair).unwrap()).collect()
+    }
+
+    /// Has it know the objects of Cluster API, Argo CD and Flux, as their makers define them.
+    #[track_caller]
+    pub(crate) fn define_healers(&self) {
+        let files = fs::read_dir(Tools::crds()).unwrap().map(|file| file.unwrap().path());
+        let crds = files.map(|file| serde_yaml::from_slice(&fs::read(file).unwrap()).unwrap());
+        for crd in crds.chain([helm_releases()]) {
+            self.define(&crd);
+        }
+    }
+
+    /// Likewise those of medik8s, which stands in the cluster that it repairs.
+    #[track_caller]
+    pub(crate) fn define_medik8s(&self) {
+        self.define(&node_health_checks());
+    }
+
+    /// Likewise the plans of the system upgrade controller.
+    #[track_caller]
+    pub(crate) fn define_upgrades(&self) {
+        let applying = json!({"applying": {"type": "array", "items": {"type": "string"}}});
+        self.define(&namespaced("upgrade.cattle.io/v1", "Plan", "status", &applying));
+    }
+
+    /// Has it know one more kind of objects.
+    #[track_caller]
+    pub(super) fn define(&self, crd: &Value) {
+        self.make("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd);
+        let spec = &crd["spec"];
+        let stored = spec["versions"].as_array().unwrap().iter().find(|one| one["storage"] == true);
+        let parts = [&spec["group"], &stored.unwrap()["name"], &spec["names"]["plural"]];
+        let all = format!("/apis/{}", parts.map(|part| part.as_str().unwrap()).join("/"));
+        eventually(GENEROUS, &format!("{all} is served"), || {
+            !self.get(&all).is_null()
+                && !self.get(&format!("/apis/{}", parts[0].as_str().unwrap())).is_null()
+        });
+    }
+
+    /// A node's kubelet says that its network is not ready, or that it is again.
+    #[track_caller]
+    pub(crate) fn set_network(&self, node: &str, works: bool) {
+        let path = format!("/api/v1/nodes/{node}");
+        self.patch(&path, &json!({"metadata": {"labels": {BROKEN: (!works).then_some("true")}}}));
+        if !works {
+            let ready = json!({
+                "type": "Ready", "status": "False", "reason": "KubeletNotReady",
+                "message": "container runtime network not ready",
+            });
+            self.patch(&format!("{path}/status"), &json!({"status": {"conditions": [ready]}}));
+        }
+    }
+
+    /// What leads to it.
+    pub(crate) fn kubeconfig(&self) -> &PathBuf {
+        &self.kubeconfig
+    }
+
+    /// A node's kubelet ends, or begins again.
+    #[track_caller]
+    pub(crate) fn set_kubelet(&self, node: &str, runs: bool) {
+        let label = if runs { json!("true") } else { Value::Null };
+        self.patch(
+            &format!("/api/v1/nodes/{node}"),
+            &json!({"metadata": {"labels": {ALIVE: label}}}),
+        );
+    }
+
+    /// An object as it is now; null where there is none.
+    pub(crate) fn get(&self, path: &str) -> Value {
+        let answer = self.ask(&reqwest::Method::GET, path, None);
+        let object = serde_json::from_str(&answer.text).unwrap_or_default();
+        if answer.code == 200 { object } else { Value::Null }
+    }
+
+    /// Another hand changes an object.
+    #[track_caller]
+    pub(crate) fn patch(&self, at: &str, patch: &Value) {
+        let answer = self.ask(&reqwest::Method::PATCH, at, Some(patch));
+        assert_eq!(answer.code, 200, "{}", answer.text);
+    }
+
+    /// Makes an object.
+    #[track_caller]
+    pub(crate) fn make(&self, path: &str, object: &Value) {
+        let answer = self.ask(&reqwest::Method::POST, path, Some(object));
+        assert_eq!(answer.code, 201, "{}", answer.text);
+    }
+
+    /// A curl command for a path, under quorate's account.
+    pub(crate) fn curl_as_quorate(&self, path: &str) -> Command {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--insecure", "--noproxy", "*", "--oauth2-bearer", ACCOUNT.1]);
+        curl.arg(format!("{}{path}", self.url));
+        curl
+    }
+
+    /// Posts a request, such as a `TokenRequest`, and returns the response.
+    pub(crate) fn submit(&self, path: &str, request: &Value) -> Value {
+        self.ask(&reqwest::Method::POST, path, Some(request)).json()
+    }
+
+    /// The code of the answer to an object that may be refused.
+    pub(crate) fn offer(&self, path: &str, object: &Value) -> u16 {
+        self.ask(&reqwest::Method::POST, path, Some(object)).code
+    }
+
+    /// Whether a change of this object would be let in.
+    pub(crate) fn takes_changes(&self, path: &str) -> bool {
+        self.takes(path, &json!({"metadata": {"labels": {"tried": "yes"}}}))
+    }
+
+    /// Whether this one would.
+    pub(crate) fn takes(&self, path: &str, change: &Value) -> bool {
+        self.ask(&reqwest::Method::PATCH, &format!("{path}?dryRun=All"), Some(change)).code == 200
+    }
+
+    /// Another hand deletes an object.
+    #[track_caller]
+    pub(crate) fn delete(&self, path: &str) {
+        let answer = self.ask(&reqwest::Method::DELETE, path, None);
+        assert_eq!(answer.code, 200, "{}", answer.text);
+    }
+
+    /// The status of a node's condition `Ready`.
+    pub(crate) fn ready(&self, node: &str) -> String {
+        let node = self.get(&format!("/api/v1/nodes/{node}"));
+        let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
+        let ready = conditions.into_iter().find(|one| one["type"] == "Ready");
+        ready.and_then(|one| Some(one["status"].as_str()?.to_owned())).unwrap_or_default()
+    }
+
+    fn ask(&self, method: &reqwest::Method, path: &str, body: Option<&Value>) -> Answer {
+        ask(&self.url, method, path, body)
+    }
+}
+
+/// A definition that is in no Go module, as far as a pause goes.
+fn helm_releases() -> Value {
+    let fields = json!({"interval": {"type": "string"}, "suspend": {"type": "boolean"}});
+    namespaced("helm.toolkit.fluxcd.io/v2", "HelmRelease", "spec", &fields)
+}
+
+/// The definition of a kind that has only these fields, in its `spec` or its `status`.
+pub(super) fn namespaced(api_version: &str, kind: &str, part: &str, fields: &Value) -> Value {
+    let (group, version) = api_version.split_once('/').unwrap();
+    let plural = format!("{}s", kind.to_lowercase());
+    let object = |fields: &Value| json!({"type": "object", "properties": fields});
+    let schema = json!({"openAPIV3Schema": object(&json!({part: object(fields)}))});
+    json!({
+        "metadata": {"name": format!("{plural}.{group}")},
+        "spec": {
+            "group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": version, "served": true, "storage": true, "schema": schema}],
+        },
+    })
+}
+
+/// Another one, as far as it tells whom it covers, whom it repairs, and whether it pauses.
+fn node_health_checks() -> Value {
+    let object = |fields: Value| json!({"type": "object", "properties": fields});
+    let list = |items: &Value| json!({"type": "array", "items": items});
+    let text = json!({"type": "string"});
+    let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let spec = object(json!({"selector": any, "pauseRequests": list(&text)}));
+    let status = object(json!({
+        "phase": text, "inFlightRemediations": any,
+        "unhealthyNodes": list(&object(json!({"name": text, "remediations": list(&any)}))),
+    }));
+    let schema = json!({"openAPIV3Schema": object(json!({"spec": spec, "status": status}))});
+    json!({
+        "metadata": {"name": "nodehealthchecks.remediation.medik8s.io"},
+        "spec": {
+            "group": "remediation.medik8s.io", "scope": "Cluster",
+            "names": {"kind": "NodeHealthCheck", "plural": "nodehealthchecks"},
+            "versions": [{
+                "name": "v1alpha1", "served": true, "storage": true, "schema": schema,
+                "subresources": {"status": {}},
+            }],
+        },
+    })
+}
+
+/// What kwok does with nodes and pods.
+pub(super) fn stages() -> String {
+    let folder = Tools::kwok().with_file_name("stage");
+    let read = |name| fs::read_to_string(folder.join(name).with_extension("yaml")).unwrap();
+    let all = [
+        "node/fast/node-initialize",
+        "node/heartbeat-with-lease/node-heartbeat-with-lease",
+        "pod/fast/pod-ready",
+        "pod/fast/pod-delete",
+    ];
+    let unless = format!(
+        "matchExpressions:\n    - {{key: .metadata.labels.{BROKEN}, operator: DoesNotExist}}"
+    );
+    all.map(read).join("\n---\n").replacen("matchExpressions:", &unless, 1)
+}
+
+/// What API servers know their clients by.
+pub(super) fn write_keys(dir: &Path) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    fs::write(dir.join("sa.key"), key.serialize_pem()).unwrap();
+    fs::write(dir.join("sa.pub"), key.public_key_pem()).unwrap();
+    fs::write(
+        dir.join("tokens"),
+        format!("{TOKEN},admin,1,\"system:masters\"\n{},{},2\n", ACCOUNT.1, ACCOUNT.0),
+    )
+    .unwrap();
+}
+
+fn write_files(dir: &TestDir, url: &str) {
+    write_keys(dir.path());
+    let audit = json!({
+        "apiVersion": "audit.k8s.io/v1", "kind": "Policy", "omitStages": ["RequestReceived"],
+        "rules": [{"level": "None", "nonResourceURLs": ["/readyz*", "/livez*"]}, {"level": "Metadata", "users": [ACCOUNT.0]}],
+    });
+    fs::write(dir.join("audit.yaml"), audit.to_string()).unwrap();
+    let authority = dir.join("certs/apiserver.crt");
+    let kubeconfig = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "lab",
+        "clusters": [{"name": "lab", "cluster": {"server": url, "certificate-authority": authority}}],
+        "users": [{"name": "admin", "user": {"token": TOKEN}}],
+        "contexts": [{"name": "lab", "context": {"cluster": "lab", "user": "admin"}}],
+    });
+    fs::write(dir.join("kubeconfig"), serde_yaml::to_string(&kubeconfig).unwrap()).unwrap();
+}
+
+/// A question of the test itself: it believes any certificate, for the server makes its own.
+pub(in crate::harness) fn ask(
+    url: &str,
+    method: &reqwest::Method,
+    path: &str,
+    body: Option<&Value>,
+) -> Answer {
+    use_ring();
+    let client = reqwest::Client::builder().danger_accept_invalid_certs(true).no_proxy();
+    let client = client.timeout(std::time::Duration::from_secs(10)).build().unwrap();
+    let mut request = client.request(method.clone(), format!("{url}{path}")).bearer_auth(TOKEN);
+    if let Some(body) = body {
+        let kind = if *method == reqwest::Method::PATCH { "merge-patch+json" } else { "json" };
+        request = request.header("content-type", format!("application/{kind}")).json(body);
+    }
+    crate::harness::traffic::http::send(request)
+}

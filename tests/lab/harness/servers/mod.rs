@@ -1,0 +1,10 @@
+//! Starts the real servers, including quorate.
+
+pub(super) mod alertmanager;
+pub(super) mod certs;
+pub(super) mod control_planes;
+pub(super) mod etcd;
+pub(super) mod kubernetes;
+pub(super) mod pods;
+pub(super) mod prometheus;
+pub(super) mod quorate;

@@ -1,0 +1,8 @@
+//! Generates, records and delays traffic.
+
+pub(super) mod acknowledged;
+pub(crate) mod http;
+pub(super) mod relay;
+pub(super) mod slow_link;
+pub(super) mod webhook;
+pub(super) mod writer;

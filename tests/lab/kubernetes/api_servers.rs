@@ -1,0 +1,302 @@
+//! API servers on separate machines are diagnosed over SSH and restarted one at a time.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Unit,
+        Webhook, eventually,
+    },
+    kubernetes::{
+        nodes::{self, prompt},
+        rbac::await_node,
+    },
+    steps::{
+        CLUSTER, GRACE, automatic, await_run, await_verdict, cli, cluster, incidents, output, runs,
+        step,
+    },
+};
+
+/// Three machines with an etcd, and API servers on the first two.
+fn with_planes(test: &str, by: By, body: impl FnOnce(&Machines<'_>, &Etcd, &Planes)) {
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 2, by);
+        body(&machines, &etcd, &planes);
+    });
+}
+
+/// quorate beside them, with waits of seconds; `patience`: how long one API server may take to become ready.
+fn watching(machines: &Machines<'_>, etcd: &Etcd, planes: &Planes, patience: &str) -> Quorate {
+    let mut entry = planes.entry();
+    let kubernetes = planes.first();
+    kubernetes.allow(&Kubernetes::role_for(&["api-server-restart"]));
+    entry["kubeconfig"] = json!(kubernetes.account());
+    let mut setup: Setup = automatic(etcd)
+        .on_machines(etcd, machines)
+        .set("/clusters/0/kubernetes", entry)
+        .edit_rules("responses", |text| text.replace("tolerance: 2m", "tolerance: 0s"))
+        .edit_rules("playbooks", |text| {
+            text.replace("timeout: 4m", &format!("timeout: {patience}"))
+        })
+        .grace(GRACE);
+    for n in [1, 2] {
+        setup = setup.set(&format!("/clusters/0/hosts/h{n}/control_plane"), json!(true));
+    }
+    let quorate = setup.start();
+    await_verdict(&quorate, "healthy");
+    await_api(&quorate, "up");
+    quorate
+}
+
+#[track_caller]
+fn await_api(quorate: &Quorate, verdict: &str) {
+    eventually(GENEROUS, &format!("the API is {verdict}"), || {
+        cluster(quorate)["api"]["verdict"] == verdict
+    });
+}
+
+/// All API servers end, and an alert says so.
+#[track_caller]
+fn break_down(quorate: &Quorate, planes: &Planes) {
+    planes.stop_all();
+    alert(quorate, "KubeAPIDown");
+}
+
+#[track_caller]
+fn alert(quorate: &Quorate, name: &str) {
+    let alert = Webhook::firing(name, "2026-11-21T03:33:52.24Z").label("cluster", CLUSTER);
+    assert_eq!(quorate.receive(&alert).code, 200);
+}
+
+/// The first control plane, which the kubeconfig leads to, stays down whatever is done; that the second one is back
+/// is seen all the same, and ends it.
+/// Rows: C9, C13, C(h), C(i), C(j).
+#[test]
+#[ignore = "tier: all"]
+fn repair_api_server_recovers_on_second_control_plane_node() {
+    let test = "kubernetes::api_servers::repair_api_server_recovers_on_second_control_plane_node";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let quorate = watching(machines, etcd, planes, "20s");
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        planes.first().make("/api/v1/nodes", &json!({"metadata": {"name": "n1"}, "status": ready}));
+        planes.misguide(1);
+        break_down(&quorate, planes);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "api-server-restart", "{run:#}");
+        assert_eq!(step(&run, "restart[h1].unit"), "failed", "{run:#}");
+        assert_eq!(step(&run, "restart[h2].unit"), "done", "{run:#}");
+        assert!(planes.is_ready(2) && !planes.is_ready(1));
+        await_api(&quorate, "degraded");
+        eventually(GENEROUS, "the nodes are read by the second one", || {
+            let node = &cluster(&quorate)["nodes"]["n1"];
+            node["verdict"] == "ready"
+                || node["why"].to_string().contains("came back a short while ago")
+        });
+    });
+}
+
+/// The first one, which the kubeconfig leads to, goes on serving watches from what it had.
+/// Rows: E9, E24.
+#[test]
+#[ignore = "tier: all"]
+fn nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd() {
+    let test = "kubernetes::api_servers::nodes_are_not_read_from_an_api_server_that_has_lost_its_member_of_etcd";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        planes.stack_on(etcd);
+        let quorate = watching(machines, etcd, planes, "20s");
+        let comes = |name: &str| {
+            planes.on(2).make("/api/v1/nodes", &json!({"metadata": {"name": name}}));
+            eventually(GENEROUS, &format!("{name} is seen"), || {
+                cluster(&quorate)["nodes"][name].is_object()
+            });
+        };
+        comes("n1");
+        etcd.pause("m1");
+        eventually(GENEROUS, "the others take writes", || etcd.put("m2", "k", "v").is_ok());
+        comes("n2");
+    });
+}
+
+/// quorate does not get to the second one's port, as behind a balancer; a script starts it, and its unit requires the
+/// member of its machine.
+/// Rows: C13, C(i), E7, E24.
+#[test]
+#[ignore = "tier: full"]
+fn a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along() {
+    let test = "kubernetes::api_servers::a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let quorate = watching(machines, etcd, planes, "1m");
+        let (shell, unit) = (machines.shell(), "/etc/systemd/system/kube-apiserver.service");
+        let script =
+            format!("sed -n 's/^ExecStart=//p' {unit} >/opt/serve && echo true >>/opt/serve");
+        let wrap =
+            format!("sed -i 's|^ExecStart=.*|ExecStart=/bin/sh /opt/serve|; /KillMode/d' {unit}");
+        let require = format!("printf '[Unit]\\nRequires=etcd.service\\n' >>{unit}");
+        shell.run(2, &format!("systemctl stop kube-apiserver && {script} && {wrap} && {require}"));
+        shell.run(2, "systemctl daemon-reload");
+        machines.hosts().refuse_port(2, "6443");
+        alert(&quorate, "KubeAPIInstanceUnreachable");
+        await_run(&quorate, &["succeeded"]);
+
+        etcd.stop("m2");
+        eventually(GENEROUS, "its API server has ended with it", || {
+            planes.pids(2).is_empty()
+                && cluster(&quorate)["api"].to_string().contains("no API server does")
+        });
+        await_verdict(&quorate, "degraded");
+        let order =
+            ["--cluster", CLUSTER, "--override", "cooldown", "--reason", "it is down again"];
+        cli(&quorate, &[&["run", "api-server-restart"], &order[..]].concat());
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("would start or restart etcd.service"), "{run:#}");
+        assert_eq!(etcd.pid("m2"), None);
+    });
+}
+
+/// Rows: C11, C13, C(f), C(j), C(m).
+#[test]
+#[ignore = "tier: full"]
+fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
+    let test =
+        "kubernetes::api_servers::repair_api_server_fails_after_exhausting_all_control_plane_nodes";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let quorate = watching(machines, etcd, planes, "20s");
+        planes.misguide(1);
+        planes.misguide(2);
+        break_down(&quorate, planes);
+        let run = await_run(&quorate, &["failed", "cancelled"]);
+        let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
+        for found in ["h1: api_server does not run", "h2: api_server does not run", "secure-door"] {
+            assert!(told.contains(found), "{found}: {told}");
+        }
+        let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+        assert!(why.contains("`quorate clusters lab` has every reading"), "{why}");
+        assert!(!planes.is_ready(1) && !planes.is_ready(2));
+    });
+}
+
+/// The kubelet runs, and is left alone: restarted now, it would end and start nothing any more.
+/// Rows: C13, C(i).
+#[test]
+#[ignore = "tier: ci"]
+fn a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone() {
+    let test = "kubernetes::api_servers::a_static_pod_is_started_anew_by_its_manifest_and_its_kubelet_is_left_alone";
+    with_planes(test, By::Kubelet, |machines, etcd, planes| {
+        let quorate = watching(machines, etcd, planes, "1m");
+        let shell = machines.shell();
+        let kubelets = || [1, 2].map(|n| shell.run(n, "systemctl show -P MainPID kubelet"));
+        let before = kubelets();
+        let former =
+            "sed -i '1a # was: --etcd-servers=http://127.0.0.1:1' /etc/kubernetes/manifests/*";
+        shell.run(1, former);
+        break_down(&quorate, planes);
+        let run = await_run(&quorate, &["succeeded"]);
+        let looked: Value = output(&run, "found[h1].look");
+        assert_eq!((&looked["trouble"], &looked["pod"]), (&json!("stopped"), &json!(true)));
+        assert_eq!(step(&run, "restart[h1].in"), "done", "{run:#}");
+        assert_eq!(step(&run, "restart[h2].in"), "absent", "the first recovery ends it: {run:#}");
+        assert!(planes.is_ready(1) && !planes.is_ready(2));
+        assert_eq!(kubelets(), before);
+        for n in [1, 2] {
+            assert_eq!(shell.run(n, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+            assert_eq!(shell.run(n, "ls -A /etc/kubernetes"), "manifests\npki");
+        }
+
+        planes.expire(1);
+        eventually(GENEROUS, "a server that was spoken to before is seen to have expired", || {
+            cluster(&quorate)["api"].to_string().contains("certificate expired")
+        });
+    });
+}
+
+/// quorate as the administrator, by this kubeconfig.
+fn admin(machines: &Machines<'_>, etcd: &Etcd, entry: Value) -> Quorate {
+    prompt(automatic(etcd).on_machines(etcd, machines))
+        .set("/clusters/0/kubernetes", entry)
+        .set("/clusters/0/hosts/h1/control_plane", json!(true))
+        .set("/clusters/0/hosts/h2/control_plane", json!(true))
+        .edit_rules("responses", |text| text.replace("initial: 1m", "initial: 1s"))
+        .start()
+}
+
+/// Somebody cordons the second one, gives it an etcd that is not there, and uncordons it.
+/// Rows: C9, C13, C(i).
+#[test]
+#[ignore = "tier: all"]
+fn a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one() {
+    let test = "kubernetes::api_servers::a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let (kubernetes, shell) = (planes.with_nodes(3), machines.shell());
+        let quorate = admin(machines, etcd, planes.entry());
+        await_node(&quorate, "n3", "ready");
+        let cordon = |is: Value| {
+            kubernetes.patch("/api/v1/nodes/n2", &json!({"spec": {"unschedulable": is}}));
+        };
+        cordon(json!(true));
+        let wrong = "sed -i 's|--etcd-servers=[^ ]*|--etcd-servers=http://127.0.0.1:1|' \
+                     /etc/systemd/system/kube-apiserver.service";
+        shell.run(
+            2,
+            &format!("{wrong} && systemctl daemon-reload && pkill -KILL -x kube-apiserver"),
+        );
+        let first = planes.pids(1);
+        alert(&quorate, "KubeAPIInstanceUnreachable");
+        let reason = || {
+            let incident = incidents(&quorate, "api-server-degraded").pop().unwrap_or_default();
+            incident["decision"]["reason"].clone()
+        };
+        await_api(&quorate, "degraded");
+        eventually(GENEROUS, "it is left to who works on it", || reason() == "not_confirmed");
+        assert!(runs(&quorate).is_empty());
+        cordon(Value::Null);
+        eventually(GENEROUS, "its attempts are used up", || reason() == "attempts");
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("no member of etcd that it asks"), "{run:#}");
+
+        let succeeds = |playbook: &str| {
+            eventually(GENEROUS, playbook, || {
+                runs(&quorate).pop().unwrap()["playbook"] == playbook
+            });
+            await_run(&quorate, &["succeeded"]);
+        };
+        shell.run(3, "systemctl kill --signal=KILL kubelet");
+        nodes::alert(&quorate, "n3");
+        succeeds("node-restart-kubelet");
+        assert_eq!(planes.pids(1), first);
+        shell.run(1, "systemctl stop --no-block kube-apiserver && pkill -KILL -x kube-apiserver");
+        alert(&quorate, "KubeAPIDown");
+        succeeds("api-server-restart");
+        assert!(planes.is_ready(1));
+    });
+}
+
+/// The kubeconfig leads to the third machine, where nobody listens.
+/// Rows: C13, E9.
+#[test]
+#[ignore = "tier: all"]
+fn a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it() {
+    let test =
+        "kubernetes::api_servers::a_dead_balancer_uses_up_no_attempt_of_the_servers_behind_it";
+    with_planes(test, By::Unit, |machines, etcd, planes| {
+        let (mut entry, first) = (planes.entry(), planes.first());
+        let [own, balancer] = [1, 3].map(|n| format!("https://{}:", machines.hosts().address(n)));
+        let (direct, file) = (fs::read_to_string(first.kubeconfig()), first.dir().join("balanced"));
+        fs::write(&file, direct.unwrap().replace(&own, &balancer)).unwrap();
+        entry["kubeconfig"] = json!(file);
+        let quorate = admin(machines, etcd, entry);
+        await_api(&quorate, "degraded");
+        alert(&quorate, "KubeAPIDown");
+        eventually(GENEROUS, "the balancer is named", || {
+            assert!(runs(&quorate).is_empty());
+            let incident = incidents(&quorate, "api-server-down").pop().unwrap_or_default();
+            let decision = &incident["decision"];
+            decision["reason"] == "not_confirmed" && decision.to_string().contains("balancer")
+        });
+        planes.stop_all();
+        await_run(&quorate, &["succeeded"]);
+    });
+}

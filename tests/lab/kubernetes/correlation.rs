@@ -1,0 +1,454 @@
+//! Which repair comes first when quorum, node and API server alerts fire together.
+//!
+//! quorate only observes, so each situation stays as it was made. A line is printed for each.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use serde_json::json;
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Kubernetes, Layout, Quorate, Setup, Webhook, eventually, tell,
+    },
+    kubernetes::{
+        nodes::{alert, prompt},
+        rbac::await_node,
+    },
+    steps::{CLUSTER, await_seen, cli, cluster, incidents, runs},
+};
+
+const NODES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
+/// A zone of its own, and few enough for the cluster to do without.
+const ZONE: &[&str] = &["n5", "n6"];
+const QUORUM: &str = "etcdInsufficientMembers";
+const API: &str = "KubeAPIDown";
+
+/// What ends, what Prometheus says of it, and what quorate makes of that.
+#[derive(Default)]
+struct Situation {
+    name: &'static str,
+    /// Members, the kubelets of nodes, `api` or `controllers`.
+    dead: &'static [&'static str],
+    /// Nodes whose network is broken.
+    unready: &'static [&'static str],
+    /// A node that is deleted.
+    deleted: Option<&'static str>,
+    /// Alerts by name; that of a node stands for `KubeNodeNotReady` about it.
+    alerts: &'static [&'static str],
+    /// Where the usual one is too short.
+    grace: Option<&'static str>,
+    /// Of etcd and of the API servers.
+    verdicts: [&'static str; 2],
+    /// Responses, each with its reason or with the playbook that it would run.
+    decided: &'static [(&'static str, &'static str)],
+    /// Nodes, each with words of the reason for its verdict.
+    reasons: &'static [(&'static str, &'static str)],
+}
+
+fn observer(setup: Setup, kubernetes: &Kubernetes) -> Quorate {
+    let mut setup = setup
+        .set("/clusters/0/mode", json!("observe"))
+        .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
+        .set("/clusters/0/hosts/h1/control_plane", json!(true));
+    for n in 1..=NODES.len() {
+        setup = setup
+            .set(&format!("/clusters/0/hosts/h{n}/transport"), json!("local"))
+            .set(&format!("/clusters/0/hosts/h{n}/provider_id"), json!(format!("lab://n{n}")));
+    }
+    let quorate = setup.start();
+    await_seen(&quorate, 1);
+    eventually(GENEROUS, "all nodes are ready", || {
+        let view = cluster(&quorate);
+        NODES.iter().all(|node| view["nodes"][node]["verdict"] == "ready")
+    });
+    quorate
+}
+
+impl Situation {
+    fn set(&self, etcd: &Etcd, kubernetes: &mut Kubernetes, works: bool) {
+        let (nodes, others): (Vec<&str>, _) =
+            self.dead.iter().partition(|one| one.starts_with('n'));
+        if works {
+            for one in &others {
+                match *one {
+                    "api" => kubernetes.api_server().start(),
+                    "controllers" => kubernetes.controllers().start(),
+                    member => etcd.start(member),
+                }
+            }
+            etcd.wait_leader();
+            kubernetes.await_api();
+        }
+        match self.deleted {
+            Some(node) if works => kubernetes.add_nodes(&[node]),
+            Some(node) => kubernetes.delete(&format!("/api/v1/nodes/{node}")),
+            None => {}
+        }
+        for node in nodes {
+            kubernetes.set_kubelet(node, works);
+        }
+        for node in self.unready {
+            kubernetes.set_network(node, works);
+        }
+        for one in others.into_iter().filter(|_| !works) {
+            match one {
+                "api" => kubernetes.api_server().kill9(),
+                "controllers" => kubernetes.controllers().kill9(),
+                member => etcd.kill9(member),
+            }
+        }
+    }
+
+    fn is_met(&self, quorate: &Quorate) -> bool {
+        let (view, incidents) = (cluster(quorate), quorate.get("incidents").json());
+        let is_decided = |(response, what): &(&str, &str)| {
+            let mut all: Vec<_> = incidents["items"].as_array().unwrap().iter().collect();
+            all.retain(|one| one["response"] == *response);
+            all.sort_by_key(|one| one["id"].as_str());
+            // An alert may be a whole grace ahead of Kubernetes: that incident closes, and the next one counts.
+            let newest: BTreeMap<_, _> =
+                all.iter().map(|one| (one["subject"].to_string(), &one["decision"])).collect();
+            !newest.is_empty()
+                && newest.values().all(|decision| {
+                    decision["reason"] == *what
+                        || (decision["reason"] == "observe"
+                            && decision["text"].to_string().contains(what))
+                })
+        };
+        let is_told =
+            |(node, why): &(&str, &str)| view["nodes"][node]["why"].to_string().contains(why);
+        view["verdict"] == self.verdicts[0]
+            && view["api"]["verdict"] == self.verdicts[1]
+            && self.decided.iter().all(is_decided)
+            && self.reasons.iter().all(is_told)
+    }
+
+    /// Its alerts fire, and quorate makes of them what it should.
+    fn is_answered_by(&self, quorate: &Quorate) {
+        let Self { name, alerts, verdicts: [of_etcd, of_api], decided, .. } = self;
+        let began = Instant::now();
+        for one in *alerts {
+            alert(quorate, one);
+        }
+        eventually(GENEROUS, name, || self.is_met(quorate));
+        // the diagnosis changes nothing, and is made in every mode
+        assert_eq!(runs(quorate).len(), usize::from(*of_etcd == "leaderless_alive"));
+        if decided.contains(&("node-not-ready", "budget")) {
+            let held = incidents(quorate, "node-not-ready").pop().unwrap();
+            let why = cli(quorate, &["why", held["id"].as_str().unwrap()]);
+            assert!(why.contains("quorate run PLAYBOOK"), "{why}");
+        }
+        let took = began.elapsed();
+        let verdicts = format!("etcd {of_etcd}, API {of_api}, nodes {}", node_verdicts(quorate));
+        tell(&format!("{name} | {verdicts} | {} | {took:.0?}", self.decisions(quorate)));
+    }
+
+    /// Two columns: what was decided and why, and what would be done.
+    fn decisions(&self, quorate: &Quorate) -> String {
+        let decisions = self.decided.iter().map(|(response, _)| {
+            let decision = incidents(quorate, response).pop().unwrap()["decision"].take();
+            format!("{response}: {} {}", decision["reason"], decision["text"])
+        });
+        // no reason has a dash, and each playbook has one
+        let playbooks =
+            self.decided.iter().map(|(_, what)| *what).filter(|what| what.contains('-'));
+        let playbooks = playbooks.collect::<Vec<_>>().join(", ");
+        let actions = if playbooks.is_empty() { "nothing" } else { &playbooks };
+        format!("{} | would run {actions}", decisions.collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// How many nodes have each verdict.
+fn node_verdicts(quorate: &Quorate) -> String {
+    let (view, mut counts) = (cluster(quorate), BTreeMap::<&str, usize>::new());
+    for node in view["nodes"].as_object().into_iter().flat_map(|all| all.values()) {
+        *counts.entry(node["verdict"].as_str().unwrap()).or_default() += 1;
+    }
+    let counts = counts.iter().map(|(verdict, count)| format!("{count} {verdict}"));
+    counts.collect::<Vec<_>>().join(" + ")
+}
+
+fn check(situations: &[Situation]) {
+    let etcd = Layout::of(3).start();
+    let mut kubernetes = Kubernetes::on(&etcd, &NODES);
+    for node in ZONE {
+        let zone = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "b"}}});
+        kubernetes.patch(&format!("/api/v1/nodes/{node}"), &zone);
+    }
+    for situation in situations {
+        let setup =
+            situation.grace.into_iter().fold(prompt(Setup::of(&etcd, CLUSTER)), Setup::grace);
+        let quorate = observer(setup, &kubernetes);
+        situation.set(&etcd, &mut kubernetes, false);
+        situation.is_answered_by(&quorate);
+        drop(quorate);
+        situation.set(&etcd, &mut kubernetes, true);
+    }
+}
+
+/// Rows: C9, E9.
+#[test]
+#[ignore = "tier: full"]
+fn with_alerts_about_the_quorum_etcd_goes_first_where_it_is_to_blame() {
+    let etcd_first = &[
+        ("etcd-quorum-lost", "etcd-start-members"),
+        ("api-server-down", "inhibited"),
+        ("node-not-ready", "inhibited"),
+    ];
+    check(&[
+        Situation {
+            name: "one member and the kubelet beside it die",
+            dead: &["m3", "n3"],
+            alerts: &[QUORUM, "n3"],
+            verdicts: ["degraded", "up"],
+            decided: &[
+                ("etcd-quorum-lost", "not_confirmed"),
+                ("node-not-ready", "node-restart-kubelet"),
+            ],
+            ..Situation::default()
+        },
+        Situation {
+            name: "one member ends",
+            dead: &["m3"],
+            alerts: &[QUORUM, "etcdMembersDown"],
+            verdicts: ["degraded", "up"],
+            decided: &[
+                ("etcd-quorum-lost", "not_confirmed"),
+                ("etcd-member-down", "etcd-start-members"),
+            ],
+            ..Situation::default()
+        },
+        Situation {
+            name: "two members and the kubelets beside them die",
+            dead: &["m2", "m3", "n2", "n3"],
+            alerts: &[QUORUM, API, "n2", "n3"],
+            verdicts: ["lost", "down"],
+            decided: etcd_first,
+            ..Situation::default()
+        },
+        Situation {
+            name: "two members die, and a worker is said to be away",
+            dead: &["m2", "m3"],
+            alerts: &[QUORUM, API, "n4"],
+            verdicts: ["lost", "down"],
+            decided: etcd_first,
+            ..Situation::default()
+        },
+    ]);
+}
+
+/// Rows: C4, C9, C14, E24.
+#[test]
+#[ignore = "tier: all"]
+fn without_them_one_node_is_told_from_many_and_from_the_api() {
+    check(&[
+        Situation {
+            name: "one kubelet dies",
+            dead: &["n4"],
+            alerts: &["n4"],
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "node-restart-kubelet")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "the network of half the nodes breaks",
+            unready: &["n2", "n3", "n4"],
+            alerts: &["n2", "n3", "n4"],
+            verdicts: ["healthy", "up"],
+            decided: &[("network-down", "network-restart"), ("node-not-ready", "budget")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "the API server dies, and an alert about a node is frozen",
+            dead: &["api"],
+            alerts: &[API, "n4"],
+            verdicts: ["healthy", "down"],
+            decided: &[("api-server-down", "api-server-restart"), ("node-not-ready", "inhibited")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "the kubelets of one zone die",
+            dead: ZONE,
+            alerts: ZONE,
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "budget")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "all kubelets die",
+            dead: &NODES,
+            alerts: &NODES,
+            verdicts: ["healthy", "up"],
+            decided: &[("network-down", "not_confirmed"), ("node-not-ready", "budget")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "a node is deleted, and its alert fires on",
+            deleted: Some("n4"),
+            alerts: &["n4"],
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "unknown")],
+            ..Situation::default()
+        },
+        Situation {
+            name: "a kubelet dies, and no controller-manager is there to say so",
+            dead: &["controllers", "n4"],
+            alerts: &["n4"],
+            // only its lease tells, which is looked at while an incident is open
+            grace: Some("{for: 5m, samples: 2, max_gap: 9s}"),
+            verdicts: ["healthy", "up"],
+            decided: &[("node-not-ready", "grace")],
+            reasons: &[("n4", "look at the controller-manager"), ("n3", "its kubelet says so")],
+            ..Situation::default()
+        },
+    ]);
+}
+
+/// Rows: C9, E10.
+#[test]
+#[ignore = "tier: full"]
+fn members_that_run_without_a_leader_hold_all_other_repairs_back() {
+    let test =
+        "kubernetes::correlation::members_that_run_without_a_leader_hold_all_other_repairs_back";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let kubernetes = Kubernetes::on(&etcd, &NODES);
+        let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
+        (1..=3).for_each(|n| hosts.cut_peer_port(n));
+        let situation = Situation {
+            name: "the peer ports are closed, and a worker is said to be away",
+            alerts: &["etcdNoLeader", API, "n4"],
+            verdicts: ["leaderless_alive", "down"],
+            decided: &[
+                ("etcd-leaderless", "cooldown"),
+                ("api-server-down", "inhibited"),
+                ("node-not-ready", "inhibited"),
+            ],
+            ..Situation::default()
+        };
+        situation.is_answered_by(&quorate);
+    });
+}
+
+/// Rows: C4, E24.
+#[test]
+#[ignore = "tier: all"]
+fn a_node_that_flaps_under_two_alerts_is_one_incident_and_never_confirmed() {
+    let etcd = Layout::of(1).start();
+    let kubernetes = Kubernetes::on(&etcd, &["n1", "n2", "n3"]);
+    let quorate = prompt(Setup::of(&etcd, CLUSTER))
+        .grace("{for: 45s, samples: 15, max_gap: 15s}")
+        .set("/clusters/0/kubernetes/kubeconfig", json!(kubernetes.kubeconfig()))
+        .start();
+    await_node(&quorate, "n3", "ready");
+    alert(&quorate, "n3");
+    let other = Webhook::firing("KubeNodeUnreachable", "2026-11-21T03:33:52.24Z");
+    assert_eq!(quorate.receive(&other.label("cluster", CLUSTER).label("node", "n3")).code, 200);
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_mins(1) {
+        for (works, verdict) in [(false, "not_ready"), (true, "ready")] {
+            kubernetes.set_network("n3", works);
+            await_node(&quorate, "n3", verdict);
+        }
+    }
+    let [incident] = incidents(&quorate, "node-not-ready").try_into().unwrap();
+    let mut events = incident["timeline"].as_array().unwrap().iter();
+    assert!(
+        !events.any(|event| event["text"].as_str().unwrap().starts_with("confirmed")),
+        "{incident:#}"
+    );
+    assert!(runs(&quorate).is_empty());
+}
+
+/// The quorum is lost a second time while the nodes are left alone, and quorate is killed at each turn.
+/// Rows: C9, E9, E22.
+#[test]
+#[ignore = "tier: all"]
+fn a_quarantine_outlives_quorate_and_begins_anew_with_the_next_loss() {
+    let etcd = Layout::of(3).start();
+    let kubernetes = Kubernetes::on(&etcd, &NODES);
+    let setup = prompt(Setup::of(&etcd, CLUSTER))
+        .edit_rules("responses", |text| text.replace("at_least: 2m", "at_least: 45s"));
+    let mut quorate = observer(setup, &kubernetes);
+    kubernetes.set_kubelet("n4", false);
+    await_node(&quorate, "n4", "unreachable");
+    let newest =
+        |quorate: &Quorate, response| incidents(quorate, response).pop().unwrap_or_default();
+    let mut back = Instant::now();
+    for _ in 0..2 {
+        for member in ["m2", "m3"] {
+            etcd.kill9(member);
+        }
+        alert(&quorate, QUORUM);
+        eventually(GENEROUS, "the loss is confirmed", || {
+            newest(&quorate, "etcd-quorum-lost")["decision"]["reason"] == "observe"
+        });
+        alert(&quorate, "n4");
+        quorate.kill9();
+        for member in ["m2", "m3"] {
+            etcd.start(member);
+        }
+        kubernetes.await_api();
+        back = Instant::now();
+        quorate.start();
+        eventually(GENEROUS, "the quarantine begins", || {
+            newest(&quorate, "etcd-quorum-lost")["phase"] == "quarantine"
+        });
+        quorate.kill9();
+        quorate.start();
+    }
+    eventually(GENEROUS, "n4 would be repaired", || {
+        newest(&quorate, "node-not-ready")["decision"]["reason"] == "observe"
+    });
+    assert!(back.elapsed() >= Duration::from_secs(45), "{:?}", back.elapsed());
+    let incident = newest(&quorate, "etcd-quorum-lost");
+    assert!(incident["timeline"].to_string().contains("lease_fresh"), "{incident:#}");
+}
+
+/// The clocks of two nodes are decades off, either way: a lease counts by whether it moves. Beside them a zone is away.
+/// Rows: E9, E24.
+#[test]
+#[ignore = "tier: all"]
+fn neither_a_wrong_clock_nor_a_zone_that_is_away_is_held_against_another_node() {
+    let etcd = Layout::of(3).start();
+    let kubernetes = Kubernetes::on(&etcd, &NODES);
+    kubernetes.add_nodes(&["n7", "n8", "n9", "w1", "w2", "w3", "w4"]);
+    for node in ZONE {
+        let zone = json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "b"}}});
+        kubernetes.patch(&format!("/api/v1/nodes/{node}"), &zone);
+    }
+    let quorate = observer(prompt(Setup::of(&etcd, CLUSTER)), &kubernetes);
+    for node in ["n2", "n3", "n4", "n5", "n6"] {
+        kubernetes.set_kubelet(node, false);
+    }
+    await_node(&quorate, "n4", "unreachable");
+    let renew = |node: &str, year: u16, nth: u32| {
+        let lease =
+            format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
+        let at = format!("{year}-01-01T00:00:00.{:06}Z", 999_999 - nth);
+        kubernetes.patch(&lease, &json!({"spec": {"renewTime": at}}));
+    };
+    renew("n4", 2099, 0);
+    for node in ["n2", "n3", "n4", "n5", "n6"] {
+        alert(&quorate, node);
+    }
+    let (began, mut nth) = (Instant::now(), 0);
+    let reasons = || {
+        let all = incidents(&quorate, "node-not-ready");
+        ["n2", "n3", "n4", "n5", "n6"].map(|node| {
+            let of = all.iter().rfind(|one| one["subject"].to_string().contains(node));
+            of.map(|one| one["decision"]["reason"].clone()).unwrap_or_default()
+        })
+    };
+    eventually(GENEROUS, "only n4 would be repaired", || {
+        nth += 1;
+        renew("n2", 2001, nth);
+        renew("n3", 2099, nth);
+        let reasons = reasons();
+        assert!(!reasons[..2].contains(&json!("observe")), "{reasons:?}");
+        began.elapsed() > Duration::from_secs(30) && reasons[2..] == ["observe", "budget", "budget"]
+    });
+}

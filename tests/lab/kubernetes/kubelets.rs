@@ -1,0 +1,124 @@
+//! Real kubelets and container runtimes, and an API server that is a static pod.
+
+use serde_json::json;
+
+use crate::{
+    harness::{By, GENEROUS, Hosts, Layout, Machines, Planes, Unit, eventually},
+    kubernetes::{
+        nodes::{alert, prompt},
+        rbac::await_node,
+    },
+    steps::{REPAIR, automatic, await_run, runs},
+};
+
+/// Rows: C13, C14, C(i).
+#[test]
+#[ignore = "tier: all, kubernetes"]
+fn of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted() {
+    let test =
+        "kubernetes::kubelets::of_kubelet_runtime_and_static_pod_only_what_is_broken_is_restarted";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 1, By::Containerd);
+        let (_controllers, shell) = (planes.with_controllers(), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
+            .start();
+        let pids = || {
+            let all = (1..=3)
+                .flat_map(|n| ["kubelet", "containerd", "kube-apiserver"].map(|name| (n, name)));
+            all.map(|(n, name)| ((n, name), shell.ask(n, &format!("pgrep -x {name}")).ok()))
+                .collect::<Vec<_>>()
+        };
+        let faults = [
+            (3, "kubelet", "KILL", "n3"),
+            (2, "containerd", "KILL", "n2"),
+            (3, "containerd", "STOP", "n3"),
+            (1, "kube-apiserver", "STOP", "KubeAPIDown"),
+            (1, "kubelet|containerd|kube-apiserver", "KILL", "KubeAPIDown"),
+        ];
+        for (earlier, (n, name, signal, fires)) in faults.into_iter().enumerate() {
+            for node in ["n1", "n2", "n3"] {
+                await_node(&quorate, node, "ready");
+            }
+            let before = pids();
+            shell.run(n, &format!("pkill -{signal} -x '{name}'"));
+            alert(&quorate, fires);
+            eventually(GENEROUS, &format!("{name} is seen to"), || runs(&quorate).len() > earlier);
+            await_run(&quorate, &["succeeded"]);
+            let new = pids().into_iter().filter(|one| !before.contains(one));
+            let new: Vec<_> = new.map(|(which, pid)| (which, pid.is_some())).collect();
+            assert_eq!(new, name.split('|').map(|name| ((n, name), true)).collect::<Vec<_>>());
+        }
+        assert!(planes.is_ready(1));
+        assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+    });
+}
+
+/// The cause is gone, and its kubelet would wait for 160 s more.
+/// Rows: C13, C(i).
+#[test]
+#[ignore = "tier: all"]
+fn an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait() {
+    let test =
+        "kubernetes::kubelets::an_api_server_that_crashed_often_begins_without_its_kubelet_s_wait";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("playbooks", |text| text.replace("timeout: 4m", "timeout: 80s"))
+            .start();
+        await_node(&quorate, "n1", "ready");
+        shell.run(1, "mv /etc/kubernetes/pki/sa.pub /opt && pkill -KILL -x kube-apiserver");
+        eventually(REPAIR, "it has crashed five times", || {
+            shell
+                .ask(1, "test -s /var/log/pods/*/kube-apiserver/5.log && ! pgrep -x kube-apiserver")
+                .is_ok()
+        });
+        shell.run(1, "mv /opt/sa.pub /etc/kubernetes/pki");
+        alert(&quorate, "KubeAPIDown");
+        await_run(&quorate, &["succeeded"]);
+    });
+}
+
+/// The runtime hangs, and the API server above it does, too; then the runtime hangs, and the API server has ended.
+/// Rows: C13, C(i), C(n).
+#[test]
+#[ignore = "tier: all"]
+fn an_api_server_above_a_runtime_that_hangs_is_back_after_one_run() {
+    let test =
+        "kubernetes::kubelets::an_api_server_above_a_runtime_that_hangs_is_back_after_one_run";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let quorate = prompt(automatic(&etcd).on_machines(&etcd, &machines))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .edit_rules("playbooks", |text| text.replace("timeout: 4m", "timeout: 90s"))
+            .edit_rules("responses", |text| text.replace("cooldown: 5m", "cooldown: 1s"))
+            .start();
+        await_node(&quorate, "n1", "ready");
+        eventually(GENEROUS, "it is too old to be taken for one that starts", || {
+            shell.ask(1, "pgrep -x --older 120 kube-apiserver").is_ok()
+        });
+        let kubelet = shell.run(1, "pgrep -x kubelet");
+        for (earlier, signal) in ["STOP", "KILL"].into_iter().enumerate() {
+            shell.run(1, &format!("pkill -STOP -x containerd; pkill -{signal} -x kube-apiserver"));
+            alert(&quorate, "KubeAPIDown");
+            eventually(GENEROUS, "it is seen to", || runs(&quorate).len() > earlier);
+            await_run(&quorate, &["succeeded"]);
+            await_node(&quorate, "n1", "ready");
+        }
+        assert_eq!(shell.run(1, "pgrep -x kubelet"), kubelet);
+        assert_eq!(shell.run(1, "ls -A /etc/kubernetes/manifests"), "kube-apiserver.yaml");
+    });
+}

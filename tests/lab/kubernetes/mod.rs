@@ -1,0 +1,16 @@
+//! Repairs of nodes, API servers and the pod network on a real control plane.
+
+mod api_servers;
+mod combined_outage;
+mod controllers;
+mod correlation;
+mod drain_obstacles;
+mod drains;
+pub(crate) mod gitops;
+mod health_check_limits;
+mod health_checks;
+mod kubeconfigs;
+mod kubelets;
+pub(crate) mod nodes;
+pub(crate) mod rbac;
+mod replaced_machines;

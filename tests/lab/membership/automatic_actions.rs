@@ -1,0 +1,347 @@
+//! Which actions run automatically, and which need an approval or an attestation.
+
+use std::{collections::BTreeMap, fs};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually},
+    rebuild::{etcd_auth::PATIENT_GRACE, losses::leader_but},
+    steps::{
+        CLUSTER, GRACE, alert, assert_left_alone, assert_rebuilt, attempts, attest, automatic,
+        await_closed, await_member_at, await_reason, await_revision, await_run, await_seen,
+        await_verdict, cli, cluster, identities, incidents, pids, runs, script,
+    },
+    verdicts::leaderless::no_leader,
+};
+
+/// The token of somebody who may read.
+const GUEST: &str = "a-token-of-somebody-who-may-read-0123456789";
+
+/// Everything is as it was before: the same members of the same cluster, and nothing is lost.
+#[track_caller]
+fn assert_same(etcd: &Etcd, quorate: &Quorate, before: &BTreeMap<String, (u64, u64)>, keys: i64) {
+    await_verdict(quorate, "healthy");
+    for name in etcd.names() {
+        eventually(GENEROUS, &format!("{name} has every key"), || {
+            etcd.count_keys(name, "k") == Some(keys)
+        });
+    }
+    assert_eq!(identities(etcd), *before);
+    assert_eq!(quorate.get("losses").json()["items"], json!([]));
+}
+
+/// A start command that returns when its service is ready, as systemd's does: a member is ready once
+/// there is a leader, and so once the others were started, too.
+fn waits_until_ready(setup: Setup, etcd: &Etcd) -> Setup {
+    let (service, dir) = (Etcd::service_script(), etcd.dir());
+    let body = format!(
+        "\"$@\" || exit\nfor m in m1 m2 m3; do\n  until [ -n \"$('{}' '{}' status $m)\" ]; do sleep 0.05; done\ndone",
+        service.display(),
+        dir.display()
+    );
+    let start = script(setup.dir(), "start", &body);
+    let argv = json!([start, service, dir, "start", "${member}"]);
+    setup.set("/clusters/0/etcd/service/command/start", argv)
+}
+
+/// The commonest loss of quorum. Nobody is asked, in mode `propose` either.
+/// Rows: E2, E5.
+#[test]
+fn members_that_were_killed_are_started_again_at_once_and_nothing_is_rebuilt() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = waits_until_ready(Setup::of(&etcd, CLUSTER).grace(GRACE), &etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    for name in ["m1", "m2", "m3"] {
+        etcd.kill9(name);
+    }
+    alert(&quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!((&run["playbook"], &run["ask"]), (&json!("etcd-start-members"), &Value::Null));
+    let steps = run["steps"].as_array().unwrap();
+    let starts = steps.iter().filter(|step| step["does"] == "host.service.start");
+    let times = starts.map(|step| (step["started_at"].as_str(), step["at"].as_str()));
+    let times: Vec<_> = times.collect();
+    let first_end = times.iter().map(|(_, end)| *end).min().unwrap();
+    assert!(times.len() == 3 && times.iter().all(|(began, _)| *began < first_end), "{times:?}");
+    assert_same(&etcd, &quorate, &before, 50);
+    assert_eq!(await_closed(&quorate, "etcd-quorum-lost"), "recovered");
+    assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// Two of three live, so the quorum is not lost; and none of them will ever lead without the third.
+/// Rows: E5.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_ended_is_started_beside_one_that_hangs() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+    let quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.pause("m2");
+    etcd.kill9("m3");
+    no_leader(&quorate);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-start-members");
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    etcd.resume("m2");
+    assert_same(&etcd, &quorate, &before, 50);
+}
+
+/// Three disks are gone for good, and the two others can be started but are no quorum of five. That is known
+/// once they run: nobody waits for more, and all of it is one attempt, which succeeds.
+/// Rows: E20.
+#[test]
+#[ignore = "tier: all"]
+fn too_few_to_be_a_quorum_are_started_and_not_waited_for() {
+    let etcd = Layout::of(5).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    // members that are silent hold a look up
+    let setup = automatic(&etcd).grace("{for: 4s, samples: 3, max_gap: 4s}");
+    let quorate = setup.set("/watch/timeout", json!("1s")).start();
+    await_seen(&quorate, revision);
+    await_member_at(&etcd, "m4", revision);
+    for name in ["m1", "m2", "m3"] {
+        etcd.destroy(name);
+    }
+    etcd.kill9("m4");
+    etcd.kill9("m5");
+    alert(&quorate);
+    eventually(GENEROUS, "what can be started was", || {
+        runs(&quorate).first().is_some_and(|run| run["state"] == "failed")
+    });
+    let first = runs(&quorate).remove(0);
+    assert_eq!(first["playbook"], "etcd-start-members", "{first:#}");
+    let why = cli(&quorate, &["why", first["id"].as_str().unwrap()]);
+    assert!(why.contains("cannot be a quorum"), "{why}");
+    eventually(GENEROUS, "the rebuild begins", || runs(&quorate).len() == 2);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], "etcd-rebuild-hosts", "{run:#}");
+    assert_rebuilt(&etcd, &quorate, 50);
+    let tried = [("cluster", CLUSTER), ("playbook", "etcd-start-members"), ("outcome", "undone")];
+    assert_eq!(quorate.metric("quorate_repair_attempts_total", &tried), Some(0.0));
+    assert_eq!(attempts(&quorate, "succeeded"), 1.0);
+}
+
+/// What an earlier repair by hand left in the units makes a cluster of each member that is started. `m1` lacks
+/// what was written since it ended.
+/// Rows: E8, E5.
+#[test]
+#[ignore = "tier: full"]
+fn members_that_are_told_to_go_on_alone_are_not_started_and_the_flag_is_named() {
+    const FLAG: &str = "--force-new-cluster";
+    // where there is no data yet it does nothing
+    let etcd = Layout::of(3).arg(FLAG).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.kill9("m1");
+    let revision = etcd.put_many(&leader_but(&etcd, "m1"), "k1", 50);
+    await_revision(&quorate, revision);
+    etcd.kill9("m2");
+    let left = pids(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+    let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(why.contains("m1 last ran with --force-new-cluster (in its arguments)"), "{why}");
+    assert_eq!(pids(&etcd), left);
+
+    let units = etcd.dir().join("members.env");
+    fs::write(&units, fs::read_to_string(&units).unwrap().replace(FLAG, "")).unwrap();
+    etcd.start("m1");
+    etcd.start("m2");
+    assert_same(&etcd, &quorate, &before, 100);
+}
+
+/// The word was given for an outage that is over. Their next plain reboot is another one: it was once
+/// answered by a rebuild.
+/// Rows: E5, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_word_on_members_that_came_back_does_not_outlive_their_return() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    await_verdict(&quorate, "lost");
+    let word = ["attest", CLUSTER, "m2", "--gone", "--reason", "burnt down", "--for", "9h"];
+    let refused = quorate.cli(&word);
+    assert_eq!(refused.code, 1, "its data can be read: {}", refused.stdout);
+    assert!(refused.stderr.contains("--despite-data"), "{}", refused.stderr);
+    let log = quorate.log();
+    assert!(log.contains("order refused") && log.contains("burnt down"), "{log}");
+    attest(&quorate, &["m2", "m3"]);
+    assert_eq!(cluster(&quorate)["attested"].as_array().map(Vec::len), Some(2));
+    etcd.start("m2");
+    etcd.start("m3");
+    await_verdict(&quorate, "healthy");
+    assert!(cluster(&quorate)["attested"].is_null(), "{:#}", cluster(&quorate));
+
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+    assert_same(&etcd, &quorate, &before, 50);
+}
+
+/// Somebody took the wrong machines for burnt down, and notices. They are started, and nothing is rebuilt.
+/// Rows: E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_word_that_is_taken_back_gives_nothing_up() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    await_verdict(&quorate, "lost");
+    attest(&quorate, &["m2", "m3"]);
+    for name in ["m2", "m3"] {
+        let said = cli(
+            &quorate,
+            &["attest", CLUSTER, name, "--revoke", "--reason", "it was the other rack"],
+        );
+        assert!(said.contains("may come back"), "{said}");
+    }
+    assert!(cluster(&quorate)["attested"].is_null(), "{:#}", cluster(&quorate));
+    assert!(quorate.log().contains("it was the other rack"));
+    alert(&quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+    assert_same(&etcd, &quorate, &before, 50);
+}
+
+/// `m3` went long before the others wrote on. Whoever gives it up reads how far its own data goes.
+/// Rows: E1, E25.
+#[test]
+#[ignore = "tier: full"]
+fn who_gives_data_up_reads_which_revision_it_holds() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    let kept = etcd.put_many("m1", "k", 50);
+    await_seen(&quorate, kept);
+    await_member_at(&etcd, "m3", kept);
+    etcd.stop("m3");
+    let newest = etcd.put_many("m1", "k-later", 300);
+    await_revision(&quorate, newest);
+    let own = format!("holds revision {kept}");
+    let word = ["attest", CLUSTER, "m3", "--gone", "--reason", "burnt down"];
+    eventually(GENEROUS, "the refusal names the member's own revision", || {
+        let refused = quorate.cli(&word);
+        assert_eq!(refused.code, 1, "{}", refused.stdout);
+        refused.stderr.contains(&own) && refused.stderr.contains(&format!("revision {newest}"))
+    });
+    let given = cli(&quorate, &[&word[..], &["--despite-data"]].concat());
+    assert!(given.contains(&own), "{given}");
+}
+
+/// Somebody who may only read gives an order all the same: who, and why, is in the log.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn who_only_observes_is_told_what_would_be_done() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put("m1", "k", "v").unwrap();
+    let setup = Setup::of(&etcd, CLUSTER).grace(GRACE);
+    let token = setup.dir().join("guest");
+    fs::write(&token, GUEST).unwrap();
+    let guest = json!([{"name": "guest", "role": "viewer", "file": token}]);
+    let setup = setup.set("/clusters/0/mode", json!("observe")).set("/api/tokens", guest);
+    let mut quorate = setup.start();
+    quorate.set_token(GUEST);
+    await_seen(&quorate, revision);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    alert(&quorate);
+    await_reason(&quorate, "observe");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let text = incident["decision"]["text"].as_str().unwrap();
+    assert!(text.contains("etcd-start-members"), "{text}");
+    assert_left_alone(&etcd, &quorate);
+
+    let order = ["pause", CLUSTER, "--reason", "I want it quiet"];
+    assert_eq!(quorate.cli(&order).code, 4, "a guest only reads");
+    quorate.set_token("a-token-that-nobody-was-given");
+    assert_eq!(quorate.cli(&order).code, 4);
+    let log = quorate.log();
+    for told in ["verdict lost", "guest is viewer", "I want it quiet", "unknown token"] {
+        assert!(log.contains(told), "no {told} in\n{log}");
+    }
+}
+
+/// The playbook has no question of its own. A no leaves all as it is, and the question comes again.
+/// Rows: B18, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_question_comes_before_the_first_change_and_again_after_a_no() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let asking = |text: &str| {
+        let text = text.replace("      mode: auto\n", "");
+        text.replace("initial: 1m", "initial: 3s")
+    };
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).edit_rules("responses", asking).start();
+    await_seen(&quorate, revision);
+    let identities = identities(&etcd);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    let before = pids(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(pids(&etcd), before, "something was started before the yes");
+    let no = cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I look first"]);
+    assert!(no.contains("comes again") && no.contains("quorate pause"), "{no}");
+    eventually(GENEROUS, "the question comes again", || {
+        let runs = runs(&quorate);
+        runs.len() == 2 && runs[1]["state"] == "awaiting_approval"
+    });
+    assert_eq!(runs(&quorate)[0]["state"], "cancelled");
+    assert_eq!(pids(&etcd), before);
+    assert!(quorate.log().contains("I look first"), "who said no, and why, is in the log");
+    let run = runs(&quorate).remove(1);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_same(&etcd, &quorate, &identities, 20);
+}
+
+/// 40 writes are gone, and the cluster names no budget: the run saves and chooses, and then a person is asked.
+/// Rows: B15, E1, E2.
+#[test]
+#[ignore = "tier: full"]
+fn auto_asks_where_more_is_lost_than_it_may_decide() {
+    let etcd = Layout::of(3).start();
+    let setup = Setup::of(&etcd, CLUSTER).set("/clusters/0/mode", json!("auto"));
+    let setup = setup.grace("{for: 6s, samples: 3, max_gap: 4s}");
+    let quorate = setup.set("/watch/timeout", json!("1s")).start();
+    let kept = etcd.put_many("m1", "k", 50);
+    await_seen(&quorate, kept);
+    await_member_at(&etcd, "m3", kept);
+    etcd.stop("m3");
+    let newest = etcd.put_many("m1", "lost", 40);
+    await_revision(&quorate, newest);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let why = run["ask"]["why"].as_str().unwrap();
+    assert!(why.starts_with("loss_budget"), "{why}");
+    assert_eq!(run["ask"]["survivor"], "m3");
+    cli(
+        &quorate,
+        &["approve", run["id"].as_str().unwrap(), "--reason", "they can be written again"],
+    );
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}

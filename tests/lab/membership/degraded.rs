@@ -1,0 +1,169 @@
+//! A member that is down is started or restarted, and nothing else is changed.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        Client, Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Unit, Webhook, eventually,
+    },
+    steps::{
+        CLUSTER, assert_left_alone, automatic, await_closed, await_run, await_seen, await_verdict,
+        identities, incidents, pids, runs,
+    },
+};
+
+const RESPONSE: &str = "etcd-member-down";
+
+/// Beside a member that hangs a look takes as long as it is waited for.
+fn patient(etcd: &Etcd) -> Setup {
+    automatic(etcd).set("/watch/timeout", json!("2s")).grace("{for: 5s, samples: 2, max_gap: 5s}")
+}
+
+/// `etcdMembersDown` fires, straight to the webhook.
+#[track_caller]
+fn alert_members_down(quorate: &Quorate) {
+    let webhook = Webhook::firing("etcdMembersDown", "2026-11-21T03:33:52.24Z");
+    let answer = quorate.receive(&webhook.label("cluster", CLUSTER));
+    assert_eq!(answer.code, 200, "{}", answer.text);
+}
+
+/// The run that brought `m3` back, which every other member slept through.
+#[track_caller]
+fn await_back(etcd: &Etcd, quorate: &Quorate, playbook: &str) -> Value {
+    let before: BTreeMap<String, Option<u32>> = pids(etcd);
+    let who = identities(etcd);
+    alert_members_down(quorate);
+    let run = await_run(quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], playbook, "{run:#}");
+    let after = pids(etcd);
+    for name in ["m1", "m2"] {
+        assert_eq!(before[name], after[name], "{name} was restarted");
+    }
+    assert!(after["m3"].is_some() && after["m3"] != before["m3"], "m3 has another process");
+    for (name, identity) in who {
+        assert_eq!(identities(etcd)[&name], identity, "{name} is the same member");
+    }
+    assert_eq!(await_closed(quorate, RESPONSE), "recovered");
+    run
+}
+
+/// Clients of the others go on meanwhile.
+/// Rows: B13, E10.
+#[test]
+#[ignore = "tier: ci"]
+fn a_member_that_hangs_is_restarted_and_nobody_else() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = patient(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.pause("m3");
+    let written = Client::beside(&etcd, |client| {
+        await_back(&etcd, &quorate, "etcd-restart-member");
+        client.acks().len()
+    });
+    assert!(written > 0);
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}
+
+/// Its peers got certificates of another authority, and it never read the new one: a restart makes it.
+/// Rows: E10, E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_finds_no_leader_is_restarted_while_the_others_have_one() {
+    let etcd = Layout::of(3).with_tls().start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = patient(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.stop("m3");
+    let stale = etcd.certs().unwrap().file("stranger", "crt");
+    etcd.start_with("m3", &[&format!("--peer-trusted-ca-file={}", stale.display())]);
+    await_verdict(&quorate, "degraded");
+    await_back(&etcd, &quorate, "etcd-restart-member");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}
+
+/// Rows: E10.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_whose_process_ended_is_started_while_the_others_have_the_quorum() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = patient(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m3");
+    await_back(&etcd, &quorate, "etcd-start-members");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}
+
+/// Rows: E9.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_only_we_do_not_reach_is_not_restarted() {
+    let test = "membership::degraded::a_member_that_only_we_do_not_reach_is_not_restarted";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = patient(&etcd).start();
+        await_seen(&quorate, revision);
+        hosts.cut_from_control(3);
+        await_verdict(&quorate, "degraded");
+        alert_members_down(&quorate);
+        eventually(GENEROUS, "nothing fits", || {
+            let incident = incidents(&quorate, RESPONSE).pop();
+            incident.is_some_and(|incident| incident["decision"]["reason"] == "no_playbook")
+        });
+        assert_left_alone(&etcd, &quorate);
+    });
+}
+
+/// What a member does that systemd has started again, and that gets ready while its stop is prepared.
+const READY_DURING_A_RELOAD: &str = r#"cat >/usr/local/bin/systemctl <<'END' && chmod +x /usr/local/bin/systemctl
+#!/bin/sh
+[ "$1" != daemon-reload ] || [ -e /run/was-ready ] || mv /run/systemd/system/etcd.service.d/*patience.conf /run/was-ready
+exec /bin/systemctl "$@"
+END"#;
+
+/// Rows: E10.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_hangs_is_restarted_by_systemd_over_ssh() {
+    let test = "membership::degraded::a_member_that_hangs_is_restarted_by_systemd_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 100);
+        let quorate = patient(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        machines.shell().run(3, READY_DURING_A_RELOAD);
+        etcd.pause("m3");
+        await_back(&etcd, &quorate, "etcd-restart-member");
+        assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+        assert_eq!(runs(&quorate).len(), 1);
+        machines.shell().run(3, "test -e /run/was-ready");
+        let left = machines.shell().run(3, "find /etc/systemd /run/systemd -name '*quorate*'");
+        assert_eq!(left, "", "nothing of the repair is left on the machine");
+    });
+}
+
+/// The one that was restarted lives and is cut off, so the verdict is not `lost`.
+/// Rows: E10.
+#[test]
+#[ignore = "tier: full"]
+fn a_restart_does_not_wait_for_its_member_once_nobody_leads() {
+    let test = "membership::degraded::a_restart_does_not_wait_for_its_member_once_nobody_leads";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let quorate = patient(&etcd).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        let before = etcd.pid("m3");
+        hosts.cut_peer_port(3);
+        alert_members_down(&quorate);
+        eventually(GENEROUS, "m3 is restarted", || {
+            etcd.pid("m3").is_some_and(|pid| Some(pid) != before)
+        });
+        etcd.stop("m1");
+        eventually(GENEROUS, "the run makes way", || !runs(&quorate)[0]["outcome"].is_null());
+    });
+}

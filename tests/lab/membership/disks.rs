@@ -1,0 +1,244 @@
+//! Disks that refuse writes.
+
+use std::{
+    fs,
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Disk, GENEROUS, Hosts, Layout, Machines, Quorate, Unit, eventually},
+    membership::replacement::{alert, await_joined, patient, remove},
+    rebuild::abandoned::etcdctl,
+    steps::{
+        self, CLUSTER, REPAIR, assert_rebuilt, attest, automatic, await_reached, await_run,
+        await_seen, await_verdict, cli, held_at, output, runs, step,
+    },
+    verdicts::doctor::await_bad,
+};
+
+const ADD: &str = "join[m3].again.add";
+
+/// Playbooks to which every database is larger than any disk.
+pub(crate) fn larger(text: &str) -> String {
+    let size = regex::Regex::new(r#"database: "\$\{(.*)\}""#).unwrap();
+    size.replace_all(text, r#"database: "$${($1) + 1000000000000000}""#).into()
+}
+
+#[track_caller]
+pub(crate) fn assert_refused_for_room(quorate: &Quorate, member: &str) {
+    let run = await_run(quorate, &["failed"]);
+    let said = format!("{member} could not join: its disk has");
+    assert!(run["failure"].to_string().contains(&said) && run["past_return"].is_null(), "{run:#}");
+}
+
+/// First the disk of its backups, which a stop does not need. Then that of its data: taken out of the cluster it
+/// could not join again. At last it has a new one, which is root's.
+/// Rows: E6, E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_writes() {
+    let test = "membership::disks::a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_writes";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let soon =
+            |text: &str| text.replace("initial: 1m", "initial: 5s").replace("{max: 3,", "{max: 9,");
+        let setup = patient(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
+        let stop = json!({
+            "apiVersion": "quorate/v1", "kind": "Playbook",
+            "metadata": {"name": "stop", "description": "Stop m3."},
+            "spec": {"destroys": "nothing", "steps": [{"name": "ask", "approve": {"show": ["commands"]}},
+                {"name": "stop", "host.service.stop": {"member": "m3"},
+                "undo": [{"host.service.start": {"member": "m3"}}]}]},
+        });
+        fs::write(setup.dir().join("rules/playbooks/stop.yaml"), stop.to_string()).unwrap();
+        let quorate = setup.start();
+        await_seen(&quorate, revision);
+        let (shell, data) = (machines.shell(), etcd.member("m3").data.display());
+        eventually(GENEROUS, "h3 was examined", || {
+            shell.ask(3, "ls /var/backups/etcd/.locks/lab/m3").is_ok()
+        });
+        shell.run(2, "mount -t tmpfs -o size=1m small /var/backups/etcd");
+        await_bad(&quorate, &["m2", "make room"]);
+        let units = "/etc/systemd/system/etcd.service.d";
+        let fill = format!("mount -t tmpfs -o size=4k full {units} && echo >{units}/all");
+        shell.run(2, &format!("mkdir -p {units} && {fill}"));
+        await_bad(&quorate, &["m2", "No space left", "could not be kept from being started"]);
+        shell.run(2, &format!("umount -l /var/backups/etcd {units}"));
+        shell.run(3, "mount --bind -o ro /var/backups/etcd /var/backups/etcd");
+        cli(&quorate, &["run", "stop", "--cluster", CLUSTER, "--reason", "its disk is changed"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(etcd.pid("m3"), None);
+
+        shell.run(
+            3,
+            &format!("umount /var/backups/etcd && mount -t tmpfs -o ro,mode=755 new {data}"),
+        );
+        await_verdict(&quorate, "degraded");
+        attest(&quorate, &["m3"]);
+        let listed = etcd.member_list("m1");
+        alert(&quorate);
+        eventually(GENEROUS, "a repair begins", || runs(&quorate).len() > 1);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run["failure"].to_string().contains("read-only file system"), "{run:#}");
+        assert_eq!((&run["past_return"], etcd.member_list("m1")), (&Value::Null, listed));
+        shell.run(3, &format!("mount -o remount,rw,size=8m {data}"));
+        eventually(GENEROUS, "it is too small", || {
+            runs(&quorate).iter().any(|run| run["failure"].to_string().contains("8 MB free"))
+        });
+        for n in 0..20 {
+            etcd.put("m1", &format!("large{n}"), &"x".repeat(1_000_000)).unwrap();
+        }
+        shell.run(3, &format!("mount -o remount,size=135m {data}"));
+        eventually(REPAIR, "it is too small for this database", || {
+            runs(&quorate)
+                .iter()
+                .any(|run| run["failure"].to_string().contains("MB free, and it needs"))
+        });
+        shell.run(3, &format!("mount -o remount,size=400m {data}"));
+        await_joined(&etcd, &quorate);
+    });
+}
+
+/// `m1` has the first peer URL, and would give the learner a list without it.
+/// Rows: E6, E11.
+#[test]
+#[ignore = "tier: full"]
+fn a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it() {
+    let test = "membership::disks::a_learner_is_not_started_while_a_voter_whose_disk_stalls_does_not_know_of_it";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(4).start();
+        let disk = Disk::under(&etcd, "m1");
+        etcd.wait_leader();
+        let (setup, hold) = held_at(patient(&etcd), &etcd, "mask", "m3");
+        let quorate = setup.start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 50));
+        remove(&etcd);
+        alert(&quorate);
+        await_reached(&hold);
+        let second = format!("{:x}", etcd.status("m2").unwrap().id);
+        eventually(GENEROUS, "m1 does not lead", || {
+            etcd.wait_leader() != "m1" || etcdctl(&etcd, &["move-leader", &second]).is_ok()
+        });
+        let frozen = disk.freeze();
+        fs::remove_file(&hold).unwrap();
+        eventually(GENEROUS, "it is added", || {
+            etcd.member_list("m2").is_some_and(|all| all.len() == 4)
+        });
+        let added = Instant::now();
+        eventually(GENEROUS, "the run has waited", || {
+            assert_ne!(step(&runs(&quorate).pop().unwrap(), ADD), "done");
+            added.elapsed() > Duration::from_secs(2)
+        });
+        drop(frozen);
+        assert_eq!(step(&await_run(&quorate, &["succeeded"]), ADD), "done");
+        assert_rebuilt(&etcd, &quorate, 50);
+    });
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn no_learner_is_added_on_a_disk_that_is_too_small_for_it() {
+    let etcd = Layout::of(3).start();
+    let quorate = patient(&etcd).edit_rules("playbooks", larger).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    remove(&etcd);
+    alert(&quorate);
+    assert_refused_for_room(&quorate, "m3");
+    assert_eq!(etcd.member_list("m1").unwrap().len(), 2);
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn of_two_that_are_replaced_together_the_second_needs_room_too() {
+    let etcd = Layout::of(5).start();
+    let second = |text: &str| {
+        text.replace(
+            "${j}\", database: \"${",
+            "${j}\", database: \"${j == 'm5' ? 1000000000000000 : ",
+        )
+    };
+    let quorate = patient(&etcd).edit_rules("playbooks", second).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m4");
+    etcd.destroy("m5");
+    alert(&quorate);
+    assert_refused_for_room(&quorate, "m5");
+    assert_eq!(etcd.member_list("m1").unwrap().len(), 5);
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: all"]
+fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
+    let etcd = Layout::of(3).start();
+    let setup = patient(&etcd).edit_rules("playbooks", larger);
+    let playbook = setup.dir().join("rules/playbooks/etcd-restore-backup.yaml");
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 2s");
+    let mut quorate = setup.edit_rules("responses", soon).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    let order = |playbook| ["run", playbook, "--cluster", CLUSTER, "--reason", "it is due"];
+    cli(&quorate, &order("etcd-backup"));
+    await_run(&quorate, &["succeeded"]);
+    etcd.names().for_each(|name| etcd.destroy(name));
+    await_verdict(&quorate, "lost");
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-restore-backup")).code == 0);
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!(step(&run, "space_enough"), "failed", "{run:#}");
+
+    let chosen_fits = fs::read_to_string(&playbook).unwrap().replacen(" + 1000000000000000", "", 1);
+    fs::write(&playbook, chosen_fits).unwrap();
+    quorate.kill9();
+    quorate.start();
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-restore-backup")).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert!(output(&run, "choose")["bytes"].as_i64() > Some(0), "{run:#}");
+    let id = run["id"].as_str().unwrap();
+    assert!(cli(&quorate, &["runs", id]).contains("had no room to join: its disk has"));
+    cli(&quorate, &["approve", id, "--reason", "one is better than none"]);
+    let run = await_run(&quorate, &["parked"]);
+    assert!(run["parked"].to_string().contains("was not added: its disk has"), "{run:#}");
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some() {
+    let test = "membership::disks::a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_some";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let quorate = automatic(&etcd).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        etcd.destroy("m2");
+        etcd.destroy("m3");
+        let data = &etcd.member("m2").data;
+        fs::create_dir_all(data).unwrap();
+        let run = |program, args: &[&str]| {
+            assert!(Command::new(program).args(args).arg(data).status().unwrap().success());
+        };
+        run("mount", &["-ttmpfs", "-osize=100m,mode=700", "small"]);
+        await_verdict(&quorate, "lost");
+        attest(&quorate, &["m2"]);
+        steps::alert(&quorate);
+        let mut rests = await_run(&quorate, &["awaiting_approval", "parked"]);
+        let id = rests["id"].as_str().unwrap().to_owned();
+        if rests["state"] != "parked" {
+            cli(&quorate, &["approve", &id, "--reason", "go on"]);
+            rests = await_run(&quorate, &["parked"]);
+        }
+        assert!(rests["parked"].to_string().contains("m2 was not added: its disk"), "{rests:#}");
+        assert_eq!(step(&rests, "joiners.each[m2].too_small"), "done");
+        assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+        run("mount", &["-oremount,size=400m"]);
+        cli(&quorate, &["resume", &id, "--reason", "it has room"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&etcd, &quorate, 5);
+        run("umount", &["--lazy"]);
+    });
+}

@@ -1,0 +1,345 @@
+//! A lost member is replaced on another host.
+
+use std::process::Command;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
+    membership::{
+        disks::{assert_refused_for_room, larger},
+        replacement::{alert, begin, patient, remove},
+    },
+    steps::{
+        CLUSTER, attest, automatic, await_closed, await_run, await_seen, await_verdict, cli,
+        identities, incidents, output, pids, runs, step,
+    },
+};
+
+/// The entry of `m3` names a place of this cluster's from now on.
+#[track_caller]
+fn name_another(quorate: &mut Quorate, there: &Etcd) {
+    let new = there.member("m3");
+    let command = |verb: &str| json!([Etcd::service_script(), there.dir(), verb, "${member}"]);
+    let plain = |url: &str| url.replace("https:", "http:");
+    let verbs = ["start", "stop", "status", "mask", "unmask"];
+    let commands: serde_json::Map<String, Value> =
+        verbs.iter().map(|verb| ((*verb).to_owned(), command(verb))).collect();
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["hosts"]["h9"] = json!({"address": new.address, "transport": "local"});
+        cluster["etcd"]["members"][2] = json!({
+            "name": "m3", "client": plain(&new.client), "peer": plain(&new.peer), "metrics": new.metrics,
+            "host": "h9", "data_dir": new.data, "service": {"command": commands},
+        });
+    });
+    quorate.hang_up("the configuration was reloaded");
+}
+
+/// Nothing is done before a person says that the old one is off: by the URL, which is all that is left of it.
+/// Rows: A21, B9, E6, E11, E23, E25.
+#[test]
+#[ignore = "tier: ci"]
+fn a_member_whose_machine_is_gone_joins_on_the_one_that_its_entry_names_now() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.stop(name));
+    there.wipe("m3");
+    let (old, url) = (identities(&etcd)["m3"].0, etcd.member("m3").peer.clone());
+    etcd.destroy("m3");
+    await_verdict(&quorate, "degraded");
+    name_another(&mut quorate, &there);
+    let running = pids(&etcd);
+    alert(&quorate);
+    eventually(GENEROUS, "nothing fits", || {
+        let incident = incidents(&quorate, "etcd-member-down").pop();
+        incident.is_some_and(|incident| incident["decision"]["reason"] == "no_playbook")
+    });
+    let told = cli(&quorate, &["clusters", CLUSTER]);
+    assert!(told.contains(&format!("quorate attest {CLUSTER} {url} --gone")), "{told}");
+    assert_eq!(runs(&quorate), Vec::<Value>::new());
+
+    attest(&quorate, &[&url]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(
+        (&run["playbook"], &run["past_return"]),
+        (&json!("etcd-move-member"), &json!("remove"))
+    );
+    assert_eq!(there.count_keys("m3", "k"), Some(50), "by a read of its own");
+    let listed = etcd.member_list("m1").unwrap();
+    assert!(listed.len() == 3 && listed.iter().all(|one| one.id != old), "{listed:?}");
+    assert!(listed.iter().any(|one| one.peers.contains(&there.member("m3").peer)), "{listed:?}");
+    assert_eq!(pids(&etcd), running, "nobody else was restarted");
+    assert_eq!(await_closed(&quorate, "etcd-member-down"), "recovered");
+    // it votes: the cluster goes on without another one
+    etcd.kill9("m2");
+    eventually(GENEROUS, "it takes writes", || there.put("m3", "writable", "again").is_ok());
+}
+
+/// Without a quorum no list is read, and the old voter keeps its name.
+/// Rows: A21, E6, E11, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_rebuild_adds_a_member_on_the_machine_that_its_entry_has_named_since_the_outage() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    await_verdict(&quorate, "lost");
+    name_another(&mut quorate, &there);
+    let word = format!("is off for good: quorate attest {CLUSTER} m3 --gone");
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["why", CLUSTER]).contains(&word));
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    crate::kubernetes::rbac::order(&quorate, &["etcd-rebuild-hosts"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(there.count_keys("m3", "k"), Some(50), "by a read of its own");
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+}
+
+/// Its volume is attached to another machine, which has never shown it.
+/// Rows: E1, E5, E25.
+#[test]
+#[ignore = "tier: all"]
+fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.stop("m1");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m3", "only", "here").is_ok());
+    etcd.destroy("m2");
+    etcd.stop("m3");
+    std::fs::rename(&etcd.member("m3").data, &there.member("m3").data).unwrap();
+    etcd.start("m1");
+    quorate.edit(|config| {
+        config["clusters"][0]["etcd"]["allow"] = json!(["force_new_cluster_below_fix"]);
+    });
+    name_another(&mut quorate, &there);
+    eventually(GENEROUS, "it asks", || {
+        cli(&quorate, &["why", CLUSTER]).contains("a rebuild reads it")
+    });
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    let forced = crate::kubernetes::rbac::propose(&quorate, &["etcd-force-new-cluster"]);
+    assert!(forced["failure"].to_string().contains("m3 has moved"), "{forced:#}");
+    await_verdict(&quorate, "lost");
+    crate::kubernetes::rbac::order(&quorate, &["etcd-rebuild-hosts"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "only"), Some(1));
+}
+
+/// The new machine was made from an earlier snapshot of its disk.
+/// Rows: E1, E5.
+#[test]
+#[ignore = "tier: full"]
+fn a_log_on_a_machine_that_never_showed_the_member_bounds_no_loss() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).start();
+    there.names().for_each(|name| there.destroy(name));
+    etcd.stop("m3");
+    let copy =
+        Command::new("cp").arg("-a").args([&etcd, &there].map(|it| &it.member("m3").data)).status();
+    assert!(copy.unwrap().success());
+    etcd.start("m3");
+    await_verdict(&quorate, "healthy");
+    quorate.sigterm();
+    etcd.stop("m1");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m3", "only", "here").is_ok());
+    let acknowledged = etcd.put_many("m3", "lost", 20);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    quorate.start();
+    name_another(&mut quorate, &there);
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["why", CLUSTER]).contains("m3 --gone"));
+    attest(&quorate, &["m3"]);
+    await_verdict(&quorate, "lost");
+    let asked = crate::kubernetes::rbac::propose(&quorate, &["etcd-rebuild-hosts"]);
+    assert_eq!(step(&asked, "save[m3].snapshot"), "done", "{asked:#}");
+    let (kept, loss) =
+        (output(&asked, "choose")["revision"].as_i64().unwrap(), &asked["ask"]["loss"]);
+    assert!(loss["upper"].as_i64().unwrap() >= acknowledged - kept, "{loss:#}");
+}
+
+/// `m3` is lost, its entry names that place, and a person says that the old one is off.
+fn give_up_for(etcd: &Etcd, quorate: &mut Quorate, there: &Etcd) {
+    let url = etcd.member("m3").peer.clone();
+    etcd.destroy("m3");
+    await_verdict(quorate, "degraded");
+    name_another(quorate, there);
+    alert(quorate);
+    eventually(GENEROUS, "it is told", || {
+        cli(quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"))
+    });
+    attest(quorate, &[&url]);
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn no_member_moves_to_a_disk_that_is_too_small() {
+    let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
+    there.names().for_each(|name| there.destroy(name));
+    let mut quorate = patient(&etcd).edit_rules("playbooks", larger).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    give_up_for(&etcd, &mut quorate, &there);
+    assert_refused_for_room(&quorate, "m3");
+}
+
+/// It wants TLS, and the inventory has none.
+/// Rows: E4, E23.
+#[test]
+#[ignore = "tier: full"]
+fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves_there() {
+    let (etcd, mut quorate) = begin();
+    let there = Layout::of(3).with_tls().start();
+    let theirs = pids(&there);
+    give_up_for(&etcd, &mut quorate, &there);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"]["message"].to_string().contains("does not let quorate in"), "{run:#}");
+    assert_eq!((pids(&there), etcd.member_list("m1").unwrap().len()), (theirs, 3));
+}
+
+/// The same where it is met: a fourth machine has the unit, and has never run it.
+/// Rows: A21, E6, E23.
+#[test]
+#[ignore = "tier: all"]
+fn a_member_whose_machine_is_gone_joins_on_another_one_over_ssh() {
+    let test = "membership::moved::a_member_whose_machine_is_gone_joins_on_another_one_over_ssh";
+    Hosts::with(4, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let setup =
+            automatic(&etcd).on_machines(&etcd, &machines).set("/watch/timeout", json!("4s"));
+        let mut quorate = setup.grace("{for: 8s, samples: 2, max_gap: 8s}").start();
+        await_seen(&quorate, revision);
+        let [old, new] = [3, 4].map(|n| hosts.address(n).to_string());
+        let shell = machines.shell().clone();
+        for file in ["/lib/systemd/system/etcd.service", "/etc/default/etcd"] {
+            shell.write_file(4, file, shell.run(3, &format!("cat {file}")).replace(&old, &new));
+        }
+        shell.run(4, "systemctl enable etcd");
+        machines.power_cut(3);
+        quorate.edit(|config| {
+            *config = serde_json::from_str(&config.to_string().replace(&old, &new)).unwrap();
+        });
+        quorate.hang_up("the configuration was reloaded");
+        let m3 = etcd.member("m3");
+        let word = format!("quorate attest {CLUSTER} {} --gone", m3.peer);
+        eventually(GENEROUS, "it asks", || cli(&quorate, &["clusters", CLUSTER]).contains(&word));
+        attest(&quorate, &[&m3.peer]);
+        alert(&quorate);
+        assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-move-member");
+        let there = m3.client.replace(&old, &new);
+        let keys = format!("etcdctl --endpoints={there} get k --prefix --keys-only | grep -c k");
+        assert_eq!(shell.run(4, &keys), "50");
+        assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+    });
+}
+
+/// Its URLs are right, and the way to its host leads to the machine of `m2`.
+/// Rows: E10, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_is_not_stopped_for_a_member_whose_host_is_mistaken_for_its_own() {
+    let (etcd, mut quorate) = begin();
+    let url = etcd.member("m3").peer.clone();
+    etcd.destroy("m3");
+    await_verdict(&quorate, "degraded");
+    let command = |verb: &str| json!([Etcd::service_script(), etcd.dir(), verb, "m2"]);
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["hosts"]["h9"] = json!({"transport": {"command": [PROGRAM, "agent"]}});
+        cluster["etcd"]["members"][2] = json!({
+            "name": "m4", "client": "http://127.0.0.1:1", "peer": "http://127.0.0.1:2",
+            "host": "h9", "data_dir": etcd.member("m2").data,
+            "service": {"command": {"start": command("start"), "stop": command("stop"), "status": command("status")}},
+        });
+    });
+    quorate.hang_up("the configuration was reloaded");
+    let running = pids(&etcd);
+    alert(&quorate);
+    let word = format!("{url} --gone");
+    eventually(GENEROUS, "it asks", || cli(&quorate, &["clusters", CLUSTER]).contains(&word));
+    attest(&quorate, &[&url]);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("is another voter"), "{run:#}");
+    assert_eq!(pids(&etcd), running);
+}
+
+/// The entry of `m3` leads to the process and the data of another member, of this cluster or of another one.
+fn mistake(quorate: &mut Quorate, there: &Etcd, name: &str) {
+    let command = |verb: &str| json!([Etcd::service_script(), there.dir(), verb, name]);
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["hosts"]["h9"] = json!({"transport": {"command": [PROGRAM, "agent"]}});
+        let entry = &mut cluster["etcd"]["members"][2];
+        (entry["host"], entry["data_dir"]) = (json!("h9"), json!(there.member(name).data));
+        entry["service"] = json!({"command": {"start": command("start"), "stop": command("stop"), "status": command("status")}});
+    });
+    quorate.hang_up("the configuration was reloaded");
+}
+
+/// Why this playbook does nothing for `m3`.
+fn refusal(quorate: &Quorate, playbook: &str) -> String {
+    let order = ["run", playbook, "--cluster", CLUSTER, "--set", "member=m3", "--reason", "a test"];
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
+    await_run(quorate, &["failed", "cancelled"])["failure"].to_string()
+}
+
+/// Rows: E10, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_restart_stops_no_other_member_even_one_that_hangs() {
+    let (etcd, mut quorate) = begin();
+    mistake(&mut quorate, &etcd, "m2");
+    etcd.pause("m2");
+    let running = pids(&etcd);
+    let why = refusal(&quorate, "etcd-restart-member");
+    assert!(why.contains("is another member"), "{why}");
+    assert_eq!(pids(&etcd), running);
+}
+
+/// Its machine has other work by now, at other URLs.
+/// Rows: E4, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_rejoin_stops_no_etcd_of_another_cluster() {
+    let theirs = Layout::of(1).start();
+    theirs.put_many("m1", "theirs", 5);
+    let (etcd, mut quorate) = begin();
+    remove(&etcd);
+    mistake(&mut quorate, &theirs, "m1");
+    let running = pids(&theirs);
+    let why = refusal(&quorate, "etcd-rejoin-member");
+    assert!(why.contains("not at this member's peer URL"), "{why}");
+    assert_eq!((pids(&theirs), theirs.count_keys("m1", "theirs")), (running, Some(5)));
+}
+
+/// No look sees one that the inventory does not name.
+/// Rows: E23, E25.
+#[test]
+#[ignore = "tier: all"]
+fn the_word_on_an_old_member_ends_where_its_removal_finds_it_alive() {
+    let (etcd, there) = (Layout::of(3).start(), Layout::of(3).start());
+    there.names().for_each(|name| there.destroy(name));
+    let mut quorate = patient(&etcd).set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m3");
+    name_another(&mut quorate, &there);
+    let url = &etcd.member("m3").peer;
+    let asks = || cli(&quorate, &["clusters", CLUSTER]).contains(&format!("{url} --gone"));
+    eventually(GENEROUS, "a word is asked for", asks);
+    attest(&quorate, &[url]);
+    alert(&quorate);
+    let asked = await_run(&quorate, &["awaiting_approval"]);
+    etcd.start("m3");
+    eventually(GENEROUS, "it is back", || etcd.put("m3", "is", "back").is_ok());
+    crate::kubernetes::rbac::approve(&quorate, &asked);
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert!(run["failure"].to_string().contains("takes part again"), "{run:#}");
+    let revoked = quorate.cli(&["attest", CLUSTER, url, "--revoke", "--reason", "it is back"]);
+    assert!(revoked.stderr.contains("word on member"), "{}", revoked.stderr);
+}

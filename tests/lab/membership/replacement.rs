@@ -1,0 +1,498 @@
+//! Lost, removed and unstarted members rejoin with an empty directory. Their old data is kept.
+
+use std::{fs, path::PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Unit, Volume, Webhook, eventually,
+    },
+    rebuild::abandoned::etcdctl,
+    steps::{
+        CLUSTER, REPAIR, assert_rebuilt, attest, automatic, await_closed, await_run, await_seen,
+        await_verdict, cli, cluster, failing, identities, incidents, pids, runs,
+    },
+};
+
+const RESPONSE: &str = "etcd-member-down";
+
+/// Of a member that is silent nobody waits longer than this grace allows.
+pub(crate) fn patient(etcd: &Etcd) -> Setup {
+    automatic(etcd).grace("{for: 6s, samples: 2, max_gap: 6s}").set("/watch/timeout", json!("4s"))
+}
+
+/// A cluster of three that quorate has seen well, with 50 keys.
+pub(crate) fn begin() -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = patient(&etcd).start();
+    await_seen(&quorate, revision);
+    (etcd, quorate)
+}
+
+/// `etcdMembersDown` fires, straight to the webhook.
+#[track_caller]
+pub(crate) fn alert(quorate: &Quorate) {
+    let webhook = Webhook::firing("etcdMembersDown", "2026-11-21T03:33:52.24Z");
+    let answer = quorate.receive(&webhook.label("cluster", CLUSTER));
+    assert_eq!(answer.code, 200, "{}", answer.text);
+}
+
+/// `m3` is back as a member of its own, and the others slept through it.
+#[track_caller]
+fn await_back(etcd: &Etcd, quorate: &Quorate, playbook: &str) -> Value {
+    let (running, before) = (pids(etcd), identities(etcd));
+    alert(quorate);
+    await_run(quorate, &["succeeded"]);
+    let run = await_joined(etcd, quorate);
+    assert_eq!(run["playbook"], playbook, "{run:#}");
+    for name in ["m1", "m2"] {
+        assert_eq!(running[name], etcd.pid(name), "{name} was restarted");
+        assert_eq!(before[name], identities(etcd)[name], "{name} is another member");
+    }
+    run
+}
+
+/// A run succeeds, and three members have everything.
+#[track_caller]
+pub(crate) fn await_joined(etcd: &Etcd, quorate: &Quorate) -> Value {
+    eventually(REPAIR, "a run succeeds", || {
+        runs(quorate).last().is_some_and(|run| run["state"] == "succeeded")
+    });
+    let run = runs(quorate).pop().unwrap();
+    assert_rebuilt(etcd, quorate, 50);
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+    assert_eq!(await_closed(quorate, RESPONSE), "recovered");
+    assert_eq!(quorate.get("losses").json()["items"], json!([]));
+    assert!(etcd.put("m3", "writable", "again").is_ok());
+    run
+}
+
+/// Where the run keeps what stood in the directory of `m3`.
+fn kept(etcd: &Etcd, run: &Value) -> PathBuf {
+    etcd.member("m3").data.join(".quorate").join(run["id"].as_str().unwrap()).join("old")
+}
+
+/// Its old data is kept, and whoever asks is told where.
+#[track_caller]
+fn assert_kept(etcd: &Etcd, quorate: &Quorate, run: &Value) {
+    let kept = kept(etcd, run);
+    assert!(kept.join("member/wal").is_dir(), "{} is not there", kept.display());
+    let told = cli(quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains(kept.to_str().unwrap()), "{told}");
+}
+
+/// What people type to change the members; etcd refuses it for some seconds after a start.
+#[track_caller]
+pub(crate) fn change(etcd: &Etcd, args: &[&str]) {
+    let args = [&["member"], args].concat();
+    eventually(GENEROUS, &format!("etcd takes {args:?}"), || etcdctl(etcd, &args).is_ok());
+}
+
+/// Somebody takes `m3` out, as people do; its process ends by itself.
+#[track_caller]
+pub(crate) fn remove(etcd: &Etcd) {
+    change(etcd, &["remove", &format!("{:x}", identities(etcd)["m3"].0)]);
+    eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
+}
+
+/// Somebody adds `m3` and does not start it.
+#[track_caller]
+fn add(etcd: &Etcd, more: &[&str]) -> u64 {
+    let peer = &etcd.member("m3").peer;
+    change(etcd, &[&["add", "m3", &format!("--peer-urls={peer}")], more].concat());
+    listed_id(etcd)
+}
+
+/// The id of `m3` by the list of the others.
+#[track_caller]
+pub(crate) fn listed_id(etcd: &Etcd) -> u64 {
+    let (listed, peer) = (etcd.member_list("m1").unwrap(), &etcd.member("m3").peer);
+    listed.iter().find(|one| one.peers.contains(peer)).unwrap().id
+}
+
+/// Its disk is gone with all that was on it.
+/// Rows: A21, B9, C5, E6, E19, E23.
+#[test]
+fn a_voter_whose_disk_is_gone_is_replaced_while_the_others_serve() {
+    let (etcd, quorate) = begin();
+    let before = identities(&etcd)["m3"];
+    etcd.destroy("m3");
+    let run = await_back(&etcd, &quorate, "etcd-replace-member");
+    let after = identities(&etcd)["m3"];
+    assert!(after.0 != before.0 && after.1 == before.1, "{before:x?} {after:x?}");
+    assert_eq!(run["past_return"], "remove", "{run:#}");
+}
+
+/// etcd takes no new member until all voters are there: both are taken out before the first one joins. Clients write
+/// all the time, and both newcomers have every write that was acknowledged.
+/// Rows: A21, B9, E6, E19, E20.
+#[test]
+#[ignore = "tier: full"]
+fn two_voters_of_five_whose_disks_are_gone_are_both_replaced_while_the_others_serve() {
+    let etcd = Layout::of(5).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = patient(&etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.destroy("m4");
+    etcd.destroy("m5");
+    alert(&quorate);
+    let mut acked = Vec::new();
+    eventually(REPAIR, "a run succeeds", || {
+        acked.extend(etcd.write("m1", &format!("w{}", acked.len())));
+        let run = runs(&quorate).pop().unwrap_or_default();
+        assert!(!["failed", "parked"].contains(&run["state"].as_str().unwrap_or("")), "{run:#}");
+        run["state"] == "succeeded"
+    });
+    assert_eq!(runs(&quorate).len(), 1);
+    let run = runs(&quorate).remove(0);
+    assert_eq!(
+        (&run["playbook"], &run["past_return"]),
+        (&json!("etcd-replace-member"), &json!("remove"))
+    );
+    assert_rebuilt(&etcd, &quorate, 50);
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(5));
+    let after = identities(&etcd);
+    for name in ["m1", "m2", "m3"] {
+        assert_eq!(before[name], after[name], "{name} is another member");
+    }
+    assert!(acked.len() > 10, "only {} writes", acked.len());
+    for name in ["m4", "m5"] {
+        assert_ne!(before[name].0, after[name].0);
+        let keys = etcd.keys(name, "w").unwrap();
+        assert!(acked.iter().all(|ack| keys.contains(&ack.key)), "{name} lacks writes");
+    }
+    assert_eq!(quorate.get("losses").json()["items"], json!([]));
+}
+
+/// A person gives it up although its data is there.
+/// Rows: E6, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_a_person_gave_up_is_replaced_and_its_data_is_kept() {
+    let (etcd, quorate) = begin();
+    etcd.kill9("m3");
+    await_verdict(&quorate, "degraded");
+    attest(&quorate, &["m3"]);
+    let run = await_back(&etcd, &quorate, "etcd-replace-member");
+    assert_kept(&etcd, &quorate, &run);
+}
+
+/// While a person thinks about it one more is lost: taken out now, the first one would be missed.
+/// Rows: A23, E5, E11, E25.
+#[test]
+#[ignore = "tier: full"]
+fn no_voter_is_taken_out_once_the_others_are_no_quorum() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = patient(&etcd).set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let listed = etcd.member_list("m1");
+    etcd.kill9("m2");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "its disk is gone"]);
+    let run = await_run(&quorate, &["failed", "cancelled"]);
+    assert_eq!(run["past_return"], Value::Null, "{run:#}");
+    etcd.start("m2");
+    etcd.wait_leader();
+    assert_eq!(etcd.member_list("m1"), listed);
+}
+
+/// The cluster took it out, and its process ended for good. Its data is of no use to anybody, and is kept.
+/// Rows: E5, E6.
+#[test]
+#[ignore = "tier: ci, versions"]
+fn a_member_that_was_removed_joins_again_and_its_old_data_is_kept() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    let run = await_back(&etcd, &quorate, "etcd-rejoin-member");
+    assert_eq!(run["past_return"], Value::Null, "{run:#}");
+    assert_kept(&etcd, &quorate, &run);
+}
+
+/// Somebody added it anew and started it on the data of the member that it was: it ends at once, and counts
+/// against the quorum.
+/// Rows: A21, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_was_added_on_old_data_is_taken_out_and_joins_on_an_empty_directory() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    let added = add(&etcd, &[]);
+    drop(etcd.try_start("m3", &["--initial-cluster-state=existing"]));
+    eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
+    await_verdict(&quorate, "degraded");
+    let run = await_back(&etcd, &quorate, "etcd-rejoin-member");
+    assert_eq!(run["past_return"], "remove", "{run:#}");
+    assert_ne!(identities(&etcd)["m3"].0, added);
+    assert_kept(&etcd, &quorate, &run);
+}
+
+/// Nobody could add another one beside it.
+/// Rows: A18, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_learner_that_never_started_is_started_and_promoted() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    etcd.wipe("m3");
+    let added = add(&etcd, &["--learner"]);
+    await_back(&etcd, &quorate, "etcd-rejoin-member");
+    assert_eq!(identities(&etcd)["m3"].0, added, "it is the one that was added");
+}
+
+/// It was added and started by hand, and then forgotten.
+/// Rows: A20, A24.
+#[test]
+#[ignore = "tier: ci"]
+fn a_learner_that_nobody_promoted_is_promoted_and_not_restarted() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    etcd.wipe("m3");
+    add(&etcd, &["--learner"]);
+    etcd.start_with("m3", &["--initial-cluster-state=existing"]);
+    eventually(GENEROUS, "m3 follows", || etcd.count_keys("m3", "k") == Some(50));
+    let pid = etcd.pid("m3");
+    await_back(&etcd, &quorate, "etcd-promote-member");
+    assert_eq!(etcd.pid("m3"), pid);
+}
+
+/// The learner does not start: everything is as it was, no learner is left to block others, and the next try joins.
+/// Rows: A1, A2, A4, A13, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_cannot_join_gets_its_old_data_back() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup =
+        patient(&etcd).edit_rules("responses", |text| text.replace("initial: 1m", "initial: 5s"));
+    let broken = setup.dir().join("broken");
+    let gate = failing(setup.dir(), "start", "m3", &broken, "the disk of m3 is read-only");
+    let argv = json!([gate, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    fs::write(&broken, "").unwrap();
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    await_seen(&quorate, revision);
+    remove(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!(run["outcome"], "undone", "{run:#}");
+    let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains("the disk of m3 is read-only"), "{told}");
+    assert!(etcd.member("m3").data.join("member/wal").is_dir(), "its data is not back");
+    assert!(!etcd.dir().join("m3/masked").exists());
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(2));
+    fs::remove_file(&broken).unwrap();
+    await_joined(&etcd, &quorate);
+}
+
+/// Its host booted without the volume: on what lies below the mount point it would fill another disk.
+/// Rows: E6, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had() {
+    let test = "membership::replacement::a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let volume = Volume::under(&etcd, "m3");
+        etcd.wait_leader();
+        let revision = etcd.put_many("m1", "k", 50);
+        let soon = |text: &str| text.replace("initial: 1m", "initial: 5s");
+        let quorate = patient(&etcd).edit_rules("responses", soon).start();
+        await_seen(&quorate, revision);
+        remove(&etcd);
+        volume.unmount();
+        alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+        assert!(told.contains("is not mounted") && told.contains("Mount that volume"), "{told}");
+        assert!(etcd.pid("m3").is_none() && !etcd.member("m3").data.join("member").exists());
+        volume.mount();
+        await_joined(&etcd, &quorate);
+    });
+}
+
+/// Its directory was mistaken for another one's. It runs, and waits for members that nobody here knows.
+/// Rows: E4, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_on_the_data_of_another_cluster_joins_its_own_one() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    etcd.wipe("m3");
+    let other = Layout::of(3).start();
+    let theirs = identities(&other)["m3"].1;
+    other.names().for_each(|name| other.stop(name));
+    fs::rename(&other.member("m3").data, &etcd.member("m3").data).unwrap();
+    etcd.start("m3");
+    let run = await_back(&etcd, &quorate, "etcd-rejoin-member");
+    assert_ne!(identities(&etcd)["m3"].1, theirs);
+    assert_kept(&etcd, &quorate, &run);
+}
+
+/// It was taken out to be a cluster of its own, and its entry was forgotten. What it acknowledged, nobody else has.
+/// Rows: E4, E23.
+#[test]
+#[ignore = "tier: full"]
+fn another_cluster_that_serves_where_a_member_stood_is_left_alone() {
+    let (etcd, quorate) = begin();
+    remove(&etcd);
+    etcd.wipe("m3");
+    etcd.start_with("m3", &[&format!("--initial-cluster=m3={}", etcd.member("m3").peer)]);
+    eventually(GENEROUS, "it takes writes", || etcd.put("m3", "theirs", "kept").is_ok());
+    let running = pids(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains("a member of another cluster serves"), "{told}");
+    assert_eq!(pids(&etcd), running);
+    assert_eq!(etcd.get_serializable("m3", "theirs").as_deref(), Some("kept"));
+}
+
+/// Its disk is gone, and it was started all the same, as units do: etcd ends at once, and leaves traces.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_was_started_on_an_empty_disk_is_replaced() {
+    let (etcd, quorate) = begin();
+    etcd.destroy("m3");
+    drop(etcd.try_start("m3", &[]));
+    await_back(&etcd, &quorate, "etcd-replace-member");
+}
+
+/// A whole machine is off: nobody says that its member is gone for good, and it comes back with its data. Then its
+/// disk is replaced.
+/// Rows: E6, E9, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member_over_ssh() {
+    let test = "membership::replacement::a_machine_that_is_off_is_waited_for_and_one_with_a_new_disk_gets_a_new_member_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).with_tls().by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = patient(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        machines.power_cut(3);
+        await_verdict(&quorate, "degraded");
+        alert(&quorate);
+        eventually(GENEROUS, "nothing fits", || {
+            let incident = incidents(&quorate, RESPONSE).pop();
+            incident.is_some_and(|incident| incident["decision"]["reason"] == "no_playbook")
+        });
+        assert_eq!(runs(&quorate), Vec::<Value>::new());
+        machines.boot(3);
+        await_verdict(&quorate, "healthy");
+        await_closed(&quorate, RESPONSE);
+
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        machines.shell().run(3, "rm -r /var/lib/etcd"); // nothing on it belongs to etcd's user
+        await_back(&etcd, &quorate, "etcd-replace-member");
+        assert_nothing_left(&machines);
+    });
+}
+
+/// A machine died, and another one stands under its name, with nothing of the member. Whether the old one is off
+/// only a person knows.
+/// Rows: E7, E19, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_ssh() {
+    let test = "membership::replacement::a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = patient(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        etcd.stop("m3");
+        etcd.wipe("m3");
+        let shell = machines.shell();
+        let id = "tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id; pkill -KILL -x quorate";
+        shell.run(3, id);
+        let attest = |more: &[&str]| {
+            let order = ["attest", CLUSTER, "m3", "--gone", "--reason", "its board burnt"];
+            quorate.cli(&[&order[..], more].concat())
+        };
+        eventually(GENEROUS, "another machine answers", || {
+            cluster(&quorate).to_string().contains("is not known to be the one")
+        });
+        let said = attest(&[]);
+        assert!(
+            said.stderr.contains("say so with --new-machine"),
+            "{}{}",
+            said.stdout,
+            said.stderr
+        );
+        alert(&quorate);
+        assert_eq!(runs(&quorate), Vec::<Value>::new());
+        let said = attest(&["--new-machine"]);
+        assert!(said.stdout.contains("is believed from now on"), "{}{}", said.stdout, said.stderr);
+        await_back(&etcd, &quorate, "etcd-replace-member");
+        let other =
+            quorate.cli(&["attest", CLUSTER, "m3", "--gone", "--new-machine", "--reason", "x"]);
+        assert_ne!(other.code, 0, "it lives");
+    });
+}
+
+/// Its unit starts it again and again, and each time it is told that it was removed.
+/// Rows: E5, E6.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_was_removed_and_is_restarted_for_ever_joins_again_over_ssh() {
+    let test = "membership::replacement::a_member_that_was_removed_and_is_restarted_for_ever_joins_again_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Tarball, &machines).start();
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = patient(&etcd).on_machines(&etcd, &machines).start();
+        await_seen(&quorate, revision);
+        change(&etcd, &["remove", &format!("{:x}", identities(&etcd)["m3"].0)]);
+        let run = await_back(&etcd, &quorate, "etcd-rejoin-member");
+        let kept = kept(&etcd, &run).join("member/wal");
+        machines.shell().run(3, &format!("test -d '{}'", kept.display()));
+        assert_nothing_left(&machines);
+    });
+}
+
+#[track_caller]
+fn assert_nothing_left(machines: &Machines<'_>) {
+    for n in 1..=3 {
+        let left = machines.shell().run(n, "find /etc/systemd /run/systemd -name '*quorate*'");
+        assert_eq!(left, "", "h{n}");
+    }
+}
+
+/// After a crash etcd's own flag drops the last entry from the log, although the database has it.
+/// Rows: E6, E8.
+#[test]
+#[ignore = "tier: full"]
+fn a_learner_that_lacks_a_write_of_a_cluster_that_people_forced_does_not_vote() {
+    let (etcd, quorate) = begin();
+    await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());
+    etcd.hashkv("m1", 0).expect("it has its database written first");
+    etcd.names().for_each(|name| etcd.kill9(name));
+    // with the data of a majority that was forced out, neither would be added
+    etcd.wipe("m2");
+    etcd.wipe("m3");
+    for flags in [&["--force-new-cluster"][..], &[]] {
+        etcd.stop("m1");
+        etcd.start_with("m1", flags);
+        eventually(GENEROUS, "it serves", || etcd.put("m1", "alone", "now").is_ok());
+    }
+    alert(&quorate);
+    let is_refused = || quorate.log().contains("lacks writes that m1 has");
+    // each of these writes could hide the one that is missing
+    let began = std::time::Instant::now();
+    while !is_refused() && began.elapsed() < REPAIR {
+        drop(etcd.put("m1", "busy", "client"));
+    }
+    assert!(is_refused(), "{}", quorate.log());
+    eventually(GENEROUS, "it is out again", || {
+        etcd.member_list("m1").is_some_and(|all| all.len() == 1)
+    });
+}

@@ -1,0 +1,398 @@
+//! Members are not started beside one that has lost the data that it voted with.
+
+use std::{fs, path::Path, process::Command, thread};
+
+use serde_json::json;
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Shell, Tools, Unit, eventually,
+        eventually_some,
+    },
+    rebuild::{etcd_auth::PATIENT_GRACE, losses::leader_but},
+    steps::{
+        CLUSTER, GRACE, alert, automatic, await_member_at, await_revision, await_run, await_seen,
+        cli, cluster, pids, script,
+    },
+    verdicts::leaderless::no_leader,
+};
+
+const OWN: &str = "/etc/systemd/system/etcd.service.d/own.conf";
+
+/// Nobody is started, and the run says this of `m1`.
+#[track_caller]
+fn assert_refused(etcd: &Etcd, quorate: &Quorate, why: &str) {
+    let running = pids(etcd);
+    alert(quorate);
+    let run = await_run(quorate, &["failed"]);
+    let said = run["failure"]["message"].as_str().unwrap();
+    assert!(said.contains(&format!("Nobody was started, because of m1: {why}")), "{run:#}");
+    assert_eq!(pids(etcd), running);
+}
+
+/// All are started, and all have the late keys: the one that had them led before both others could vote.
+#[track_caller]
+fn assert_kept(etcd: &Etcd, quorate: &Quorate, lacking: [&str; 2], late: i64) {
+    alert(quorate);
+    let run = await_run(quorate, &["succeeded"]);
+    for name in etcd.names() {
+        eventually(GENEROUS, "it has all", || etcd.count_keys(name, "late") == Some(late));
+    }
+    let waited = |name: &&str| quorate.log().contains(&format!("{name} is not started: with it"));
+    assert!(lacking.iter().any(waited), "{run:#}");
+}
+
+/// Into the same files and folders, where these are there.
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-rT").arg(from).arg(to).status().unwrap().success());
+}
+
+/// `m2` lags, and only `m3` has the last writes: with the vote of `m1`, `m2` would lead.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_lags_is_not_started_beside_one_that_runs_on_an_emptied_directory() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate =
+        Setup::of(&etcd, CLUSTER).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m2");
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m2"), "late", 20));
+    etcd.kill9("m3");
+    etcd.destroy("m1");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is seen to be empty", || {
+        cluster(&quorate)["members"][0]["data"] == "empty"
+    });
+    assert_refused(&etcd, &quorate, "its ");
+}
+
+/// As etcd's guide has it, one host after the other; with the old token the ids stay.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
+    let etcd = Layout::of(3).start();
+    await_member_at(&etcd, "m1", etcd.put_many("m1", "k", 5));
+    let (m1, old) = (etcd.member("m1"), etcd.dir().join("old.db"));
+    fs::copy(m1.data.join("member/snap/db"), &old).unwrap();
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, etcd.put_many("m1", "late", 20));
+    etcd.names().for_each(|name| etcd.stop(name));
+    let all: Vec<_> =
+        etcd.names().map(|name| format!("{name}={}", etcd.member(name).peer)).collect();
+    let restored = etcd.dir().join("restored");
+    let mut restore = Command::new(&Tools::find().etcdutl);
+    restore.args(["snapshot", "restore", "--skip-hash-check", "--name=m1"]).arg(&old);
+    restore.args(["--initial-cluster", &all.join(","), "--initial-advertise-peer-urls", &m1.peer]);
+    restore.args(["--initial-cluster-token=lab"]).arg("--data-dir").arg(&restored);
+    assert!(restore.output().unwrap().status.success());
+    fs::remove_dir_all(m1.data.join("member")).unwrap();
+    fs::rename(restored.join("member"), m1.data.join("member")).unwrap();
+    assert_refused(&etcd, &quorate, "its data is not what it ran on");
+}
+
+/// Its machine was rolled back to a snapshot: the directory is the same one.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full, versions"]
+fn members_that_together_lack_what_was_acknowledged_are_not_started_together() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m2");
+    let (m1, earlier) = (etcd.member("m1").data.join("member"), etcd.dir().join("earlier"));
+    copy(&m1, &earlier);
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m2"), "late", 20));
+    etcd.kill9("m3");
+    etcd.kill9("m1");
+    copy(&earlier, &m1);
+    assert_kept(&etcd, &quorate, ["m1", "m2"], 20);
+}
+
+/// A leader that was cut off has taken entries that nobody else got: its log is long enough, and of an earlier term.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_long_log_of_an_earlier_term_is_not_taken_for_one_that_has_everything() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    await_seen(&quorate, revision);
+    let old = leader_but(&etcd, "nobody");
+    let others = || etcd.names().filter(|name| *name != old);
+    let first = others().next().unwrap();
+    others().for_each(|name| etcd.kill9(name));
+    thread::scope(|scope| {
+        for key in 0..20 {
+            let (etcd, old) = (&etcd, &old);
+            scope.spawn(move || drop(etcd.put(old, &format!("unanswered-{key}"), "v")));
+        }
+    });
+    etcd.kill9(&old);
+    let (own, earlier) = (etcd.member(first).data.join("member"), etcd.dir().join("earlier"));
+    copy(&own, &earlier);
+    others().for_each(|name| etcd.start(name));
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, &old), "late", 1));
+    others().for_each(|name| etcd.kill9(name));
+    copy(&earlier, &own);
+    assert_kept(&etcd, &quorate, [first, &old], 1);
+}
+
+/// Only `m1` has the last write, and quorate was away for it; `m2` is rolled back, and `m3` lags. Both are down.
+fn write_unseen(etcd: &Etcd, grace: &str, end_first: impl FnOnce()) -> Quorate {
+    let revision = etcd.put_many("m1", "k", 5);
+    let mut quorate = automatic(etcd).set("/watch/timeout", json!("1s")).grace(grace).start();
+    await_seen(&quorate, revision);
+    await_member_at(etcd, "m2", revision);
+    quorate.kill9();
+    let (data, old) = (&etcd.member("m2").data, etcd.dir().join("old"));
+    etcd.stop("m2");
+    copy(data, &old);
+    etcd.start("m2");
+    etcd.kill9("m3");
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    end_first();
+    etcd.kill9("m2");
+    copy(&old, data);
+    quorate
+}
+
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, PATIENT_GRACE, || etcd.pause("m1"));
+    etcd.start("m2");
+    quorate.start();
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is refused", || quorate.log().contains("what m1 may alone have"));
+    assert_eq!(etcd.pid("m3"), None);
+    etcd.resume("m1");
+}
+
+/// The one that has it is masked at first: nobody else may be elected in its place.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_write_that_quorate_has_not_seen_and_one_log_holds_outlasts_the_start_of_all() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
+    let service = |verb| {
+        let done = Command::new(Etcd::service_script()).arg(etcd.dir()).args([verb, "m1"]).status();
+        assert!(done.unwrap().success());
+    };
+    service("mask");
+    quorate.start();
+    alert(&quorate);
+    let said = await_run(&quorate, &["failed"])["failure"].to_string();
+    assert!(said.contains("Bring m1 back first") && said.contains("quorate attest lab"), "{said}");
+    assert!(etcd.pid("m2").is_none() || etcd.pid("m3").is_none());
+    service("unmask");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is there", || etcd.put("m1", "more", "v").is_ok());
+    assert_eq!(etcd.count_keys("m1", "late"), Some(1));
+}
+
+/// Nothing was forgotten: the leader has taken an entry that nobody else got, as under any load.
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_lags_is_started_beside_the_best_one_while_the_third_hangs() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = automatic(&etcd).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    let leader = leader_but(&etcd, "nobody");
+    let [hangs, ended] =
+        [0, 1].map(|nth| etcd.names().filter(|name| *name != leader).nth(nth).unwrap());
+    etcd.pause(hangs);
+    etcd.put_many(&leader, "late", 5);
+    etcd.pause(ended);
+    drop(etcd.put(&leader, "unanswered", "v"));
+    etcd.kill9(ended);
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is started", || etcd.count_keys(ended, "late") == Some(5));
+    etcd.resume(hangs);
+}
+
+/// `m2` was rolled back and hangs, `m3` lags. Should `m2` wake up while `m1` is out of reach, the two would elect one of their own.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn one_that_hangs_counts_as_a_vote_against_what_is_known_to_be_acknowledged() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 5);
+    let quorate = automatic(&etcd).set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m3");
+    let (data, old) = (etcd.member("m2").data.join("member"), etcd.dir().join("old"));
+    copy(&data, &old);
+    await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m3"), "late", 20));
+    etcd.pause("m1");
+    etcd.kill9("m2");
+    copy(&old, &data);
+    let started = || etcd.log("m2").matches("starting etcd server").count();
+    let before = started();
+    etcd.start("m2");
+    eventually(GENEROUS, "it has opened its data", || started() > before);
+    etcd.pause("m2");
+    etcd.resume("m1");
+    no_leader(&quorate);
+    eventually(GENEROUS, "it is refused", || quorate.log().contains("have what was acknowledged"));
+    assert_eq!(etcd.pid("m3"), None);
+    etcd.resume("m2");
+}
+
+/// The three of `write_unseen`, all down. From now on the etcd of `m1` begins after 25 s, and that of the others after this command.
+fn start_slowly(etcd: &Etcd, others: &str) -> Quorate {
+    let mut quorate = write_unseen(etcd, GRACE, || etcd.kill9("m1"));
+    let real = Tools::find().etcd.display();
+    let body =
+        format!("case \"$*\" in *m1/data*) sleep 25 ;; *) {others} ;; esac\nexec '{real}' \"$@\"");
+    let (file, slow) = (etcd.dir().join("members.env"), script(etcd.dir(), "slow", &body));
+    let text = fs::read_to_string(&file).unwrap();
+    fs::write(file, format!("{text}\netcd={}\n", slow.display())).unwrap();
+    quorate.start();
+    quorate
+}
+
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_is_still_starting_makes_no_room_for_another_one_that_lags() {
+    let etcd = Layout::of(3).start();
+    assert_kept(&etcd, &start_slowly(&etcd, "sleep 5"), ["m2", "m3"], 1);
+}
+
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: all"]
+fn a_member_that_ends_again_after_its_start_makes_room() {
+    let etcd = Layout::of(3).start();
+    let ends =
+        format!("mkdir '{}/first' && {{ sleep 8 && kill -KILL $$ & }}", etcd.dir().display());
+    let quorate = start_slowly(&etcd, &ends);
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "late"), Some(1));
+    assert_eq!(pids(&etcd).values().flatten().count(), 2);
+}
+
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: all"]
+fn a_member_that_is_given_up_while_it_waits_for_its_turn_is_not_started() {
+    let etcd = Layout::of(3).start();
+    let quorate = start_slowly(&etcd, "true");
+    alert(&quorate);
+    let waits = eventually_some(GENEROUS, "one waits", || {
+        ["m2", "m3"]
+            .into_iter()
+            .find(|name| quorate.log().contains(&format!("{name} is not started")))
+    });
+    cli(&quorate, &["attest", CLUSTER, waits, "--gone", "--despite-data", "--reason", "no more"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.pid(waits), None);
+}
+
+/// Its log cannot be read by quorate, and it does not start. Given up, it holds nobody back.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_whose_log_is_not_read_is_waited_for_until_it_is_given_up() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = write_unseen(&etcd, GRACE, || etcd.kill9("m1"));
+    let own = etcd.member("m1").data.join("member");
+    fs::create_dir(own.join("wal/zz.wal")).unwrap();
+    fs::write(own.join("snap/db"), [7; 8192]).unwrap();
+    quorate.start();
+    alert(&quorate);
+    let said = await_run(&quorate, &["failed"])["failure"].to_string();
+    assert!(said.contains("Bring m1 back first"), "{said}");
+    cli(
+        &quorate,
+        &["attest", CLUSTER, "m1", "--gone", "--despite-data", "--reason", "it is spoilt"],
+    );
+    let again = [
+        "run",
+        "etcd-start-members",
+        "--cluster",
+        CLUSTER,
+        "--override",
+        "backoff",
+        "--reason",
+        "as told",
+    ];
+    cli(&quorate, &again);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m3", "k"), Some(5));
+}
+
+/// `m1` has lost its data and ends at each start, until somebody answers it. `m2` alone has the last writes, and does
+/// not start.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts() {
+    let test = "membership::stale_data::a_member_that_lags_is_not_started_while_one_without_data_is_between_two_starts";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let (etcd, shell) =
+            (Layout::of(3).by_systemd(Unit::Debian, &machines).start(), machines.shell());
+        let quorate =
+            Setup::of(&etcd, CLUSTER).on_machines(&etcd, &machines).grace(PATIENT_GRACE).start();
+        await_seen(&quorate, etcd.put_many("m1", "k", 5));
+        etcd.stop("m3");
+        await_revision(&quorate, etcd.put_many(&leader_but(&etcd, "m3"), "late", 20));
+        etcd.stop("m2");
+        shell.write_file(2, OWN, "[Service]\nExecStartPre=/bin/false\nRestart=no\n");
+        shell.run(2, "systemctl daemon-reload");
+        lose_and_keep_starting(&etcd, shell);
+        alert(&quorate);
+        eventually(GENEROUS, "it is refused", || {
+            quorate.log().contains("m3 is not started: with it")
+        });
+        let run = await_run(&quorate, &["failed"]);
+        assert_eq!(etcd.pid("m3"), None, "{run:#}");
+    });
+}
+
+/// The same where nobody has seen the last writes, and the machine of `m2` is off.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote() {
+    let test = "membership::stale_data::a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let setup = Setup::of(&etcd, CLUSTER).on_machines(&etcd, &machines);
+        let mut quorate = setup.set("/watch/timeout", json!("3s")).grace(PATIENT_GRACE).start();
+        let revision = etcd.put_many("m1", "k", 5);
+        await_member_at(&etcd, "m3", revision);
+        await_seen(&quorate, revision);
+        quorate.sigterm();
+        etcd.stop("m3");
+        etcd.put_many(&leader_but(&etcd, "m3"), "late", 5);
+        machines.power_cut(2);
+        lose_and_keep_starting(&etcd, machines.shell());
+        quorate.start();
+        let order = ["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "a test"];
+        eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
+        let run = await_run(&quorate, &["failed"]);
+        assert!(run.to_string().contains("what m2 may alone have"), "{run:#}");
+        assert_eq!(etcd.pid("m3"), None);
+    });
+}
+
+/// `m1` has no data, and systemd tries to start it for ever.
+fn lose_and_keep_starting(etcd: &Etcd, shell: &Shell) {
+    etcd.stop("m1");
+    etcd.wipe("m1");
+    shell.write_file(1, OWN, "[Service]\nExecStartPre=/bin/false\nRestart=always\nRestartSec=20\n");
+    shell.run(1, "systemctl daemon-reload; systemctl start --no-block etcd");
+}

@@ -1,0 +1,6 @@
+//! Real Prometheus and Alertmanager servers, and notification channels.
+
+mod deployments;
+mod notices;
+mod notifications;
+mod pipeline;

@@ -1,0 +1,123 @@
+//! Prometheus posts directly to quorate, which notifies and silences through Alertmanager.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        Alertmanager, GENEROUS, Layout, Prometheus, Setup, eventually, eventually_some,
+        traffic::http,
+    },
+    steps::{CLUSTER, GRACE, await_run, await_seen, cli, output},
+};
+
+#[test]
+fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_of() {
+    let etcd = Layout::of(3).start();
+    let alertmanager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
+    let setup = Setup::of(&etcd, CLUSTER).grace(GRACE).alertmanager(&alertmanager);
+    let setup = setup.set("/runbook_url", json!("https://wiki.example/q"));
+    let quorate = setup.set("/notify", json!({"alertmanager": true})).start();
+    let prometheus = Prometheus::wanted().scrape_etcd(&etcd, CLUSTER).shipped_rules("1s");
+    let _prometheus = prometheus.alert_straight_to(quorate.url()).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 10));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let command_of = |kind: &str| {
+        let all = alertmanager.alerts();
+        let found = all.as_array()?.iter().find(|one| one["labels"]["kind"] == kind)?;
+        assert_eq!(found["labels"]["cluster"], CLUSTER);
+        assert_eq!(found["annotations"]["runbook_url"], "https://wiki.example/q#quoratenotice");
+        found["annotations"]["description"].as_str().map(str::to_owned)
+    };
+    for kind in ["ask", "loss"] {
+        let command = eventually_some(GENEROUS, kind, || command_of(kind));
+        assert!(kind == "loss" || command.contains(run["id"].as_str().unwrap()), "{command}");
+        cli(&quorate, &command.split(' ').skip(1).collect::<Vec<_>>());
+        eventually(GENEROUS, "it is over", || command_of(kind).is_none());
+    }
+    await_run(&quorate, &["succeeded"]);
+}
+
+/// The second silence is what a step does that is repeated after a crash.
+const NOISY: &str = r#"
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: noisy, description: For a test.}
+spec:
+  destroys: nothing
+  steps:
+    - name: quiet
+      alertmanager.silence: {alerts: [Slow, etcdNoLeader, QuorateNotice, ".*"], minutes: 7}
+      finally: [{alertmanager.expire: {}}, {notify: {text: it has ended, severity: critical}}]
+    - name: again
+      alertmanager.silence: {alerts: [Slow, etcdNoLeader, QuorateNotice, ".*"], minutes: 7}
+    - name: tell
+      notify: {text: "${size(etcd.voters)} votes"}
+    - name: ask
+      approve: {show: [evidence]}
+"#;
+
+#[test]
+#[ignore = "tier: full"]
+fn a_run_silences_its_noise_alone_until_it_ends_and_goes_on_without_an_alertmanager() {
+    let etcd = Layout::of(1).start();
+    let mut manager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
+    let setup = Setup::of(&etcd, CLUSTER).alertmanager(&manager);
+    let setup =
+        setup.set("/clusters/0/match", json!(format!("{{cluster=~\"{CLUSTER}|x\", a!=\"b\"}}")));
+    fs::write(setup.dir().join("rules/playbooks/noisy.yaml"), NOISY).unwrap();
+    let mut quorate = setup.set("/notify", json!({"alertmanager": true})).start();
+    let order = ["run", "noisy", "--cluster", CLUSTER, "--reason", "a test"];
+    eventually(GENEROUS, "it is run", || quorate.cli(&order).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+
+    let theirs = manager.silence(&[("alertname", "Theirs")]);
+    for (name, cluster) in
+        [("Slow", CLUSTER), ("Slow", "other"), ("Slower", CLUSTER), ("etcdNoLeader", CLUSTER)]
+    {
+        manager.fire(&json!({"alertname": name, "cluster": cluster}));
+    }
+    let alerts = |such: &dyn Fn(&Value) -> bool| -> Vec<Value> {
+        let all = manager.alerts().as_array().unwrap().clone();
+        all.into_iter().filter(such).map(|one| one["labels"].clone()).collect()
+    };
+    let await_note = |text: &str| {
+        let is_it = |one: &Value| one["annotations"]["summary"] == text;
+        eventually_some(GENEROUS, text, || alerts(&is_it).pop())["severity"].clone()
+    };
+    assert_eq!(await_note("noisy: 1 votes"), "warning");
+    let suppressed = alerts(&|one| one["status"]["state"] == "suppressed");
+    assert_eq!(suppressed, [json!({"alertname": "Slow", "cluster": CLUSTER})]);
+    let silences = || -> Vec<Value> {
+        let all = http::get(&format!("{}/api/v2/silences", manager.url())).json();
+        let all = all.as_array().unwrap().iter();
+        all.filter(|one| one["status"]["state"] != "expired" && one["id"] != theirs)
+            .cloned()
+            .collect()
+    };
+    let [own] = &silences()[..] else { panic!("{:#?}", silences()) };
+    let ends: jiff::Timestamp = own["endsAt"].as_str().unwrap().parse().unwrap();
+    assert!(
+        (300..=420).contains(&ends.duration_since(jiff::Timestamp::now()).as_secs()),
+        "{own:#}"
+    );
+
+    quorate.kill9();
+    quorate.start();
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    await_run(&quorate, &["succeeded"]);
+    assert!(silences().is_empty());
+    let others = http::get(&format!("{}/api/v2/silence/{theirs}", manager.url())).json();
+    assert_eq!(others["status"]["state"], "active");
+    assert_eq!(await_note("noisy: it has ended"), "critical");
+
+    manager.stop();
+    cli(&quorate, &order);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    assert!(output(&run, "quiet")["why_not"].is_string(), "{run:#}");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    await_run(&quorate, &["succeeded"]);
+}

@@ -1,0 +1,119 @@
+//! Agents over connections that the test can break.
+
+use std::{fs, thread, time::Duration};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{GENEROUS, Layout, Quorate, Random, eventually},
+    steps::{
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_seen,
+        await_verdict, cli, cluster, identities, reason, runs,
+    },
+};
+
+/// The processes that quorate started as agents.
+pub(crate) fn agents(quorate: &mut Quorate) -> Vec<Pid> {
+    let parent = quorate.daemon().pid().unwrap().to_string();
+    let entries = fs::read_dir("/proc").unwrap().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let is_ours = |pid: &i32| {
+        let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+        let after_name = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
+        words.ends_with(b"quorate\0agent\0")
+            && after_name.split_whitespace().nth(1) == Some(&parent)
+    };
+    pids.filter(is_ours).filter_map(Pid::from_raw).collect()
+}
+
+/// What quorate knows of a member's process.
+fn process(quorate: &Quorate, member: &str) -> Value {
+    cluster(quorate)["members"][member]["process"].clone()
+}
+
+/// Connections end at instants that a seed picks, also while a host acts. What was under way is found out
+/// over a new connection; what cannot be is left to a person, who looks and lets it go on. Before its point of no
+/// return a run may turn back instead: then the next one does it.
+/// Rows: B8, E2.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_is_rebuilt_although_agents_die_in_the_middle_of_what_they_do() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 300);
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 10s");
+    // after a run that was taken back the survivor is silent, and each look takes its whole limit
+    let setup = automatic(&etcd).grace("{for: 6s, samples: 2, max_gap: 6s}");
+    let setup = setup.set("/watch/timeout", json!("2s"));
+    let mut quorate = setup.by_agents().edit_rules("responses", soon).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    eventually(GENEROUS, "a run begins", || !runs(&quorate).is_empty());
+    let mut dice = Random::of(Random::fresh());
+    for _ in 0..8 {
+        // the length is what is tried out: there is nothing to wait for
+        thread::sleep(dice.span(Duration::from_secs(2)));
+        for agent in agents(&mut quorate) {
+            kill_process(agent, Signal::KILL).ok();
+        }
+    }
+    let mut last = String::new();
+    eventually(REPAIR, "a run succeeds", || {
+        let run = runs(&quorate).pop().unwrap();
+        let (state, parked, failure) = (&run["state"], &run["parked"]["why"], &run["failure"]);
+        let now = format!("{} {state} {parked} {failure}; {}", run["id"], reason(&quorate));
+        if std::mem::replace(&mut last, now) != last {
+            eprintln!("{last}");
+        }
+        if run["state"] == "parked" {
+            cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "looked at it"]);
+        }
+        assert!(run["state"] != "failed" || run["outcome"] == "undone", "{run:#}");
+        run["state"] == "succeeded"
+    });
+    assert_rebuilt(&etcd, &quorate, 300);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// A network that is cut tells nobody: the connection stays, and says nothing.
+/// Rows: E2.
+#[test]
+#[ignore = "tier: full"]
+fn an_agent_that_is_silent_is_given_up_and_a_new_one_answers() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = automatic(&etcd).by_agents().set("/watch/timeout", json!("2s")).start();
+    await_verdict(&quorate, "healthy");
+    etcd.stop("m3");
+    let down = |quorate: &Quorate| process(quorate, "m3")["value"].is_null();
+    eventually(GENEROUS, "the host is asked", || down(&quorate));
+    let silent = agents(&mut quorate);
+    assert_eq!(silent.len(), 3);
+    for agent in &silent {
+        kill_process(*agent, Signal::STOP).unwrap();
+    }
+    eventually(GENEROUS, "others take their place", || {
+        let now = agents(&mut quorate);
+        now.iter().filter(|agent| !silent.contains(agent)).count() == 3
+    });
+    await_verdict(&quorate, "degraded");
+}
+
+/// Rows: E2.
+#[test]
+#[ignore = "tier: full"]
+fn a_host_without_an_agent_says_nothing_about_its_member_and_is_told_with_what_to_do() {
+    let etcd = Layout::of(3).start();
+    let absent = json!({"command": ["/usr/bin/env", "no-such-quorate", "agent"]});
+    let quorate = automatic(&etcd).set("/clusters/0/hosts/h2/transport", absent).start();
+    await_verdict(&quorate, "healthy");
+    etcd.stop("m2");
+    await_verdict(&quorate, "degraded");
+    eventually(GENEROUS, "it is told", || {
+        let page = cli(&quorate, &["clusters", CLUSTER]);
+        page.contains("no-such-quorate") && page.contains("install quorate there")
+    });
+}

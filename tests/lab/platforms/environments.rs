@@ -1,0 +1,139 @@
+//! etcd in ordinary environments: without root, with old certificates or versions, beside a user's own response.
+
+use std::{fs, path::Path, process::Command};
+
+use serde_json::json;
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Layout, PROGRAM, Setup, Tools, Webhook, eventually, eventually_some,
+        repository,
+    },
+    kubernetes::rbac::approve,
+    steps::{
+        CLUSTER, GRACE, alert, assert_rebuilt, automatic, await_revision, await_run, await_seen,
+        cli, lose_quorum, runs,
+    },
+    verdicts::doctor::{await_bad, await_ok},
+};
+
+const AS_NOBODY: [&str; 4] = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"];
+
+#[track_caller]
+fn shell(dir: &Path, script: &str) -> String {
+    let output = Command::new("bash").args(["-ec", script]).current_dir(dir).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn rebuild_works_without_root_when_backups_belong_to_group_root() {
+    let etcd = Layout::of(3).start();
+    let (dir, tools) = (etcd.dir(), Tools::find());
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.names().for_each(|name| etcd.stop(name));
+    // The originals may be under a home directory that only root can enter.
+    let programs = [&tools.etcd, &tools.etcdutl, &Etcd::service_script(), Path::new(PROGRAM)];
+    let programs = programs.map(|path| format!("'{}'", path.display())).join(" ");
+    shell(
+        dir,
+        &format!("cp {programs} . && echo etcd=$PWD/etcd >>members.env && mkdir -p backups"),
+    );
+    shell(dir, "chown -R 65534:65534 . && chgrp 0 backups");
+    shell(
+        dir,
+        &format!(
+            "for m in m1 m2 m3; do {} ./etcd-service $PWD start $m; done",
+            AS_NOBODY.join(" ")
+        ),
+    );
+
+    let mut setup = automatic(&etcd).served_by(&dir.join("quorate")).set(
+        "/clusters/0/etcd/tools",
+        json!({"etcd": dir.join("etcd"), "etcdutl": dir.join("etcdutl")}),
+    );
+    for verb in ["start", "stop", "status", "mask", "unmask"] {
+        setup = setup.set(
+            &format!("/clusters/0/etcd/service/command/{verb}/0"),
+            json!(dir.join("etcd-service")),
+        );
+    }
+    let mut quorate = setup.write();
+    shell(&quorate.path(""), "chown -R 65534:65534 .");
+    quorate.daemon().wrapped_in(&AS_NOBODY);
+    quorate.start();
+    lose_quorum(&etcd, &quorate, revision);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+
+    await_ok(&quorate, "backups");
+    shell(dir, "chown 0:0 m1/data && chmod 755 m1/data");
+    await_bad(&quorate, &["m1", "check its owner and permissions"]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn x509_v1_client_certificate_is_accepted() {
+    let etcd = Layout::of(1).with_tls().start();
+    let certs = etcd.certs().unwrap();
+    // OpenSSL 3.2 and later need -x509v1. Earlier versions issue v1 when there are no extensions.
+    let (request, issuer) = (
+        "openssl req -new -key client.key -subj /CN=client",
+        "-CA ca.crt -CAkey ca.key -out v1.crt",
+    );
+    let script = format!(
+        "{request} -x509v1 -config /dev/null {issuer} || {request} | openssl x509 -req -set_serial 1 {issuer}
+         openssl x509 -in v1.crt -noout -text"
+    );
+    assert!(shell(certs.ca().parent().unwrap(), &script).contains("Version: 1 "));
+    let quorate = Setup::of(&etcd, CLUSTER)
+        .set("/clusters/0/etcd/tls/cert_file", json!(certs.file("v1", "crt")))
+        .start();
+    await_revision(&quorate, etcd.put_many("m1", "k", 1));
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn doctor_says_that_rebuilds_need_etcd_3_5() {
+    let old = Tools::etcd_3_4();
+    let etcd = Layout::of(1).program(&old).start();
+    let tools = json!({"etcd": old, "etcdutl": old.with_file_name("etcdutl")});
+    let quorate = Setup::of(&etcd, CLUSTER).set("/clusters/0/etcd/tools", tools).start();
+    await_bad(&quorate, &["tools", "rebuilds need etcd 3.5 or later"]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn quorum_repair_preempts_a_users_own_run() {
+    let etcd = Layout::of(3).start();
+    let minor =
+        fs::read_to_string(repository("tests/fixtures/setups/minor-response.yaml")).unwrap();
+    let quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).with_rule_file(&minor).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 100));
+    let disk = Webhook::firing("NodeFilesystemAlmostOutOfSpace", "2026-11-21T03:33:52Z");
+    assert_eq!(quorate.receive(&disk.label("cluster", CLUSTER).label("instance", "h1")).code, 200);
+    assert_eq!(await_run(&quorate, &["awaiting_approval"])["playbook"], "clean-disk");
+
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    let rebuild = eventually_some(GENEROUS, "the rebuild asks", || {
+        let mut all = runs(&quorate).into_iter();
+        all.find(|run| {
+            run["playbook"] == "etcd-rebuild-hosts" && run["state"] == "awaiting_approval"
+        })
+    });
+    assert_eq!(runs(&quorate)[0]["state"], "cancelled");
+    let why = cli(&quorate, &["why", CLUSTER]);
+    assert!(
+        why.find("etcd-quorum-lost").unwrap() < why.find("disk-full").unwrap_or(usize::MAX),
+        "{why}"
+    );
+    approve(&quorate, &rebuild);
+    let path = format!("runs/{}", rebuild["id"].as_str().unwrap());
+    eventually(GENEROUS, "the rebuild succeeds", || {
+        quorate.get(&path).json()["state"] == "succeeded"
+    });
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}

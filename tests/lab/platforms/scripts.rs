@@ -1,0 +1,159 @@
+//! Custom scripts as repair steps, over SSH.
+
+use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually},
+    steps::{CLUSTER, automatic, await_run, await_verdict, cli, output},
+};
+
+/// A playbook that runs one program on `h1`.
+fn playbook(name: &str, program: &str, more: &str) -> String {
+    format!(
+        r#"---
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {{name: {name}, description: For a test.}}
+spec:
+  destroys: nothing
+  params: {{word: {{type: string, default: ""}}}}
+  steps:
+    - name: own
+      host.run: {{host: h1, argv: [{program}, "${{params.word}}", last], changes: service}}
+{more}"#
+    )
+}
+
+/// What they do there. Each lies where its own playbook looks for it.
+const SCRIPTS: [(&str, &str); 4] = [
+    ("tell", r#"printf '<%s>' "$@""#),
+    ("fails", "echo the password; echo no room >&2; exit 3"),
+    ("hangs", "sleep 4321 & setsid sleep 4321 & wait"),
+    ("counts", "echo once >>/srv/times; [ $(wc -l </srv/times) = 2 ] || sleep 4322"),
+];
+
+fn install(shell: &Shell) {
+    for (name, body) in SCRIPTS {
+        let path = format!("/srv/{name}");
+        shell.write_file(1, &path, format!("#!/bin/bash\n{body}\n"));
+        shell.run(1, &format!("chmod 755 {path}"));
+    }
+}
+
+/// Has a playbook run, and waits for its end.
+#[track_caller]
+fn run(quorate: &Quorate, playbook: &str, word: &str, state: &str) -> Value {
+    let word = format!("word={word}");
+    let order = ["run", playbook, "--cluster", CLUSTER, "--set", &word, "--reason", "a test"];
+    let id = cli(quorate, &order);
+    let run = await_run(quorate, &[state]);
+    assert!(id.contains(run["id"].as_str().unwrap()), "{id}: {run:#}");
+    run
+}
+
+/// No word of it is read by a shell, it ends in time with all that it started, what it says is for people and
+/// for no log, and its host's keeper decides which there are.
+/// Rows: E2, E16, E22.
+#[test]
+#[ignore = "tier: full"]
+fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
+    let test =
+        "platforms::scripts::people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let shell = machines.shell();
+        install(shell);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let setup = setup.set("/watch/timeout", json!("3s"));
+        let own = SCRIPTS.map(|(name, _)| {
+            let more = if name == "hangs" { "      timeout: 3s\n" } else { "      timeout: 5m\n" };
+            playbook(&format!("own-{name}"), &format!("/srv/{name}"), more)
+        });
+        fs::write(setup.dir().join("rules/playbooks/own.yaml"), own.concat()).unwrap();
+        let quorate = setup.start();
+        await_verdict(&quorate, "healthy");
+
+        let hostile = "$(touch /srv/hit); `touch /srv/hit`\n' \" && touch /srv/hit; --";
+        let told = run(&quorate, "own-tell", hostile, "succeeded");
+        assert_eq!(output(&told, "own")["stdout"], format!("<{hostile}><last>"));
+        shell.run(1, "test ! -e /srv/hit");
+
+        let failed = run(&quorate, "own-fails", "x", "failed");
+        assert_eq!(failed["steps"][0]["failure"]["output"], "the password\nno room");
+        let shown = cli(&quorate, &["runs", failed["id"].as_str().unwrap()]);
+        assert!(
+            shown.contains("/srv/fails ended with 3") && shown.contains("| no room"),
+            "{shown}"
+        );
+        assert!(!quorate.log().contains("no room"), "{}", quorate.log());
+
+        let hung = run(&quorate, "own-hangs", "x", "failed");
+        assert_eq!(hung["steps"][0]["failure"]["kind"], "timeout", "{hung:#}");
+        assert!(shell.ask(1, "pgrep -f 'sleep 4321'").is_err(), "what it started ended with it");
+
+        // whoever is cut off in the middle does nothing twice: a person looks, and says so
+        cli(&quorate, &["run", "own-counts", "--cluster", CLUSTER, "--reason", "a test"]);
+        eventually(GENEROUS, "it has begun", || shell.ask(1, "pgrep -f 'sleep 4322'").is_ok());
+        shell.run(1, "pkill -KILL -x quorate");
+        let parked = await_run(&quorate, &["parked"]);
+        assert_eq!(parked["steps"][0]["state"], "in_doubt", "{parked:#}");
+        assert_eq!(shell.run(1, "cat /srv/times"), "once");
+        eventually(GENEROUS, "it has ended", || shell.ask(1, "pgrep -f 'sleep 432[2]'").is_err());
+        cli(&quorate, &["resume", parked["id"].as_str().unwrap(), "--reason", "it did nothing"]);
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(shell.run(1, "cat /srv/times"), "once\nonce");
+
+        let limits =
+            "units: [etcd.service]\npaths: [/var]\nprograms: [/usr/bin/etcd, /usr/bin/etcdutl]\n";
+        shell.write_file(1, "/etc/quorate/agent.yaml", limits);
+        let denied = run(&quorate, "own-tell", "x", "failed");
+        let why = denied["steps"][0]["failure"]["message"].to_string();
+        assert!(why.contains("does not allow /srv/tell: add it to `programs`"), "{why}");
+        let labels = [("action", "host.run"), ("outcome", "denied")];
+        assert_eq!(quorate.metric("quorate_step_duration_seconds_count", &labels), Some(1.0));
+    });
+}
+
+/// A cable that is pulled tells neither end.
+/// Rows: E2, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated() {
+    let test = "platforms::scripts::a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let shell = machines.shell();
+        install(shell);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let own = playbook("own-counts", "/srv/counts", "      timeout: 5m\n");
+        fs::write(setup.dir().join("rules/playbooks/own.yaml"), own).unwrap();
+        let quorate = setup.start();
+        await_verdict(&quorate, "single");
+        cli(&quorate, &["run", "own-counts", "--cluster", CLUSTER, "--reason", "a test"]);
+        let sleeps = || {
+            let found = Command::new("pgrep").args(["-xf", "sleep 4322"]).output().unwrap();
+            let pids = String::from_utf8(found.stdout).unwrap();
+            pids.lines().any(|pid| is_on(hosts, pid))
+        };
+        eventually(GENEROUS, "it has begun", sleeps);
+        hosts.cut(1);
+        eventually(GENEROUS, "it has ended while the line is cut", || !sleeps());
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.lines().any(|line| line.contains("BAD") && line.contains("h1")), "{told}");
+        hosts.plug(1);
+        let parked = await_run(&quorate, &["parked"]);
+        assert_eq!(parked["steps"][0]["state"], "in_doubt", "{parked:#}");
+        assert_eq!(shell.run(1, "cat /srv/times"), "once");
+    });
+}
+
+/// Whether a process of this machine is one of `h1`.
+fn is_on(hosts: &Hosts, pid: &str) -> bool {
+    let network = |path: String| fs::metadata(path).map(|meta| meta.ino()).ok();
+    let own = network(format!("/run/netns/{}", hosts.host(1)));
+    own.is_some() && network(format!("/proc/{pid}/ns/net")) == own
+}

@@ -1,0 +1,411 @@
+//! Members that are the pods of a `StatefulSet`, with a real kubelet and real volumes.
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        GENEROUS, Hosts, Kubernetes, Layout, Machines, Pods, Quorate, SET, Setup, eventually,
+    },
+    kubernetes::{
+        gitops::{deployed, paused},
+        rbac::{approve, propose},
+    },
+    steps::{
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_closed,
+        await_member_at, await_reason, await_run, await_seen, await_verdict, cli, identities,
+        incidents, output, resolve, runs, step,
+    },
+};
+
+mod templates;
+
+const PLAYBOOK: &str = "etcd-rebuild-statefulset";
+
+/// quorate, once it has seen a hundred keys on every member.
+#[track_caller]
+pub(crate) fn watching(pods: &Pods, edit: impl FnOnce(Setup) -> Setup) -> Quorate {
+    let revision = pods.etcd.put_many("etcd-0", "k", 100);
+    pods.etcd.names().for_each(|name| await_member_at(&pods.etcd, name, revision));
+    let setup = pods.told(automatic(&pods.etcd)).grace("{for: 8s, samples: 2, max_gap: 8s}");
+    let quorate = edit(setup).start();
+    await_seen(&quorate, revision);
+    quorate
+}
+
+/// Their pods, claims and volumes are deleted. They get empty volumes, and crash on those.
+#[track_caller]
+pub(crate) fn lose(pods: &Pods, members: &[&str]) {
+    pods.delete_claims(members).iter().for_each(|volume| pods.delete_volume(volume));
+    for member in members {
+        pods.provide(member);
+    }
+}
+
+fn noted(pods: &Pods, key: &str) -> Value {
+    pods.kubernetes.get(SET)["metadata"]["annotations"][format!("quorate.dev/{key}")].take()
+}
+
+fn phase(pods: &Pods) -> Value {
+    let told = noted(pods, "recovery");
+    serde_json::from_str::<Value>(told.as_str().unwrap_or("null")).unwrap()["phase"].take()
+}
+
+/// The set is as it was, has nothing left to roll out, and nothing of a run is beside it.
+#[track_caller]
+fn assert_put_back(pods: &Pods, before: &Value) {
+    pods.await_ready();
+    let set = pods.kubernetes.get(SET);
+    assert_eq!(set["spec"], before["spec"]);
+    assert_eq!(set["status"]["updatedReplicas"], 3, "{}", set["status"]);
+    assert_eq!(noted(pods, "held"), Value::Null);
+    assert_eq!(pods.get("pods")["items"].as_array().map(Vec::len), Some(3));
+}
+
+/// The survivor is not ordinal 0. First the same pods are only deleted, and form their cluster again by themselves.
+/// Rows: B8, B10, B14, B15, B16, B17, B18, B19, B22, B(e), E18, E19.
+#[test]
+#[ignore = "tier: ci, versions"]
+fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
+    let test = "platforms::stateful_sets::a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let quorate = watching(&pods, |setup| setup.set("/clusters/0/mode", json!("propose")));
+        pods.apply("policy.yaml");
+        let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
+        let volume = pods.volume("etcd-1");
+        let old = pods.get("pods/etcd-0")["metadata"]["uid"].take();
+        pods.delete_pod("etcd-0");
+        pods.delete_pod("etcd-2");
+        alert(&quorate);
+        eventually(GENEROUS, "there is another pod", || {
+            ![&old, &Value::Null].contains(&&pods.get("pods/etcd-0")["metadata"]["uid"])
+        });
+        pods.await_ready();
+        await_verdict(&quorate, "healthy");
+        assert_eq!((runs(&quorate), identities(&pods.etcd)), (Vec::new(), ids.clone()));
+
+        lose(&pods, &["etcd-0", "etcd-2"]);
+        alert(&quorate);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        assert_eq!(pods.kubernetes.get(SET)["spec"], before["spec"], "nothing is changed unasked");
+        approve(&quorate, &run);
+        eventually(REPAIR, "it says that it recovers", || noted(&pods, "Recovering") == "True");
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!((&run["playbook"], pods.volume("etcd-1")), (&json!(PLAYBOOK), volume));
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_new_cluster(&pods.etcd, &ids);
+        assert_put_back(&pods, &before);
+        assert_told(&pods, &quorate, ids["etcd-1"].0);
+        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("begin an empty cluster"));
+    });
+}
+
+/// What the set itself says of its repair.
+#[track_caller]
+fn assert_told(pods: &Pods, quorate: &Quorate, survivor: u64) {
+    eventually(GENEROUS, "it has recovered", || noted(pods, "Recovering") == "False");
+    let told: Value = serde_json::from_str(noted(pods, "recovery").as_str().unwrap()).unwrap();
+    let loss = &told["dataLoss"];
+    assert_eq!((&told["phase"], &told["attempts"]), (&json!("Completed"), &json!(1)), "{told}");
+    assert_eq!(u64::from_str_radix(loss["survivorMemberID"].as_str().unwrap(), 16), Ok(survivor));
+    assert_eq!((&loss["survivor"], &loss["survivorRevision"]), (&json!("etcd-1"), &json!(101)));
+    eventually(GENEROUS, "there are events of the set", || {
+        let events = pods.get("events?fieldSelector=involvedObject.kind=StatefulSet,type=Warning");
+        events.to_string().contains("DataLoss")
+    });
+    assert_eq!(noted(pods, "DataLossPossible"), "True");
+    cli(quorate, &["ack", loss["id"].as_str().unwrap(), "--reason", "nothing was written"]);
+    eventually(GENEROUS, "the loss is acknowledged", || noted(pods, "DataLossPossible") == "False");
+}
+
+/// Nothing is done while a volume was only retained, or something would undo or harm the repair. Then the last
+/// ordinal, whose pod the set does not make again, is rebuilt from under druid, and quorate is killed again and again.
+/// Rows: B12, E2, E18, E19, E22.
+#[test]
+#[ignore = "tier: all"]
+fn an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kills() {
+    let test = "platforms::stateful_sets::an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kills";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "OrderedReady");
+        let mut quorate = watching(&pods, |setup| setup);
+        let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
+        let retained = pods.delete_claims(&["etcd-0", "etcd-1"]);
+        pods.provide("etcd-0");
+        pods.provide("etcd-1");
+        alert(&quorate);
+        await_reason(&quorate, "permanence");
+
+        let retention = |when: &str| json!({"spec": {"persistentVolumeClaimRetentionPolicy": {"whenScaled": when}}});
+        pods.kubernetes.patch(SET, &retention("Delete"));
+        pods.give_owner("operator.etcd.io/v1alpha1", "EtcdCluster");
+        eventually(GENEROUS, "the doctor names both", || {
+            let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+            told.contains("whenScaled") && told.contains("etcd-operator has no pause")
+        });
+        for volume in &retained {
+            pods.delete_volume(volume);
+        }
+        eventually(GENEROUS, "the incident says why it waits", || {
+            json!(incidents(&quorate, "etcd-quorum-lost")).to_string().contains("whenScaled")
+        });
+        assert_eq!(runs(&quorate), Vec::<Value>::new());
+
+        pods.delete_pod("etcd-2");
+        eventually(GENEROUS, "the survivor has no pod", || pods.get("pods/etcd-2").is_null());
+        let druid = pods.give_owner("druid.gardener.cloud/v1alpha1", "Etcd");
+        pods.kubernetes.patch(SET, &retention("Retain"));
+        let is_suspended = || pods.kubernetes.get(&druid).to_string().contains("suspend-etcd-spec");
+        for begun in ["hold", "fence_data", "swap_out", ".start", "start_learner", "own_pod"] {
+            eventually(REPAIR, &format!("the run has come to {begun}"), || {
+                let run = runs(&quorate).pop().unwrap_or_default();
+                let mut paths = run["steps"].as_array().into_iter().flatten();
+                paths.any(|step| format!(".{}", step["path"].as_str().unwrap()).ends_with(begun))
+            });
+            quorate.kill9();
+            assert!(begun == "hold" || is_suspended());
+            quorate.start();
+        }
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "save[etcd-2].quiet_copy"), "done");
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_new_cluster(&pods.etcd, &ids);
+        assert_put_back(&pods, &before);
+        assert!(!is_suspended());
+    });
+}
+
+/// With TLS on both ports. A step fails just before the point of no return, and all is put back. Then it is forced, while
+/// the API server is restarted, and keeps its id.
+/// Rows: B(i), E8, E18, E23.
+#[test]
+#[ignore = "tier: all"]
+fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
+    let test = "platforms::stateful_sets::a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start_as(&machines, &Layout::of(3).with_tls(), "Parallel");
+        let broken = "    - name: broken\n      expect: {that: 'params.force', message: broken}\n    - name: last_look\n";
+        let quorate = watching(&pods, |setup| {
+            let setup = setup.edit_rules("playbooks", |text| {
+                let is_it = text.contains(&format!("name: {PLAYBOOK}"));
+                if is_it { text.replace("    - name: last_look\n", broken) } else { text.into() }
+            });
+            setup.set("/clusters/0/etcd/allow", json!(["force_new_cluster_below_fix"]))
+        });
+        let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
+        lose(&pods, &["etcd-1", "etcd-2"]);
+        alert(&quorate);
+        let run = await_run(&quorate, &["failed"]);
+        assert_eq!(step(&run, "swap_in"), "undone", "{run:#}");
+        assert_eq!(pods.kubernetes.get(SET)["spec"], before["spec"]);
+        assert_eq!(quorate.get("losses").json()["items"], json!([]));
+        resolve(&quorate);
+
+        approve(&quorate, &propose(&quorate, &[PLAYBOOK, "--set", "force=true"]));
+        eventually(REPAIR, "the set shrinks", || pods.kubernetes.get(SET)["spec"]["replicas"] != 3);
+        machines.shell().run(1, "pkill -KILL -x kube-apiserver");
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(output(&run, "choose")["member"], "etcd-0");
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_eq!(identities(&pods.etcd)["etcd-0"], ids["etcd-0"]);
+        assert_put_back(&pods, &before);
+        let revisions = pods.kubernetes.get("/apis/apps/v1/namespaces/etcd/controllerrevisions");
+        assert!(!revisions.to_string().contains("force"), "{revisions}");
+        await_closed(&quorate, "etcd-quorum-lost");
+    });
+}
+
+/// The lost members have no volumes at first. Then the first of them fails when it has data already, under an id that
+/// is taken out again.
+/// Rows: A21, B(g), E18, E23.
+#[test]
+#[ignore = "tier: all"]
+fn a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end() {
+    let test = "platforms::stateful_sets::a_rebuild_that_parks_for_a_volume_or_a_learner_is_resumed_to_its_end";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let start = "      statefulset.start: {member: \"${params.member}\"}\n";
+        let next = "    - name: joins_no_more\n";
+        let until = "etcd.members[params.source].revision > 1000000130";
+        let broken =
+            format!("    - {{name: broken, expect: {{that: '{until}', message: broken}}}}\n{next}");
+        let quorate = watching(&pods, |setup| {
+            setup.edit_rules("playbooks", |text| {
+                text.replace(start, &format!("{start}      timeout: 25s\n")).replace(next, &broken)
+            })
+        });
+        let (before, lost) = (pods.kubernetes.get(SET), ["etcd-1", "etcd-2"]);
+        pods.delete_claims(&lost).iter().for_each(|volume| pods.delete_volume(volume));
+        alert(&quorate);
+        let resume = |why: &str, mend: &dyn Fn()| {
+            let run = await_run(&quorate, &["parked"]);
+            let id = run["id"].as_str().unwrap();
+            let page = cli(&quorate, &["runs", id]);
+            assert!(page.contains(why), "{page}");
+            assert_eq!(pods.etcd.member_list("etcd-0").map(|all| all.len()), Some(1));
+            mend();
+            cli(&quorate, &["resume", id, "--reason", "it is mended"]);
+        };
+        resume("PersistentVolumeClaim", &|| lost.into_iter().for_each(|one| pods.provide(one)));
+        resume("broken", &|| {
+            pods.etcd.put_many("etcd-0", "more", 50);
+        });
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_put_back(&pods, &before);
+    });
+}
+
+/// Somebody scales the set up while its survivor is stopped. It has all its pods then, and is not let go for that.
+/// Rows: E18, E19.
+#[test]
+#[ignore = "tier: all"]
+fn pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster() {
+    let test = "platforms::stateful_sets::pods_that_another_hand_brings_up_meanwhile_do_not_form_a_cluster";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let next = "    - name: swap_out\n";
+        let waits =
+            format!("    - {{name: waits, wait: {{until: 'false', timeout: 60s}}}}\n{next}");
+        let quorate = watching(&pods, |setup| {
+            setup.edit_rules("playbooks", |text| text.replace(next, &waits))
+        });
+        lose(&pods, &["etcd-1", "etcd-2"]);
+        alert(&quorate);
+        eventually(REPAIR, "the survivor is stopped", || {
+            runs(&quorate).pop().is_some_and(|run| step(&run, "restore") == "done")
+        });
+        pods.kubernetes.patch(SET, &json!({"spec": {"replicas": 3}}));
+        for member in pods.etcd.names() {
+            eventually(GENEROUS, &format!("{member} ends again and again"), || {
+                assert!(pods.etcd.status(member).is_none(), "{member} serves");
+                let pod = pods.get(&format!("pods/{member}"));
+                pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(1)
+            });
+        }
+        let run = await_run(&quorate, &["parked"]);
+        cli(&quorate, &["abandon", run["id"].as_str().unwrap(), "--reason", "it is given up"]);
+        eventually(REPAIR, "it has ended", || !runs(&quorate)[0]["finished_at"].is_null());
+        let set = pods.kubernetes.get(SET);
+        assert!(set["spec"]["template"].to_string().contains("held-by-quorate"), "{set:#}");
+        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("while a run held it"));
+    });
+}
+
+/// The lost members have no volumes, and the rebuild is given up. Somebody changes a variable while the set is held;
+/// with the shipped policy nobody can.
+/// Rows: E18, E26.
+#[test]
+#[ignore = "tier: ci"]
+fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
+    let test =
+        "platforms::stateful_sets::a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        deployed(&pods.kubernetes, SET);
+        let start = "      statefulset.start: {member: \"${params.member}\"}\n";
+        let quorate = watching(&pods, |setup| {
+            setup.edit_rules("playbooks", |text| {
+                text.replace(start, &format!("{start}      timeout: 25s\n"))
+            })
+        });
+        let (mut wanted, lost) = (pods.kubernetes.get(SET), ["etcd-1", "etcd-2"]);
+        pods.delete_claims(&lost).iter().for_each(|volume| pods.delete_volume(volume));
+        alert(&quorate);
+        let id = await_run(&quorate, &["parked"])["id"].as_str().unwrap().to_owned();
+        cli(&quorate, &["abandon", &id, "--reason", "there are no volumes tonight"]);
+        eventually(REPAIR, "it has ended", || !runs(&quorate)[0]["finished_at"].is_null());
+        let page = cli(&quorate, &["runs", &id]);
+        assert!(page.contains("quorate run etcd-grow-statefulset --cluster lab"), "{page}");
+        assert!(
+            !page.contains("resume Argo") && !page.contains("its own updateStrategy"),
+            "{page}"
+        );
+        assert_eq!(paused(&pods.kubernetes), [true; 2]);
+        eventually(GENEROUS, "the set says so", || phase(&pods) == "Failed");
+
+        let mut edited = pods.kubernetes.get(SET);
+        for set in [&mut edited, &mut wanted] {
+            let variables = set.pointer_mut("/spec/template/spec/containers/0/env").unwrap();
+            variables.as_array_mut().unwrap().push(json!({"name": "MORE", "value": "1"}));
+        }
+        pods.kubernetes.patch(SET, &json!({"spec": edited["spec"]}));
+        let replaced = json!({"metadata": {"annotations": null}, "spec": wanted["spec"]});
+        let scales =
+            || pods.kubernetes.takes(&format!("{SET}/scale"), &json!({"spec": {"replicas": 3}}));
+        assert!(pods.kubernetes.takes(SET, &replaced) && scales());
+        pods.apply("policy.yaml");
+        eventually(GENEROUS, "its own manifest is refused", || {
+            !pods.kubernetes.takes(SET, &replaced) && !scales()
+        });
+        edited["spec"]["template"]["spec"]["containers"][0]["image"] = json!("another");
+        assert!(pods.kubernetes.takes(SET, &json!({"spec": edited["spec"]})));
+
+        for member in lost {
+            pods.provide(member);
+        }
+        let grow = ["run", "etcd-grow-statefulset", "--cluster", CLUSTER, "--reason", "now"];
+        cli(&quorate, &grow);
+        eventually(REPAIR, "the set says that it grows", || phase(&pods) == "ScalingOut");
+        await_run(&quorate, &["succeeded"]);
+        eventually(GENEROUS, "the first pod has the variable, too", || {
+            pods.kubernetes.get(SET)["status"]["updatedReplicas"] == 3
+        });
+        assert_put_back(&pods, &wanted);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_eq!(paused(&pods.kubernetes), [false; 2]);
+        eventually(GENEROUS, "the set says that it is whole", || phase(&pods) == "Completed");
+        cli(&quorate, &[&grow[..], &["--override=cooldown"]].concat());
+        assert!(await_run(&quorate, &["failed"]).to_string().contains("No run has left"));
+    });
+}
+
+/// Rows: B(d), E18, E19.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
+    let below = Layout::of(1).start();
+    let (kubernetes, labels) = (Kubernetes::bare(&below), json!({"app": "etcd"}));
+    let mounts = json!([{"name": "data", "mountPath": "/data"}]);
+    let pod = json!({
+        "containers": [{"name": "etcd", "image": "etcd", "volumeMounts": mounts}],
+        "volumes": [{"name": "data", "emptyDir": {}}],
+    });
+    let template = json!({"metadata": {"labels": labels}, "spec": pod});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    let all = "/apis/apps/v1/namespaces/default/statefulsets";
+    kubernetes.make(all, &json!({"metadata": {"name": "etcd"}, "spec": spec}));
+    let target = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "etcd"});
+    let scaler =
+        json!({"metadata": {"name": "more"}, "spec": {"scaleTargetRef": target, "maxReplicas": 5}});
+    kubernetes.make("/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers", &scaler);
+    let placed = json!({"nodeName": "n1", "containers": [{"name": "etcd", "image": "etcd"}]});
+    kubernetes.make(
+        "/api/v1/namespaces/default/pods",
+        &json!({"metadata": {"name": "etcd-0"}, "spec": placed}),
+    );
+    for (dir, told) in
+        [("/data/etcd", "in an emptyDir"), ("/var/etcd", "the container's own layer")]
+    {
+        let section = json!({
+            "layout": "statefulset", "data_dir": dir,
+            "service": {"statefulset": {"namespace": "default", "name": "etcd", "agent_image": "quorate"}},
+            "members": [{"name": "etcd-0", "client": "http://etcd-0:2379", "peer": "http://etcd-0:2380"}],
+        });
+        let setup = Setup::of(&below, CLUSTER).unset("/clusters/0/hosts");
+        let way = json!({"kubeconfig": kubernetes.kubeconfig()});
+        let quorate =
+            setup.set("/clusters/0/etcd", section).set("/clusters/0/kubernetes", way).start();
+        eventually(GENEROUS, told, || {
+            let page = quorate.cli(&["doctor", CLUSTER]).stdout;
+            [told, "the autoscaler", "whose kubelet is not heard"]
+                .iter()
+                .all(|it| page.contains(it))
+        });
+    }
+}

@@ -1,0 +1,96 @@
+//! What a set's own template and order make of pods that are deleted.
+
+use serde_json::json;
+
+use super::{assert_put_back, lose, watching};
+use crate::{
+    harness::{GENEROUS, Hosts, Machines, Pods, SET, eventually},
+    steps::{
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, await_run, await_seen,
+        await_verdict, cli, cluster, identities, runs, step,
+    },
+};
+
+/// The survivor is the last ordinal, and its pod is deleted while the learner before it is not ready.
+/// Rows: B22, E18.
+#[test]
+#[ignore = "tier: all"]
+fn a_learner_makes_way_for_the_pod_of_its_source_in_an_ordered_set() {
+    let test = "platforms::stateful_sets::templates::a_learner_makes_way_for_the_pod_of_its_source_in_an_ordered_set";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "OrderedReady");
+        let (quorate, before) = (watching(&pods, |setup| setup), pods.kubernetes.get(SET));
+        lose(&pods, &["etcd-0", "etcd-1"]);
+        alert(&quorate);
+        eventually(REPAIR, "the learner's pod is replaced", || {
+            let run = runs(&quorate).pop().unwrap_or_default();
+            step(&run, "rejoin[1-etcd-1].join.joins_no_more") == "done"
+        });
+        pods.delete_pod("etcd-2");
+        let run = await_run(&quorate, &["parked"]);
+        assert_eq!(step(&run, "rejoin[1-etcd-1].join.make_way"), "done", "{run:#}");
+        eventually(GENEROUS, "it serves alone", || pods.etcd.put("etcd-2", "back", "v").is_ok());
+        cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "it is back"]);
+        await_run(&quorate, &["succeeded"]);
+        roll_out(&pods, str::to_owned); // the survivor's pod was made while the set was held
+        assert_put_back(&pods, &before);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+    });
+}
+
+/// Changes the words of the template's etcd, and waits until all pods have them.
+#[track_caller]
+fn roll_out(pods: &Pods, edit: impl Fn(&str) -> String) {
+    let mut template = pods.kubernetes.get(SET)["spec"]["template"].take();
+    for word in template["spec"]["containers"][0]["command"].as_array_mut().unwrap() {
+        *word = edit(word.as_str().unwrap()).into();
+    }
+    pods.kubernetes.patch(SET, &json!({"spec": {"template": template}}));
+    eventually(REPAIR, "it is rolled out", || {
+        let set = pods.kubernetes.get(SET);
+        set["status"]["observedGeneration"] == set["metadata"]["generation"]
+            && set["status"]["currentRevision"] == set["status"]["updateRevision"]
+    });
+    pods.await_ready();
+}
+
+/// With `existing` alone the empty pods would have elected the survivor, and nobody would have counted the loss.
+/// Rows: B22, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild() {
+    let test = "platforms::stateful_sets::templates::a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let quorate = watching(&pods, |setup| setup);
+        let doctor = || quorate.cli(&["doctor", CLUSTER]).stdout;
+        roll_out(&pods, |word| word.replace("state=new", "state=existing"));
+        let told = doctor();
+        assert!(told.contains("vote under their old ids"), "{told}");
+        lose(&pods, &["etcd-1", "etcd-2"]);
+        eventually(GENEROUS, "they are not believed", || {
+            cluster(&quorate)["reason"].to_string().contains("vote under their old ids")
+        });
+        cli(
+            &quorate,
+            &["attest", CLUSTER, "etcd-1", "--gone", "--despite-data", "--reason", "it is kept"],
+        );
+        await_verdict(&quorate, "healthy");
+        let nobody =
+            told.split_whitespace().find(|word| word.starts_with("initial-cluster=")).unwrap();
+        roll_out(&pods, |word| {
+            if word.starts_with("--initial-cluster=") { format!("--{nobody}") } else { word.into() }
+        });
+        assert!(doctor().contains("can be scaled and told to join"), "{}", doctor());
+        await_seen(&quorate, pods.etcd.put_many("etcd-0", "more", 1));
+        let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
+        lose(&pods, &["etcd-1", "etcd-2"]);
+        alert(&quorate);
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_new_cluster(&pods.etcd, &ids);
+        assert_put_back(&pods, &before);
+    });
+}

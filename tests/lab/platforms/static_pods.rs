@@ -1,0 +1,243 @@
+//! Members that are kubeadm static pods.
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually},
+    membership::replacement,
+    steps::{
+        CLUSTER, REPAIR, alert, assert_new_cluster, assert_rebuilt, automatic, await_reason,
+        await_run, await_seen, cli, cluster, identities, own_revision, runs, step, try_route,
+    },
+};
+
+const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
+
+/// What each machine has in the kubelet's folder, to the byte, and beside it.
+fn files(shell: &Shell) -> [String; 3] {
+    let all =
+        "cd /etc/kubernetes && find manifests .quorate -type f -exec sha256sum {} + 2>&1; ls -A";
+    [1, 2, 3].map(|n| shell.run(n, all))
+}
+
+pub(crate) fn begin(machines: &Machines<'_>) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).with_tls().by_systemd(Unit::Kubeadm, machines).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = automatic(&etcd)
+        .on_machines(&etcd, machines)
+        .set("/clusters/0/etcd/layout", json!("static_pods"))
+        .set("/clusters/0/etcd/service", json!({"static_pod": MANIFEST}))
+        .set("/watch/timeout", json!("4s"))
+        .grace("{for: 8s, samples: 2, max_gap: 8s}")
+        .edit_rules("responses", |text| {
+            text.replace("cooldown: 5m", "cooldown: 1s").replace("max: 3,", "max: 9,")
+        })
+        .start();
+    await_seen(&quorate, revision);
+    (etcd, quorate)
+}
+
+/// The kubelet of machine `n` begins anew and reaches no API server, as after a boot while etcd is down. `meanwhile`
+/// is done there while it does not run.
+fn orphan(shell: &Shell, n: u8, meanwhile: &str) {
+    let kubeconfig = json!({
+        "apiVersion": "v1", "kind": "Config", "current-context": "lab",
+        "clusters": [{"name": "lab", "cluster": {"server": "https://127.0.0.1:6443"}}],
+        "contexts": [{"name": "lab", "context": {"cluster": "lab"}}],
+    });
+    shell.write_file(n, "/opt/kubeconfig", kubeconfig.to_string());
+    let unit = "sed -i '/^ExecStart/s|$| --kubeconfig=/opt/kubeconfig|' /etc/systemd/system/kubelet.service";
+    restart_kubelet(shell, n, &format!("{unit} && systemctl daemon-reload && {meanwhile}"));
+}
+
+pub(crate) fn restart_kubelet(shell: &Shell, n: u8, meanwhile: &str) {
+    shell.run(n, &format!("systemctl stop kubelet && {meanwhile} && systemctl start kubelet"));
+}
+
+/// Its kubelet will start it again and again on the empty directory.
+pub(crate) const LOSE_DATA: &str =
+    "pkill -KILL -x etcd && pidwait -x etcd; rm -r /var/lib/etcd/member";
+
+#[track_caller]
+fn await_next(quorate: &Quorate, earlier: usize) -> Value {
+    eventually(REPAIR, "another run begins", || runs(quorate).len() > earlier);
+    await_run(quorate, &["succeeded"])
+}
+
+/// One of the two kubelets ends its pod when it is told to, and the other one does not.
+/// Rows: B8, E6, E8, E19.
+#[test]
+#[ignore = "tier: ci, versions"]
+fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
+    let test =
+        "platforms::static_pods::a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        try_route(&quorate);
+        shell.run(1, &format!("cp {MANIFEST} {MANIFEST}.bak"));
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("etcd.yaml.bak defines the same pod"), "{told}");
+        shell.run(2, "systemctl stop kubelet");
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("no kubelet runs on its host"), "{told}");
+        shell.run(2, "systemctl start kubelet");
+        // a kubelet forgets a pod with any of its files, and finds it again within 20 s
+        restart_kubelet(
+            shell,
+            1,
+            &format!("mv {MANIFEST}.bak /etc/kubernetes/manifests/.etcd.bak"),
+        );
+        eventually(GENEROUS, "all is well", || quorate.cli(&["doctor", CLUSTER]).code == 0);
+        let (before, manifests) = (identities(&etcd), files(shell));
+        restart_kubelet(shell, 2, LOSE_DATA);
+        orphan(shell, 3, LOSE_DATA);
+        alert(&quorate);
+        let mut run = await_run(&quorate, &["succeeded", "cancelled"]);
+        if run["state"] == "cancelled" {
+            // a kubelet started its member in the moment of the fence: that is another hand, and all is given back
+            assert!(run["failure"].to_string().contains("up again"), "{}", run["failure"]);
+            run = await_next(&quorate, 1);
+        }
+        assert_eq!(run["playbook"], "etcd-rebuild-hosts");
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert_new_cluster(&etcd, &before);
+        assert_eq!(files(shell), manifests);
+        for n in 1..=3 {
+            let running = shell.run(n, "pgrep -ax etcd");
+            assert!(running.lines().count() == 1 && !running.contains("existing"), "{running}");
+        }
+    });
+}
+
+/// The survivor was restarted without a quorum, and no kubelet reaches an API server. The two others are started
+/// again and again without data: while it is stopped for its copy, they would form an empty cluster.
+/// Rows: E2, E3, E7, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod() {
+    let test =
+        "platforms::static_pods::a_silent_survivor_is_rebuilt_from_although_no_kubelet_ends_a_pod";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        let manifests = files(shell);
+        for n in [2, 3] {
+            shell.run(n, &format!("systemctl stop kubelet && {LOSE_DATA}"));
+        }
+        let old = etcd.pid("m1");
+        orphan(shell, 1, "pkill -KILL -x etcd");
+        eventually(GENEROUS, "m1 runs again", || {
+            etcd.pid("m1").is_some_and(|new| Some(new) != old)
+        });
+        eventually(GENEROUS, "m1 has read its data", || own_revision(&etcd, "m1").is_some());
+        for n in [2, 3] {
+            orphan(shell, n, "true");
+        }
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(step(&run, "blank.each[m2].blank_stop"), "done");
+        assert_eq!(step(&run, "save[m1].quiet_copy"), "done");
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert_eq!(files(shell), manifests);
+    });
+}
+
+/// Rows: E6, E19.
+#[test]
+#[ignore = "tier: all"]
+fn a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for() {
+    let test = "platforms::static_pods::a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        let (manifests, first) = (files(shell), etcd.pid("m1"));
+        // after that its kubelet waits for 40 s
+        for _ in 0..4 {
+            eventually(GENEROUS, "m2 serves", || etcd.status("m2").is_some());
+            shell.run(2, "pkill -KILL -x etcd && pidwait -x etcd; true");
+        }
+        replacement::alert(&quorate);
+        assert_eq!(await_next(&quorate, 0)["playbook"], "etcd-start-members");
+        etcd.pause("m2");
+        assert_eq!(await_next(&quorate, 1)["playbook"], "etcd-restart-member");
+        await_seen(&quorate, etcd.put_many("m1", "more", 1));
+
+        let old = identities(&etcd)["m3"];
+        restart_kubelet(shell, 3, LOSE_DATA);
+        // somebody's automation puts the manifest back while the member joins by its copy
+        shell.run(3, &format!("cp -p {MANIFEST} /etc/kubernetes/own"));
+        let joins = "until pgrep -f 'state=[e]xisting'; do sleep 0.1; done";
+        shell
+            .run(3, &format!("timeout 300 sh -c \"{joins}\" && mv /etc/kubernetes/own {MANIFEST}"));
+        assert_eq!(await_next(&quorate, 2)["playbook"], "etcd-replace-member");
+        assert_ne!(identities(&etcd)["m3"], old);
+        assert_rebuilt(&etcd, &quorate, 100);
+        assert!(!shell.run(3, "pgrep -ax etcd").contains("existing"), "it runs by the copy");
+        shell.run(3, "cd /etc/kubernetes && rm .quorate/etcd.superseded-* && rmdir .quorate");
+        assert_eq!((files(shell), etcd.pid("m1")), (manifests, first));
+
+        shell.run(2, &format!("mv {MANIFEST} /opt"));
+        eventually(REPAIR, "one more run begins", || runs(&quorate).len() > 3);
+        let run = await_run(&quorate, &["failed"]);
+        let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(told.contains("m2 is masked: somebody wants it off"), "{told}");
+        assert_eq!(etcd.pid("m2"), None);
+    });
+}
+
+/// The pod as RKE2 writes it: all settings stand in a file beside the data.
+fn configure_by_file(shell: &Shell, n: u8) {
+    let mut pod: Value = serde_yaml::from_str(&shell.run(n, &format!("cat {MANIFEST}"))).unwrap();
+    let (etcd, mut config) = (&mut pod["spec"]["containers"][0], json!({}));
+    for flag in &etcd["command"].as_array().unwrap()[1..] {
+        let (name, text) = flag.as_str().unwrap()[2..].split_once('=').unwrap();
+        let value = serde_json::from_str(text).unwrap_or_else(|_| json!(text));
+        let (side, own) = name.strip_prefix("peer-").map_or(("client", name), |own| ("peer", own));
+        if own.ends_with("-file") || own == "client-cert-auth" {
+            config[format!("{side}-transport-security")][own] = value;
+        } else if name.starts_with("initial-")
+            || name.ends_with("-urls")
+            || ["name", "data-dir"].contains(&name)
+        {
+            config[name] = value;
+        }
+    }
+    etcd["command"] = json!(["etcd", "--config-file=/var/lib/etcd/config"]);
+    shell.write_file(n, "/var/lib/etcd/config", config.to_string());
+    shell.write_file(n, MANIFEST, pod.to_string());
+    eventually(GENEROUS, "it runs so", || shell.ask(n, "pgrep -f '^etcd --config-file'").is_ok());
+}
+
+/// Rows: E2, E7.
+#[test]
+#[ignore = "tier: all"]
+fn pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone() {
+    let test =
+        "platforms::static_pods::pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (shell, (etcd, quorate)) = (machines.shell(), begin(&machines));
+        quorate.edit(|all| all["clusters"][0]["mode"] = json!("observe"));
+        for (n, name) in (1..).zip(etcd.names()) {
+            configure_by_file(shell, n);
+            eventually(GENEROUS, "it serves", || etcd.put(name, "by", "file").is_ok());
+        }
+        await_seen(&quorate, etcd.put_many("m1", "more", 1));
+        eventually(GENEROUS, "their hosts show them", || {
+            let members = cluster(&quorate)["members"].take();
+            (0..3).all(|n| members[n]["readings"].to_string().contains("\"pid "))
+        });
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        assert!(told.contains("with a configuration file"), "{told}");
+        for n in [2, 3] {
+            shell.run(n, &format!("mv {MANIFEST} /opt && {LOSE_DATA}"));
+        }
+        let (manifests, survivor) = (files(shell), etcd.pid("m1"));
+        alert(&quorate);
+        await_reason(&quorate, "observe");
+        let plan = quorate.cli(&["plan", "etcd-rebuild-hosts", "--cluster", CLUSTER]).stdout;
+        assert!(["lost", "survivor", "m1"].iter().all(|told| plan.contains(told)), "{plan}");
+        assert_eq!((files(shell), etcd.pid("m1"), runs(&quorate).len()), (manifests, survivor, 0));
+    });
+}

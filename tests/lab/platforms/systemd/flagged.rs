@@ -1,0 +1,67 @@
+//! `--force-new-cluster` or another data directory in a unit, where no process shows it yet.
+
+use quorate::domain::{inventory::ArgsBy, rules::expr::Value};
+
+use super::Bench;
+use crate::harness::{Hosts, Machines, Unit};
+
+/// Somebody prepares a recovery by hand, and has not even had systemd read it.
+/// Rows: E8, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_unit_that_was_given_the_flag_is_told_and_not_started() {
+    let test =
+        "platforms::systemd::flagged::a_unit_that_was_given_the_flag_is_told_and_not_started";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Debian);
+        bench.run("echo ETCD_FORCE_NEW_CLUSTER=true >>/etc/default/etcd");
+        let look = bench.act("host.service.look");
+        let place = look.get("forces").and_then(Value::as_str).unwrap_or_default();
+        assert!(place.contains("ETCD_FORCE_NEW_CLUSTER"), "{look:?}");
+        bench.run("sed -i /FORCE_NEW/d /etc/default/etcd");
+        let (unit, forced) = ("/lib/systemd/system/etcd.service", "--force-new-cluster");
+        bench.run(&format!("cp {unit} /etc/unit && sed -i 's/^ExecStart=.*/& {forced}/' {unit}"));
+        assert!(bench.act("host.service.look").get("forces").is_some(), "its stop would load it");
+        bench.run(&format!("cp /etc/unit {unit}"));
+        bench.act("host.service.stop");
+        let folder = "/etc/systemd/system/etcd.service.d";
+        let drop_in = "[Service]\nExecStart=\nExecStart=/usr/bin/etcd --force-new-cluster\n";
+        bench.shell.write_file(1, &format!("{folder}/recovery.conf"), drop_in);
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        assert!(refused.message.contains("`systemctl cat etcd.service`"), "{refused}");
+        assert_eq!(bench.processes(), "0");
+        bench.run(&format!("rm -r {folder}"));
+        bench.act("host.service.start");
+        assert!(!bench.argv().contains("force"));
+    });
+}
+
+/// Somebody restores into a new directory, and has the unit use it.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_unit_that_was_given_another_data_directory_is_told_and_not_started() {
+    let test = "platforms::systemd::flagged::a_unit_that_was_given_another_data_directory_is_told_and_not_started";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Debian);
+        assert_eq!(bench.act("host.service.look").get("repointed"), None);
+        bench.act("host.service.stop");
+        bench.run("echo ETCD_DATA_DIR=/var/lib/etcd/restored >>/etc/default/etcd");
+        let look = bench.act("host.service.look");
+        let told = |field| look.get(field).and_then(Value::as_str).map(str::to_owned);
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        for text in
+            [told("repointed"), told("unstartable"), bench.examined(), Some(refused.message)]
+        {
+            assert!(
+                text.as_ref().is_some_and(|text| text.contains("on /var/lib/etcd/restored")),
+                "{text:?}"
+            );
+        }
+        assert_eq!(bench.processes(), "0");
+        bench.run("sed -i /restored/d /etc/default/etcd");
+        bench.act("host.service.start");
+    });
+}

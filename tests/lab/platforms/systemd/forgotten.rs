@@ -1,0 +1,82 @@
+//! What a run left on a machine that no quorate knows any more.
+
+use quorate::domain::{base::id::RunId, inventory::ArgsBy, rules::expr::Value};
+
+use super::Bench;
+use crate::harness::{Hosts, Machines, Unit};
+
+/// Whoever began it lost its store, and no person wants the member off.
+/// Rows: E21, E22.
+#[test]
+#[ignore = "tier: full"]
+fn what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest() {
+    let test = "platforms::systemd::forgotten::what_a_forgotten_run_left_is_known_as_its_own_and_taken_from_a_member_at_rest";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let mut bench = Bench::start(&machines, Unit::Debian);
+        bench.act("host.service.mask");
+        bench.set_args(ArgsBy::DropIn).unwrap();
+        assert_eq!(bench.left_by(), None, "it is its own");
+        let forgotten = bench.run.to_string();
+        bench.run = RunId(uuid::Uuid::now_v7());
+        let ours = [("whose", Value::str("ours"))];
+        bench.try_by(ArgsBy::DropIn, "host.service.unmask", &ours).unwrap();
+        assert_eq!(bench.left_by().as_ref(), Some(&forgotten));
+        let told = bench.examined().unwrap();
+        assert!(told.contains(&forgotten) && told.contains("systemctl daemon-reload"), "{told}");
+        let pid = bench.shown("MainPID");
+        let found = bench.found_of(vec!["m1".into()]);
+        assert!(found.ok && found.text.contains(&forgotten), "{found:?}");
+        assert_eq!((bench.left(), bench.shown("MainPID")), (String::new(), pid));
+        bench.run("systemctl mask etcd");
+        bench.try_by(ArgsBy::DropIn, "host.service.unmask", &ours).unwrap();
+        assert_eq!((bench.look().1, bench.left_by()), (true, None), "that is a person's");
+    });
+}
+
+/// Else it would end with whatever reload comes next.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_block_stays_where_its_end_cannot_be_loaded() {
+    Hosts::with(
+        1,
+        "platforms::systemd::forgotten::a_block_stays_where_its_end_cannot_be_loaded",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let bench = Bench::start(&machines, Unit::Debian);
+            bench.act("host.service.mask");
+            bench.act("host.service.stop");
+            let refuses = "#!/bin/sh\ncase \"$*\" in *daemon-reload*) exit 1;; esac\nexec /usr/bin/systemctl \"$@\"\n";
+            bench.shell.write_file(1, "/usr/local/sbin/systemctl", refuses);
+            bench.run("chmod +x /usr/local/sbin/systemctl");
+            bench.try_by(ArgsBy::DropIn, "host.service.unmask", &[]).unwrap_err();
+            bench.run("rm /usr/local/sbin/systemctl && systemctl daemon-reload");
+            assert_eq!(bench.look(), (false, true));
+        },
+    );
+}
+
+/// systemd refuses one while it executes itself anew, as in an upgrade.
+/// Rows: E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_reload_that_is_refused_once_fails_no_step() {
+    Hosts::with(
+        1,
+        "platforms::systemd::forgotten::a_reload_that_is_refused_once_fails_no_step",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let bench = Bench::start(&machines, Unit::Debian);
+            let refuses = "#!/bin/sh\n[ \"$1\" = daemon-reload ] && rmdir /run/once && exit 1\nexec /usr/bin/systemctl \"$@\"\n";
+            bench.shell.write_file(1, "/usr/local/sbin/systemctl", refuses);
+            bench.run("chmod +x /usr/local/sbin/systemctl");
+            for (action, is_masked) in [("host.service.mask", true), ("host.service.unmask", false)]
+            {
+                bench.run("mkdir /run/once");
+                bench.act(action);
+                assert_eq!(bench.look(), (true, is_masked));
+            }
+        },
+    );
+}

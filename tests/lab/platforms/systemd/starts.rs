@@ -1,0 +1,135 @@
+//! Starts whose result is asked for afterwards.
+
+use quorate::domain::{
+    inventory::ArgsBy,
+    rules::{action::Probed, expr::Value},
+};
+
+use super::{Bench, ETC};
+use crate::harness::{GENEROUS, Hosts, Machines, Unit, eventually, wait_for};
+
+/// Whoever asks after a start that was cut off must not hear that there was none.
+/// Rows: E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_start_that_systemd_is_still_at_is_not_denied() {
+    let test = "platforms::systemd::starts::a_start_that_systemd_is_still_at_is_not_denied";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.run("systemctl set-environment ETCD_FORCE_NEW_CLUSTER=true");
+        let refused = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
+        assert!(refused.message.contains("show-environment"), "{refused}");
+        assert!(bench.examined().is_some_and(|text| text.contains("--force-new-cluster")));
+        bench.run("systemctl unset-environment ETCD_FORCE_NEW_CLUSTER");
+        let (start, patient) =
+            (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
+        let before = wait_for(patient.before(&start)).unwrap();
+        let needed = "[Service]\nType=oneshot\nExecStart=sleep 4\n";
+        bench.shell.write_file(1, "/etc/systemd/system/needed.service", needed);
+        let needs = "[Unit]\nRequires=needed.service\nAfter=needed.service\n";
+        bench.shell.write_file(1, &format!("{ETC}.d/needs.conf"), needs);
+        bench.run("systemctl daemon-reload; systemctl start --no-block etcd");
+        let probed = wait_for(patient.probe(&start, &before));
+        assert!(matches!(&probed, Probed::Done(done) if done.changed), "{probed:?}");
+    });
+}
+
+/// Whenever somebody looks, there is a process.
+/// Rows: E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_keeps_ending_is_not_found_started() {
+    Hosts::with(
+        1,
+        "platforms::systemd::starts::a_member_that_keeps_ending_is_not_found_started",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let bench = Bench::start(&machines, Unit::Tarball);
+            bench.act("host.service.stop");
+            bench.install(
+                "[Unit]\nStartLimitIntervalSec=0\n[Service]\nExecStart=sleep 2\nRestart=always\n",
+            );
+            let (start, target) =
+                (bench.call("host.service.start", &[]), bench.patient(ArgsBy::DropIn));
+            let before = wait_for(target.before(&start)).unwrap();
+            bench.run("systemctl start etcd");
+            eventually(GENEROUS, "it has ended", || bench.shown("NRestarts") != "0");
+            let probed = wait_for(target.probe(&start, &before));
+            assert!(
+                matches!(&probed, Probed::Unknown(why) if why.contains("ended right after")),
+                "{probed:?}"
+            );
+            assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(true)));
+            let back = bench.call("host.service.start", &[("ended_by", Value::str("crash"))]);
+            let probed = wait_for(target.probe(&back, &before));
+            assert!(matches!(&probed, Probed::Done(_)), "it is as it was found: {probed:?}");
+        },
+    );
+}
+
+/// Rows: E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_stays_at_the_second_try_is_started() {
+    Hosts::with(
+        1,
+        "platforms::systemd::starts::a_member_that_stays_at_the_second_try_is_started",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let bench = Bench::start(&machines, Unit::Tarball);
+            bench.act("host.service.stop");
+            bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once && sleep 0.25 || exec sleep 600'\nRestart=always\nRestartSec=10\n");
+            let started = bench.act("host.service.start");
+            assert_eq!(started.get("pid").unwrap().to_text().unwrap(), bench.shown("MainPID"));
+        },
+    );
+}
+
+/// So it goes with every survivor that was restarted without a quorum.
+/// Rows: E2.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_systemd_ends_for_being_late_is_not_crashing() {
+    let test =
+        "platforms::systemd::starts::a_member_that_systemd_ends_for_being_late_is_not_crashing";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.run("rm -rf /run/systemd/system/etcd.service.d");
+        let late =
+            "Type=notify\nExecStart=sleep 600\nTimeoutStartSec=30\nRestart=always\nRestartSec=2";
+        bench.install(&format!("[Service]\n{late}\n"));
+        bench.run("systemctl start --no-block etcd");
+        eventually(GENEROUS, "it was ended, and is waited for again", || {
+            let is_again = bench.shown("NRestarts") != "0" && bench.shown("MainPID") != "0";
+            assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(false)));
+            is_again
+        });
+    });
+}
+
+/// Rows: E2.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_comes_up_during_a_look_is_not_crashing() {
+    let test = "platforms::systemd::starts::a_member_that_comes_up_during_a_look_is_not_crashing";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let bench = Bench::start(&machines, Unit::Tarball);
+        bench.act("host.service.stop");
+        bench.install("[Service]\nExecStart=sh -c 'mkdir /run/once || exec sleep 600'\nRestart=always\nRestartSec=1\n");
+        bench.run("systemctl start etcd");
+        eventually(GENEROUS, "it runs again", || {
+            bench.shown("NRestarts") != "0" && bench.shown("MainPID") != "0"
+        });
+        // the first answer is that of a moment ago
+        let between = "#!/bin/sh\nmkdir /run/told 2>/dev/null || exec /usr/bin/systemctl \"$@\"\n/usr/bin/systemctl \"$@\" | \
+            sed -E 's/^(MainPID=).*/\\10/; s/^(ControlGroup=).*/\\1/; s/^(ActiveState=).*/\\1activating/; s/^(SubState=).*/\\1auto-restart/'\n";
+        bench.shell.write_file(1, "/usr/local/sbin/systemctl", between);
+        bench.run("chmod +x /usr/local/sbin/systemctl");
+        assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(false)));
+    });
+}

@@ -1,0 +1,236 @@
+//! Clusters that had an alarm when they lost their quorum.
+
+use std::{
+    fs,
+    io::Write as _,
+    thread,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    harness::{
+        Etcd, GENEROUS, Hosts, Layout, Machines, Quorate, Setup, Unit, Volume, Webhook, eventually,
+    },
+    rebuild::losses::assert_losses_are_true,
+    steps::{
+        CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_revision, await_run,
+        await_seen, await_verdict, cli, cluster, output, pids, step, steps,
+    },
+};
+
+/// Small enough to be filled at once.
+const QUOTA: &str = "--quota-backend-bytes=20000000";
+
+/// A cluster with 100 keys that was full when `m2` and `m3` died; `keys` keys fill it.
+fn full(keys: usize) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).arg(QUOTA).start();
+    let quorate = automatic(&etcd).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_seen(&quorate, revision);
+    let revision = etcd.fill("m1", keys);
+    await_revision(&quorate, revision);
+    await_verdict(&quorate, "degraded");
+    let reason = cluster(&quorate)["reason"].to_string();
+    assert!(reason.contains("a NOSPACE alarm is raised"), "{reason}");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    (etcd, quorate)
+}
+
+/// From the next start on.
+fn lower_quota(etcd: &Etcd) {
+    let file = etcd.dir().join("members.env");
+    let smaller =
+        fs::read_to_string(&file).unwrap().replace(QUOTA, "--quota-backend-bytes=15000000");
+    fs::write(&file, smaller).unwrap();
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full, versions"]
+fn a_cluster_that_is_full_of_history_takes_writes_after_its_rebuild() {
+    let (etcd, quorate) = full(5);
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    for name in etcd.names() {
+        assert_eq!(etcd.alarms(name), 0, "alarms on {name}");
+        etcd.put(name, "after", "v").unwrap();
+    }
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_whose_keys_fill_it_is_parked_with_what_to_do() {
+    let (etcd, quorate) = full(1000);
+    // Where the file ends just below the quota a small write still fits.
+    lower_quota(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["parked"]);
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    assert!(page.contains("Start every member with a larger --quota-backend-bytes"), "{page}");
+    assert_eq!(etcd.member_list("m1").unwrap().len(), 1, "nobody joins what cannot be written to");
+    assert_eq!(etcd.count_keys("m1", "k"), Some(100));
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// Every member tells of the alarm, and only the one that it is about is out.
+/// Rows: E13.
+#[test]
+#[ignore = "tier: full"]
+fn an_alarm_about_the_data_of_a_dead_member_stops_neither_the_repair_nor_clients() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_seen(&quorate, revision);
+    etcd.call_corrupt("m2");
+    await_verdict(&quorate, "degraded");
+    assert!(etcd.put("m1", "refused", "v").is_err());
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(etcd.alarms("m3"), 0);
+    etcd.put("m3", "after", "v").unwrap();
+}
+
+/// Fills a cluster of which nobody is dead, by history or by keys, and says so.
+fn fill(etcd: &Etcd, setup: Setup, keys: usize) -> Quorate {
+    let quorate = setup.grace("{for: 5s, samples: 2, max_gap: 5s}").start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_seen(&quorate, revision);
+    etcd.fill("m1", keys);
+    await_verdict(&quorate, "degraded");
+    if keys > 100 {
+        // pages that etcd frees while it writes still leave some room
+        lower_quota(etcd);
+        etcd.names().for_each(|name| etcd.stop(name));
+        etcd.start_all();
+        etcd.wait_leader();
+    }
+    let webhook = Webhook::firing("etcdDatabaseQuotaLowSpace", "2026-11-21T03:33:52.24Z");
+    assert_eq!(quorate.receive(&webhook.label("cluster", CLUSTER)).code, 200);
+    quorate
+}
+
+/// Everybody is there, nobody was restarted, and all members take writes.
+#[track_caller]
+fn assert_room(etcd: &Etcd, quorate: &Quorate) {
+    let before = pids(etcd);
+    let led = etcd.wait_leader();
+    let run = await_run(quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], "etcd-free-space");
+    assert_ne!(output(&run, &format!("leader[{led}].move"))["leader"], led, "{run:#}");
+    assert_eq!(pids(etcd), before, "nobody is restarted to make room");
+    for name in etcd.names() {
+        assert_eq!(etcd.alarms(name), 0, "alarms on {name}");
+        assert_eq!(etcd.count_keys(name, "k"), Some(100));
+        etcd.put(name, "after", "v").unwrap();
+    }
+    eventually(GENEROUS, "it is healthy", || cluster(quorate)["verdict"] == "healthy");
+    assert_eq!(await_closed(quorate, "etcd-no-space"), "recovered");
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: ci"]
+fn a_cluster_that_is_full_of_history_takes_writes_again_without_a_restart() {
+    let etcd = Layout::of(3).arg(QUOTA).start();
+    let quorate = fill(&etcd, automatic(&etcd), 60);
+    assert_room(&etcd, &quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains("not for long: the keys alone take"), "{told}");
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_whose_keys_fill_its_quota_is_told_to_raise_it() {
+    let etcd = Layout::of(3).arg(QUOTA).start();
+    let quorate = fill(&etcd, automatic(&etcd), 1000);
+    let run = await_run(&quorate, &["failed"]);
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    assert!(page.contains("with a larger --quota-backend-bytes"), "{page}");
+    assert!(etcd.alarms("m1") > 0, "it is not disarmed in vain");
+}
+
+/// A defragmented file is written beside the old one.
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_is_defragmented_where_a_disk_has_no_room_for_a_copy() {
+    let etcd = Layout::of(3).arg(QUOTA).start();
+    let _disk = Volume::under(&etcd, "m3");
+    etcd.wait_leader();
+    let filler = etcd.member("m3").data.join("filler");
+    let mut filler = fs::File::create(filler).unwrap();
+    let quorate = fill(&etcd, automatic(&etcd), 5);
+    while filler.write_all(&[7; 16 << 10]).is_ok() {}
+    let run = await_run(&quorate, &["failed"]);
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    assert!(page.contains("The disk of m3 is full"), "{page}");
+    let defragmented = |step: &(String, String)| step.0.ends_with("defragment") && step.1 == "done";
+    assert!(!steps(&run).iter().any(defragmented), "{run:#}");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_is_full_of_history_takes_writes_again_over_ssh() {
+    let test = "rebuild::alarms::a_cluster_that_is_full_of_history_takes_writes_again_over_ssh";
+    Hosts::with(3, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).with_tls().arg(QUOTA).by_systemd(Unit::Debian, &machines).start();
+        let quorate = fill(&etcd, automatic(&etcd).on_machines(&etcd, &machines), 5);
+        assert_room(&etcd, &quorate);
+    });
+}
+
+/// Without metrics nobody tells the quota.
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn history_is_kept_where_nothing_shows_that_it_fills_the_store() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = (0..3).fold(automatic(&etcd), |setup, n| {
+        setup.set(
+            &format!("/clusters/0/etcd/members/{n}/metrics"),
+            format!("http://127.0.0.1:{}", n + 1).into(),
+        )
+    });
+    let quorate = quorate.start();
+    await_revision(&quorate, revision);
+    cli(&quorate, &["run", "etcd-free-space", "--cluster", CLUSTER, "--reason", "to be safe"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(output(&run, "kept")["quota"].is_null(), "{run:#}");
+    assert_eq!(step(&run, "compact_all"), "skipped");
+}
+
+/// Rows: E15, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_hangs_in_its_defragmentation_keeps_no_lost_quorum_waiting() {
+    let etcd = Layout::of(3).start();
+    let value = "f".repeat(1_000_000);
+    let revision = (0..30).map(|n| etcd.put("m1", &format!("k{n}"), &value).unwrap()).max();
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision.unwrap());
+    cli(&quorate, &["run", "etcd-free-space", "--cluster", CLUSTER, "--reason", "to be safe"]);
+    let began = Instant::now();
+    let first = loop {
+        if let Some(name) = etcd.names().find(|name| etcd.log(name).contains("starting defrag")) {
+            break name;
+        }
+        assert!(began.elapsed() < GENEROUS, "nobody is defragmented");
+        thread::sleep(Duration::from_millis(5));
+    };
+    etcd.pause(first);
+    etcd.kill9(etcd.names().find(|name| *name != first).unwrap());
+    await_run(&quorate, &["cancelled", "failed"]);
+    etcd.resume(first);
+}

@@ -1,0 +1,369 @@
+//! Scheduled backups, restore drills, and restoring a cluster from a backup.
+
+use std::{collections::BTreeSet, fs, path::PathBuf, process::Command};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually, eventually_some},
+    rebuild::etcd_auth::PATIENT_GRACE,
+    steps::{
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, automatic, await_member_at,
+        await_revision, await_run, await_seen, await_verdict, cli, cluster, identities, output,
+        pids, runs, script, step,
+    },
+};
+
+const RESTORE: &str = "etcd-restore-backup";
+
+fn shelf(etcd: &Etcd, member: &str) -> PathBuf {
+    etcd.dir().join("backups/kept").join(CLUSTER).join(member)
+}
+
+/// The runs of which the member's host has a backup, the oldest first.
+fn kept(etcd: &Etcd, member: &str) -> Vec<String> {
+    let files = fs::read_dir(shelf(etcd, member)).into_iter().flatten().flatten();
+    let runs =
+        files.filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".db")?.into()));
+    runs.collect::<BTreeSet<String>>().into_iter().collect()
+}
+
+fn id(run: &Value) -> String {
+    run["id"].as_str().unwrap().to_owned()
+}
+
+/// With an etcdutl that, while the file exists that comes with it, restores that in place of what it is given.
+fn with_mistaken_tool(setup: Setup) -> (Setup, PathBuf) {
+    let other = setup.dir().join("other");
+    let (at, real) = (other.display(), Tools::find().etcdutl.display());
+    let body = format!(
+        "[ \"$2\" = restore ] && [ -e '{at}' ] && set -- \"${{@/#*.db/{at}}}\"\nexec '{real}' \"$@\""
+    );
+    let tool = script(setup.dir(), "etcdutl", &body);
+    (setup.set("/clusters/0/etcd/tools/etcdutl", json!(tool)), other)
+}
+
+fn of_schedule(quorate: &Quorate, name: &str, playbook: &str) -> Option<f64> {
+    let labels = [("cluster", CLUSTER), ("playbook", playbook)];
+    quorate.metric(&format!("quorate_schedule_{name}"), &labels)
+}
+
+#[track_caller]
+fn await_failed_at(quorate: &Quorate, playbook: &str, step: &str) -> Value {
+    let labels = [("cluster", CLUSTER), ("playbook", playbook), ("step", step)];
+    eventually(GENEROUS, &format!("{playbook} fails at {step}"), || {
+        quorate.metric("quorate_schedule_failed", &labels) == Some(1.0)
+    });
+    runs(quorate).into_iter().rfind(|run| run["state"] == "failed").unwrap()
+}
+
+/// The first `count` runs, once they have succeeded.
+#[track_caller]
+fn await_succeeded(quorate: &Quorate, count: usize) -> Vec<Value> {
+    eventually_some(GENEROUS, &format!("{count} runs succeed"), || {
+        let mut all = runs(quorate);
+        for run in &all {
+            assert!(run["failure"].is_null(), "{run:#}");
+        }
+        all.retain(|run| run["state"] == "succeeded");
+        (all.len() >= count).then_some(all)
+    })
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn backups_are_made_on_time_and_kept_in_their_number_but_only_when_they_restore() {
+    let etcd = Layout::of(3).start();
+    etcd.put_many("m1", "k", 100);
+    let (setup, other) = with_mistaken_tool(Setup::of(&etcd, CLUSTER));
+    let mut quorate = setup
+        .set("/clusters/0/schedule", json!({"etcd-backup": "10s"}))
+        .set("/clusters/0/etcd/backups/keep", json!(2))
+        .start();
+    let (running, made) = (pids(&etcd), await_succeeded(&quorate, 3));
+    let newest: Vec<String> = made[made.len() - 2..].iter().map(id).collect();
+    for name in etcd.names() {
+        assert_eq!(step(&made[0], &format!("each[{name}].restorable")), "done", "{:#}", made[0]);
+        assert_eq!(kept(&etcd, name), newest);
+    }
+    let file = shelf(&etcd, "m1").join(format!("{}.db", newest[1]));
+    let bytes = quorate.metric("quorate_backup_bytes", &[("cluster", CLUSTER)]);
+    assert!(bytes.is_some_and(|bytes| bytes > 4096.0), "{bytes:?}");
+    assert_eq!(of_schedule(&quorate, "interval_seconds", "etcd-backup"), Some(10.0));
+    let last = |quorate: &Quorate| {
+        of_schedule(quorate, "last_success_timestamp_seconds", "etcd-backup").unwrap()
+    };
+    assert!(last(&quorate) > 1e9);
+
+    // what comes out of a restore is not what the members hold
+    fs::copy(file, &other).unwrap();
+    etcd.put_many("m1", "later", 10);
+    let failed = await_failed_at(&quorate, "etcd-backup", "restorable");
+    assert_eq!(step(&failed, "each[m1].restorable"), "failed", "{failed:#}");
+    let (good, since) = (kept(&etcd, "m1"), last(&quorate));
+    assert!(good.len() == 2 && !good.contains(&id(&failed)), "{good:?}");
+    quorate.kill9();
+    quorate.start();
+    assert_eq!(last(&quorate), since, "its age is known after a restart");
+
+    fs::remove_file(other).unwrap();
+    eventually(GENEROUS, "the next one succeeds", || last(&quorate) > since);
+    assert_eq!(of_schedule(&quorate, "failed", "etcd-backup"), None);
+    let dirs = fs::read_dir(etcd.dir().join("backups")).unwrap().flatten();
+    let names = dirs.map(|dir| dir.file_name().into_string().unwrap());
+    let names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
+    assert_eq!(names, ["kept"], "a snapshot that was not kept lies about");
+    assert_eq!(pids(&etcd), running);
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn a_drill_is_measured_touches_no_member_and_names_what_is_in_its_way() {
+    let etcd = Layout::of(3).with_tls().start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.names().for_each(|name| await_member_at(&etcd, name, revision));
+    let before = (pids(&etcd), identities(&etcd), etcd.member_list("m1"), etcd.processes());
+    let (setup, other) = with_mistaken_tool(Setup::of(&etcd, CLUSTER));
+    let quorate = setup.set("/clusters/0/schedule", json!({"etcd-drill": "10s"})).start();
+    await_succeeded(&quorate, 1);
+    let figure = |name| quorate.metric(name, &[("cluster", CLUSTER)]);
+    assert!(figure("quorate_drill_recovery_seconds").is_some_and(|took| took > 0.0));
+    assert_eq!(figure("quorate_drill_loss_revisions"), Some(0.0));
+    let assert_untouched = || {
+        let now = (pids(&etcd), identities(&etcd), etcd.member_list("m1"), etcd.processes());
+        assert_eq!(now, before);
+        assert_eq!(etcd.status("m1").unwrap().revision, revision);
+        let stage = etcd.dir().join("backups/.rehearsal").join(CLUSTER);
+        assert_eq!(fs::read_dir(stage).unwrap().count(), 0, "copies are left");
+    };
+    assert_untouched();
+
+    fs::write(other, "no snapshot").unwrap();
+    let failed = await_failed_at(&quorate, "etcd-drill", "rebuild");
+    assert!(failed["failure"].to_string().contains("etcdutl"), "{}", failed["failure"]);
+    assert_untouched();
+    assert!(!etcd.dir().join("backups").join(id(&failed)).exists(), "its snapshot is left");
+
+    etcd.stop("m3");
+    let failed = await_failed_at(&quorate, "etcd-drill", "all_there");
+    assert!(failed["failure"].to_string().contains("is degraded"), "{}", failed["failure"]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn a_drill_whose_first_copy_is_killed_fails_at_once() {
+    let etcd = Layout::of(3).start();
+    let quorate = Setup::of(&etcd, CLUSTER).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 10));
+    cli(&quorate, &order("etcd-drill", &[]));
+    let stage = etcd.dir().join("backups/.rehearsal");
+    let copy = |nth: u8| {
+        let its = format!("{}/.*/copy{nth}( |$)", stage.display());
+        let found = Command::new("pgrep").args(["--newest", "--full", &its]).output().unwrap();
+        Some(String::from_utf8(found.stdout).unwrap().trim().to_owned())
+            .filter(|pid| !pid.is_empty())
+    };
+    let first = eventually_some(GENEROUS, "the second copy joins", || copy(2).and(copy(1)));
+    assert!(Command::new("kill").args(["-KILL", &first]).status().unwrap().success());
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("ended"), "{}", run["failure"]);
+}
+
+/// The member is compacted to its newest revision before the snapshot, and written to before that is hashed.
+#[test]
+#[ignore = "tier: full"]
+fn a_backup_is_made_of_a_member_that_was_just_compacted_to_its_head() {
+    let etcd = Layout::of(1).start();
+    let (revision, setup) = (etcd.put_many("m1", "k", 10), Setup::of(&etcd, CLUSTER));
+    let (tools, at) = (Tools::find(), &etcd.member("m1").client);
+    let body = format!(
+        "[ \"$2\" = status ] && '{}' --endpoints={at} put later v >&2\nexec '{}' \"$@\"",
+        tools.etcdctl.display(),
+        tools.etcdutl.display()
+    );
+    let tool = script(setup.dir(), "etcdutl", &body);
+    let quorate = setup.set("/clusters/0/etcd/tools/etcdutl", json!(tool)).start();
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    etcd.compact("m1", revision);
+    cli(&quorate, &order("etcd-backup", &[]));
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(kept(&etcd, "m1").len(), 1);
+}
+
+fn order<'a>(playbook: &'a str, more: &[&'a str]) -> Vec<&'a str> {
+    [&["run", playbook, "--cluster", CLUSTER, "--reason", "it is needed"], more].concat()
+}
+
+/// Writes more keys and has a backup made; its run, and its revision.
+#[track_caller]
+fn back_up(etcd: &Etcd, quorate: &Quorate, prefix: &str, keys: u32) -> (String, i64) {
+    let revision = etcd.put_many("m1", prefix, keys);
+    etcd.names().for_each(|name| await_member_at(etcd, name, revision));
+    await_seen(quorate, revision);
+    cli(quorate, &order("etcd-backup", &[]));
+    (id(&await_run(quorate, &["succeeded"])), revision)
+}
+
+#[track_caller]
+fn assert_refused(quorate: &Quorate, more: &[&str], why: &str) {
+    cli(quorate, &order(RESTORE, more));
+    let run = await_run(quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains(why) && run["ask"].is_null(), "{run:#}");
+}
+
+/// The newest backup has rotted on every host, and so the one before it is the cluster.
+/// Rows: E17.
+#[test]
+fn without_a_survivor_a_person_is_told_what_is_lost_and_gets_the_last_whole_backup() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).start();
+    let (whole, revision) = back_up(&etcd, &quorate, "k", 100);
+    let (rotten, _) = back_up(&etcd, &quorate, "lost", 20);
+    await_seen(&quorate, etcd.put_many("m1", "lost-too", 10));
+    for name in etcd.names() {
+        let file = shelf(&etcd, name).join(format!("{rotten}.db"));
+        let mut bytes = fs::read(&file).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(file, bytes).unwrap();
+    }
+    let before = identities(&etcd);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    await_verdict(&quorate, "lost");
+    await_gone(&quorate, 2);
+    let survivor = etcd.pid("m3");
+    assert_refused(&quorate, &[], "A voter lives");
+    assert_eq!(etcd.pid("m3"), survivor);
+
+    etcd.destroy("m3");
+    await_gone(&quorate, 3);
+    assert_refused(&quorate, &["--set", &format!("backup={rotten}")], "1 are spoilt");
+
+    cli(&quorate, &order(RESTORE, &[]));
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let page = cli(&quorate, &["runs", &id(&run)]);
+    for told in [&whole, "1 newer are spoilt", "all that was written since is lost"] {
+        assert!(page.contains(told), "{told}: {page}");
+    }
+    assert_eq!(run["ask"]["loss"]["lower"], 30, "{page}");
+    assert!(etcd.processes().is_empty());
+    cli(&quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(output(&run, "choose")["revision"], revision);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+    assert_eq!(etcd.count_keys("m2", "lost"), Some(0));
+    assert!(etcd.status("m2").unwrap().revision > revision + 30, "watchers would hear nothing");
+    assert_eq!(quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]), Some(1.0));
+    assert_eq!(kept(&etcd, "m1"), [whole.clone(), rotten]);
+    assert_restored_again(&etcd, &quorate, &whole);
+}
+
+/// The restored cluster is lost before it has a backup of its own.
+#[track_caller]
+fn assert_restored_again(etcd: &Etcd, quorate: &Quorate, backup: &str) {
+    let revision = etcd.put_many("m1", "again", 5);
+    await_seen(quorate, revision);
+    etcd.names().for_each(|name| etcd.destroy(name));
+    await_gone(quorate, 3);
+    let soon = ["--override", "backoff", "--override", "cooldown"];
+    assert_refused(quorate, &soon, "--set backup=RUN");
+    cli(quorate, &order(RESTORE, &[&soon[..], &["--set", &format!("backup={backup}")]].concat()));
+    let run = await_run(quorate, &["awaiting_approval"]);
+    assert!(cli(quorate, &["runs", &id(&run)]).contains("cannot be counted"));
+    assert_eq!(run["ask"]["loss"]["lower"], 0);
+    cli(quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+    assert!(etcd.status("m2").unwrap().revision > revision + 1000, "revisions would come twice");
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_of_one_is_restored_from_its_backup_once_its_data_is_gone() {
+    let etcd = Layout::of(1).start();
+    let (revision, quorate) = (etcd.put_many("m1", "k", 30), automatic(&etcd).start());
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    cli(&quorate, &order("etcd-backup", &[]));
+    await_run(&quorate, &["succeeded"]);
+    assert!(quorate.cli(&order(RESTORE, &[])).stderr.contains("not_confirmed"));
+    etcd.destroy("m1");
+    await_gone(&quorate, 1);
+    cli(&quorate, &order(RESTORE, &[]));
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(30));
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: full"]
+fn a_machine_that_is_gone_and_given_up_keeps_nobody_from_the_backups_of_the_others() {
+    let etcd = Layout::of(3).start();
+    let mut quorate = automatic(&etcd).by_agents().start();
+    back_up(&etcd, &quorate, "k", 30);
+    quorate.kill9();
+    etcd.names().for_each(|name| etcd.destroy(name));
+    quorate.edit(|all| {
+        all["clusters"][0]["hosts"]["h1"]["transport"] = json!({"command": ["/bin/false"]});
+    });
+    quorate.start();
+    await_gone(&quorate, 2);
+    eventually(GENEROUS, "it is given up", || {
+        quorate
+            .cli(&["attest", CLUSTER, "m1", "--gone", "--despite-data", "--reason", "it has burnt"])
+            .code
+            == 0
+    });
+    eventually(GENEROUS, "it is taken", || quorate.cli(&order(RESTORE, &[])).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", &id(&run), "--reason", "nothing else is left"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(["m2", "m3"].map(|name| etcd.count_keys(name, "k")), [Some(30); 2]);
+}
+
+#[track_caller]
+fn await_gone(quorate: &Quorate, count: usize) {
+    eventually(GENEROUS, &format!("{count} are seen to be gone"), || {
+        let view = cluster(quorate);
+        let members = view["members"].as_array().into_iter().flatten();
+        members.filter(|one| one["permanence"].is_string()).count() == count
+    });
+}
+
+/// The survivor was down when the last keys were written, and only the backups of the lost members have them.
+/// Rows: E20, E21.
+#[test]
+#[ignore = "tier: full"]
+fn a_backup_that_holds_more_than_the_survivor_is_told_and_outlasts_the_backups_after_the_rebuild() {
+    let etcd = Layout::of(3).start();
+    let setup = automatic(&etcd).set("/clusters/0/etcd/backups/keep", json!(1));
+    let quorate = setup.set("/watch/timeout", json!("1s")).grace(PATIENT_GRACE).start();
+    let revision = etcd.put_many("m1", "k", 10);
+    await_member_at(&etcd, "m3", revision);
+    await_seen(&quorate, revision);
+    etcd.stop("m3");
+    let back_up = |count| {
+        eventually(GENEROUS, "it is taken", || quorate.cli(&order("etcd-backup", &[])).code == 0);
+        id(await_succeeded(&quorate, count).last().unwrap())
+    };
+    eventually(GENEROUS, "two take writes", || etcd.put("m1", "late", "v").is_ok());
+    await_revision(&quorate, etcd.put_many("m1", "later", 5));
+    let before = back_up(1);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start("m3");
+    alert(&quorate);
+    eventually(GENEROUS, "a run follows the backup", || runs(&quorate).len() > 1);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let asked = cli(&quorate, &["runs", &id(&run)]);
+    assert!(asked.contains(&before) && asked.contains("a backup holds more"), "{asked}");
+    cli(&quorate, &["approve", &id(&run), "--reason", "I will fetch them"]);
+    await_succeeded(&quorate, 2);
+    back_up(3);
+    let last = back_up(4);
+    assert_eq!(kept(&etcd, "m1"), [before, last]);
+}

@@ -1,0 +1,58 @@
+//! Clients that have seen later revisions than the rebuilt cluster has.
+
+use crate::{
+    harness::{Daemon, Etcd, GENEROUS, Layout, Tools, eventually},
+    steps::{
+        alert, assert_rebuilt, automatic, await_closed, await_run, await_seen, cli, incidents,
+    },
+};
+
+/// A client that watches all keys of the tests at one member.
+fn watcher(etcd: &Etcd, name: &str) -> Daemon {
+    let etcdctl = Tools::find().etcdctl.display().to_string();
+    let endpoint = format!("--endpoints={}", etcd.member(name).client);
+    let argv = vec![etcdctl, endpoint, "watch".into(), "--prefix".into(), "k".into()];
+    let log = etcd.dir().join(format!("watch-{name}.log"));
+    let mut watcher = Daemon::new(argv, etcd.dir(), &log);
+    watcher.start();
+    watcher
+}
+
+/// One is a client of the survivor, the other one of a member that dies: nobody can be asked about it
+/// any more. Their watches end, and do not wait in silence for a revision that is gone.
+/// Rows: E17.
+#[test]
+#[ignore = "tier: full"]
+fn clients_that_may_know_of_lost_writes_are_named_after_a_rebuild_and_hear_of_it() {
+    let etcd = Layout::of(3).start();
+    let watchers = ["m1", "m2"].map(|name| watcher(&etcd, name));
+    let revision = etcd.put_many("m1", "k", 100);
+    eventually(GENEROUS, "both watch", || {
+        watchers.iter().all(|watcher| watcher.log().contains("PUT"))
+    });
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    let named = |(watcher, member): (&Daemon, &str)| {
+        format!("etcdctl (process {}) on h{}", watcher.pid().unwrap(), &member[1..])
+    };
+    let named = watchers.iter().zip(["m1", "m2"]).map(named).collect::<Vec<_>>();
+    await_closed(&quorate, "etcd-quorum-lost");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let loss = quorate.get("losses").json()["items"][0]["id"].clone();
+    let why = cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
+    let losses = cli(&quorate, &["losses", loss.as_str().unwrap()]);
+    for (page, text) in [("why", why), ("losses", losses), ("log", quorate.log())] {
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for told in named.iter().map(String::as_str).chain(["restart every client"]) {
+            assert!(text.contains(told), "{page} does not say {told}:\n{text}");
+        }
+    }
+    eventually(GENEROUS, "the watches end", || {
+        watchers.iter().all(|watcher| watcher.log().contains("watch is canceled by the server"))
+    });
+}

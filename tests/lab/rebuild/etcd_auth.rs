@@ -1,0 +1,259 @@
+//! Clusters with etcd authentication are rebuilt with their users.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, eventually_some},
+    membership::replacement::{self, patient},
+    steps::{
+        CLUSTER, REPAIR, alert, assert_left_alone, assert_new_cluster, assert_rebuilt, automatic,
+        await_run, await_seen, await_verdict, cli, cluster, identities, output, runs,
+    },
+    verdicts::probe_errors::without_metrics,
+};
+
+/// A member that is silent on its client port makes every look last as long as its limit.
+pub(crate) const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+
+pub(crate) const PASSWORD: &str = "open-sesame-5c1f";
+
+/// quorate, which knows the password of `root`.
+pub(crate) fn with_password(setup: Setup) -> Setup {
+    let file = setup.dir().join("password");
+    fs::write(&file, format!("{PASSWORD}\n")).unwrap();
+    setup.set("/clusters/0/etcd/auth", json!({"username": "root", "password_file": file}))
+}
+
+/// Loses `m2` and `m3` for good, and sees the cluster rebuilt with its data and its users.
+#[track_caller]
+fn assert_repaired(etcd: &Etcd, quorate: &Quorate, revision: i64) {
+    await_seen(quorate, revision);
+    let before = identities(etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(quorate);
+    let run = await_run(quorate, &["succeeded"]);
+    assert_rebuilt(etcd, quorate, 100);
+    assert_new_cluster(etcd, &before);
+    assert_eq!(output(&run, "compare")["equal"], true, "{run:#}");
+    assert_eq!(runs(quorate).len(), 1);
+    for name in etcd.names() {
+        assert_eq!(etcd.users(name), ["client", "root"], "users on {name}");
+    }
+}
+
+/// Nobody can log in without a quorum, so the survivor is read with the token that it gave before.
+/// Rows: E16.
+#[test]
+#[ignore = "tier: ci, versions"]
+fn a_cluster_behind_passwords_is_rebuilt_with_its_users() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = with_password(automatic(&etcd)).start();
+    assert_repaired(&etcd, &quorate, revision);
+    for name in etcd.names() {
+        assert!(etcd.read_as_nobody(name).is_err(), "{name} asks nobody for a user any more");
+    }
+    assert!(!quorate.log().contains(PASSWORD));
+}
+
+/// From 3.6 on a member tells its revision only to a user, and a learner logs nobody in.
+/// Rows: E14, E16.
+#[test]
+#[ignore = "tier: all, versions"]
+fn a_member_joins_behind_passwords_although_nobody_has_a_metrics_url() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = without_metrics(with_password(patient(&etcd))).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m3");
+    replacement::alert(&quorate);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-replace-member");
+    await_verdict(&quorate, "healthy");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(100));
+}
+
+/// The token that is held ends with the restart of a rebuild, which is past its point of no return.
+/// Rows: E16.
+#[test]
+#[ignore = "tier: full"]
+fn doctor_tries_the_password_also_while_a_token_is_good() {
+    let etcd = Layout::of(1).start();
+    let revision = etcd.put_many("m1", "k", 1);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = with_password(automatic(&etcd)).start();
+    eventually(GENEROUS, "it is seen", || cluster(&quorate)["last_seen"]["revision"] == revision);
+    fs::write(quorate.path("password"), "wrong").unwrap();
+    let told = quorate.cli(&["doctor"]).stdout;
+    assert!(told.contains("invalid user ID or password"), "{told}");
+}
+
+/// quorate was restarted during the outage and holds no token: the member serves, and lets nobody in.
+/// Nothing that serves is stopped unasked. After a no a person restarts it, and its copy takes the password.
+/// Rows: E2, E16.
+#[test]
+#[ignore = "tier: all"]
+fn a_survivor_that_lets_nobody_in_is_read_by_copy_once_it_was_restarted() {
+    let (etcd, quorate) = locked_out(automatic);
+    let before = etcd.pid("m1");
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let shown = run["ask"]["evidence"].to_string();
+    assert!(shown.contains("m1 is stopped for it, once you say yes"), "{shown}");
+    assert_eq!(etcd.pid("m1"), before, "it was stopped before the yes");
+    cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I do it myself"]);
+    etcd.stop("m1");
+    etcd.start("m1");
+    let next = eventually_some(REPAIR, "the no holds, so the next run asks", || {
+        runs(&quorate).into_iter().find(|run| run["ask"]["survivor"] == "m1")
+    });
+    cli(&quorate, &["approve", next["id"].as_str().unwrap(), "--reason", "go on"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(etcd.users("m2"), ["client", "root"]);
+}
+
+/// The first yes is to a short stop, the second to the survivor and to what is lost.
+/// Rows: E2, E16, E25.
+#[test]
+#[ignore = "tier: full, versions"]
+fn a_survivor_that_lets_nobody_in_is_read_by_copy_after_a_yes_and_then_the_run_asks_again() {
+    let proposing = |etcd: &Etcd| Setup::of(etcd, CLUSTER);
+    let (etcd, quorate) = locked_out(proposing);
+    let approve = |run: &Value| {
+        cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    };
+    let first = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(first["ask"]["survivor"], json!(null), "{first:#}");
+    approve(&first);
+    let second = eventually_some(REPAIR, "the run asks again", || {
+        let run = await_run(&quorate, &["awaiting_approval", "running"]);
+        (run["ask"]["survivor"] == "m1").then_some(run)
+    });
+    assert!(etcd.pid("m1").is_some(), "m1 is held stopped while a person thinks");
+    approve(&second);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(runs(&quorate).len(), 1);
+    assert_eq!(etcd.users("m2"), ["client", "root"]);
+}
+
+/// A cluster behind passwords whose majority is gone, and a quorate that was restarted since.
+fn locked_out(setup: impl Fn(&Etcd) -> Setup) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let soon = |text: &str| text.replace("initial: 1m", "initial: 2s");
+    // on a busy machine a host may miss one second, and the run is rightly taken back
+    let setup = with_password(setup(&etcd)).set("/watch/timeout", json!("3s"));
+    let setup = setup.grace("{for: 6s, samples: 2, max_gap: 6s}");
+    let mut quorate = setup.edit_rules("responses", soon).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    await_verdict(&quorate, "lost");
+    quorate.kill9();
+    quorate.start();
+    alert(&quorate);
+    (etcd, quorate)
+}
+
+/// The survivor was restarted and is silent. Nobody has a password, and a copy is asked over a socket.
+/// Rows: E2, E16.
+#[test]
+#[ignore = "tier: all"]
+fn a_silent_survivor_whose_users_are_known_by_certificate_is_read_by_copy() {
+    let etcd = Layout::of(3).with_tls().start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let setup = automatic(&etcd).set("/watch/timeout", json!("1s"));
+    let quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.stop("m1");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    alert(&quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(output(&run, "save[m1].snapshot")["of"], "scratch", "{run:#}");
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(etcd.users("m2"), ["client", "root"]);
+}
+
+/// Members go on telling how they are, and let nobody without a user prove it: that is ours to mend.
+/// Rows: E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_begins_to_ask_for_users_is_told_with_what_to_mend() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put("m1", "k", "v").unwrap();
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let labels = [("cluster", CLUSTER), ("about", "unread")];
+    let warnings = || quorate.metric("quorate_cluster_warnings", &labels);
+    assert_eq!(warnings(), Some(0.0));
+    etcd.demand_users(PASSWORD, "client");
+    await_verdict(&quorate, "unknown");
+    let view = cluster(&quorate);
+    let reason = view["reason"].as_str().unwrap();
+    assert!(reason.contains("`etcd.auth`") && !reason.contains("disks"), "{reason}");
+    eventually(GENEROUS, "the alert has what it fires on", || warnings() == Some(1.0));
+    assert_left_alone(&etcd, &quorate);
+}
+
+/// Rows: E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_whose_users_are_known_by_certificate_is_rebuilt_with_them() {
+    let etcd = Layout::of(3).with_tls().start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let quorate = automatic(&etcd).start();
+    assert_repaired(&etcd, &quorate, revision);
+}
+
+/// They end however often they are used, also in the middle of a step.
+/// Rows: E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_whose_tokens_last_for_seconds_is_rebuilt() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&key, "a key of the members").unwrap();
+    let key = key.path().display();
+    let tokens = format!("--auth-token=jwt,priv-key={key},sign-method=HS256,ttl=4s");
+    let etcd = Layout::of(3).arg(&tokens).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    etcd.demand_users(PASSWORD, "client");
+    let setup = with_password(automatic(&etcd)).set("/watch/timeout", json!("1s"));
+    let quorate = setup.grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    etcd.stop("m1");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+}
+
+/// Rows: E2, E16.
+#[test]
+#[ignore = "tier: full, versions"]
+fn a_copy_that_refuses_the_password_is_not_called_broken() {
+    let file = std::cell::OnceCell::new();
+    let (_etcd, quorate) = locked_out(|etcd| {
+        let setup = automatic(etcd);
+        file.get_or_init(|| setup.dir().join("password"));
+        setup
+    });
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    fs::write(file.get().unwrap(), "rotated").unwrap();
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
+    let run = eventually_some(REPAIR, "it fails", || {
+        runs(&quorate).into_iter().find(|run| run["outcome"].is_string())
+    });
+    assert!(run["failure"].to_string().contains("invalid user ID or password"), "{run:#}");
+}

@@ -1,0 +1,487 @@
+//! A failed rebuild rolls back or parks with advice, and never harms the survivor's data.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
+    rebuild::losses::assert_losses_are_true,
+    steps::{
+        CLUSTER, alert, assert_intact, assert_left_alone, assert_rebuilt, attempts, automatic,
+        await_reached, await_reason, await_run, await_seen, cli, failing, held_at, holding,
+        incidents, own_revision, pids, runs, script, step,
+    },
+};
+
+/// Rows: E14, E16.
+#[test]
+#[ignore = "tier: full"]
+fn without_etcdutl_nothing_is_touched_and_the_missing_tool_is_named() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let missing = etcd.dir().join("etcdutl-is-not-here");
+    let quorate = automatic(&etcd).set("/clusters/0/etcd/tools/etcdutl", json!(missing)).start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reason(&quorate, "capability");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let text = incident["decision"]["text"].as_str().unwrap();
+    assert!(text.contains("etcdutl-is-not-here"), "{text}");
+    assert_left_alone(&etcd, &quorate);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(20));
+}
+
+/// Rows: E14.
+#[test]
+#[ignore = "tier: full"]
+fn a_tool_of_another_minor_is_named_and_nothing_is_touched() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let setup = automatic(&etcd);
+    let newer = script(setup.dir(), "etcd", "echo 'etcd Version: 3.99.0'");
+    let quorate = setup.set("/clusters/0/etcd/tools/etcd", json!(newer)).start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reason(&quorate, "version");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let text = incident["decision"]["text"].as_str().unwrap();
+    for told in ["etcd.tools.etcd", newer.to_str().unwrap(), "3.99.0", "m1 ("] {
+        assert!(text.contains(told), "{told}: {text}");
+    }
+    assert_left_alone(&etcd, &quorate);
+}
+
+/// A real mount in a lost member's way, in place while etcd runs. Rows: E6, E15.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_is_a_mount_point_is_noticed_before_anything_is_touched() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let home = etcd.dir().join("m1/data/member");
+    let bound = Bound::mount(&home);
+    let quorate = automatic(&etcd).start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reason(&quorate, "capability");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let text = incident["decision"]["text"].as_str().unwrap();
+    let path = format!("m1: {} is a mount point of its own", home.display());
+    assert!(text.contains(&path) && text.contains("instead"), "{text}");
+    assert_left_alone(&etcd, &quorate);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(20));
+    // With the mount out of the way the repair goes on by itself.
+    drop(bound);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 20);
+}
+
+/// The survivor has been stopped by then, so the second attempt finds it silent and reads a copy.
+/// Rows: B18, E2, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_restore_that_fails_is_taken_back_and_the_next_attempt_loses_nothing() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let setup = automatic(&etcd).grace("{for: 4s, samples: 3, max_gap: 4s}");
+    let broken = setup.dir().join("broken");
+    let body = format!(
+        "if [ \"$2\" = restore ] && [ -e '{}' ]; then echo 'the moon is full' >&2; exit 1; fi\n\
+         exec '{}' \"$@\"",
+        broken.display(),
+        Tools::find().etcdutl.display()
+    );
+    let etcdutl = script(setup.dir(), "etcdutl", &body);
+    fs::write(&broken, "").unwrap();
+    let quorate = setup
+        .set("/clusters/0/etcd/tools/etcdutl", json!(etcdutl))
+        .set("/watch/timeout", json!("1s"))
+        .edit_rules("responses", |text| text.replace("initial: 1m", "initial: 8s"))
+        .start();
+    lose_majority(&etcd, &quorate, revision);
+    let run = await_run(&quorate, &["failed"]);
+    assert_undone(&run, "tool", "the moon is full");
+    assert_put_back(&etcd, &run);
+    eventually(GENEROUS, "the survivor runs on its own data again", || {
+        own_revision(&etcd, "m1") == Some(revision)
+    });
+    fs::remove_file(&broken).unwrap();
+    eventually(GENEROUS, "a second attempt begins", || runs(&quorate).len() == 2);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(step(&run, "save[m1].scratch"), "done", "{run:#}");
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_eq!(Some(attempts(&quorate, "succeeded")), Some(1.0));
+    assert_eq!(Some(attempts(&quorate, "undone")), Some(1.0));
+}
+
+/// Rows: E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_disk_without_room_for_the_copy_is_noticed_before_anything_is_touched() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let small = SmallDisk::mount(&etcd.dir().join("small"), "8m");
+    let quorate = automatic(&etcd).set("/clusters/0/etcd/backups/dir", json!(small.dir)).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    let before = pids(&etcd);
+    alert(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    assert_undone(&run, "refused_by_guard", "lacks room");
+    assert_eq!(step(&run, "fence"), "pending");
+    assert_eq!(pids(&etcd), before);
+    assert_eq!(etcd.count_keys("m1", "k"), Some(20));
+}
+
+/// There was room when it was looked at; the run is held at the survivor's stop while it goes.
+/// Rows: E3, E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_disk_that_fills_up_before_the_copy_takes_the_repair_back() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let small = SmallDisk::mount(&etcd.dir().join("small"), "300m");
+    let backups = json!({"dir": small.dir, "min_free": "1x"});
+    let setup = automatic(&etcd);
+    let hold = setup.dir().join("hold");
+    let stop = holding(setup.dir(), "stop", &hold, "[ \"$4\" = m1 ]");
+    let argv = json!([stop, Etcd::service_script(), etcd.dir(), "stop", "${member}"]);
+    fs::write(&hold, "").unwrap();
+    let quorate = setup
+        .set("/clusters/0/etcd/backups", backups)
+        .set("/clusters/0/etcd/service/command/stop", argv)
+        .start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reached(&hold);
+    small.fill();
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["failed"]);
+    assert_undone(&run, "disk_full", "make room");
+    assert_eq!(step(&run, "copy"), "failed");
+    assert_put_back(&etcd, &run);
+    drop(quorate);
+    assert_intact(&etcd, "m1", revision, 50);
+}
+
+/// The restored member itself: the point of no return is passed, and nothing runs.
+/// Rows: E22, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_restored_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd);
+    let broken = setup.dir().join("broken");
+    let gate = failing(setup.dir(), "start", "m1", &broken, "port 2380 is taken");
+    let argv = json!([gate, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    fs::write(&broken, "").unwrap();
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    lose_majority(&etcd, &quorate, revision);
+    let run = await_run(&quorate, &["parked"]);
+    let id = run["id"].as_str().unwrap();
+    assert_eq!(run["past_return"], "start", "{run:#}");
+    let page = cli(&quorate, &["runs", id]);
+    assert!(page.contains("port 2380 is taken") && page.contains("quorate resume"), "{page}");
+    fs::remove_file(&broken).unwrap();
+    cli(&quorate, &["resume", id, "--reason", "the port is free again"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+    assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// A start command that keeps the arguments to itself: each member would run alone on nothing, and two of
+/// them would be an empty cluster.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: all"]
+fn members_that_are_not_told_to_join_are_stopped_and_the_start_command_is_named() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd);
+    let broken = setup.dir().join("broken");
+    let body = format!("[ ! -e '{}' ] || set -- \"${{@:1:4}}\"\nexec \"$@\"", broken.display());
+    let start = script(setup.dir(), "start", &body);
+    let argv = json!([start, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    fs::write(&broken, "").unwrap();
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    lose_majority(&etcd, &quorate, revision);
+    let run = await_run(&quorate, &["parked"]);
+    let id = run["id"].as_str().unwrap();
+    let page = cli(&quorate, &["runs", id]);
+    assert!(page.contains("has no data and was not told to join"), "{page}");
+    assert_eq!((etcd.pid("m2"), etcd.pid("m3")), (None, None));
+    assert_eq!(etcd.member_list("m1").map(|list| list.len()), Some(1));
+    fs::remove_file(&broken).unwrap();
+    cli(&quorate, &["resume", id, "--reason", "the start command was mended"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// The member that all is rebuilt from is lost before the last one has followed: it cannot follow any more.
+/// Rows: E5, E20.
+#[test]
+#[ignore = "tier: all"]
+fn a_rebuilt_member_that_is_lost_during_the_rejoin_parks_the_run_at_once() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let (setup, hold) =
+        held_at(automatic(&etcd).set("/watch/timeout", json!("1s")), &etcd, "start", "m3");
+    let quorate = setup.start();
+    lose_majority(&etcd, &quorate, revision);
+    await_reached(&hold);
+    etcd.destroy("m1");
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["parked"]);
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    assert!(
+        page.contains("is gone for good, too: what the other voters hold is the cluster now"),
+        "{page}"
+    );
+    assert_eq!(etcd.count_keys("m2", "k"), Some(50));
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// Rows: E6, E20, E22.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_does_not_start_parks_the_run_and_it_goes_on_when_that_is_mended() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let setup = automatic(&etcd);
+    let broken = setup.dir().join("broken");
+    let gate = failing(setup.dir(), "start", "m3", &broken, "the disk of m3 is read-only");
+    let argv = json!([gate, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    fs::write(&broken, "").unwrap();
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    lose_majority(&etcd, &quorate, revision);
+    let run = await_run(&quorate, &["parked"]);
+    let id = run["id"].as_str().unwrap();
+    let page = cli(&quorate, &["runs", id]);
+    for told in ["the disk of m3 is read-only", "quorate resume", "quorate abandon"] {
+        assert!(page.contains(told), "{told} is not told:\n{page}");
+    }
+    // What could be rebuilt works meanwhile: two voters, no orphan learner that blocks the next add.
+    assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+    assert!(etcd.put("m2", "meanwhile", "v").is_ok());
+    let listed = etcd.member_list("m1").unwrap();
+    assert!(listed.len() == 2 && listed.iter().all(|member| !member.learner), "{listed:?}");
+    fs::remove_file(&broken).unwrap();
+    cli(&quorate, &["resume", id, "--reason", "the disk was mounted again"]);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    let at = |path: &str| {
+        let mut steps = run["steps"].as_array().unwrap().iter();
+        steps.find(|step| step["path"] == path).unwrap()["at"].as_str().unwrap().to_owned()
+    };
+    assert!(
+        at("compare") > at("rejoin[m3].join.promote"),
+        "the last member was never compared: {run:#}"
+    );
+    assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// A quorate whose joins stand still right after their promotion, for as long as that file is there.
+pub(crate) fn held_after_promotion(setup: Setup) -> (Quorate, PathBuf) {
+    let hold = setup.dir().join("hold");
+    fs::write(&hold, "").unwrap();
+    let program = holding(setup.dir(), "pause", &hold, "true");
+    let promoted = "on: [not_in_sync, timeout, unavailable]}\n";
+    let pause = format!(
+        "{promoted}    - name: pause\n      host.run: {{host: '${{hosts.of_member(params.member)}}', argv: [{}, /bin/true], changes: nothing}}\n",
+        program.display()
+    );
+    let quorate = setup
+        .edit_rules("playbooks", |text| {
+            let is_join = text.contains("  name: etcd-join-member\n");
+            if is_join { text.replace(promoted, &pause) } else { text.to_owned() }
+        })
+        .start();
+    (quorate, hold)
+}
+
+/// The first joiner is killed right after its promotion, and takes the quorum of two with it. `meanwhile` comes before the
+/// run sees that.
+fn kill_the_promoted(meanwhile: impl FnOnce(&Etcd)) -> (Etcd, Quorate) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let (quorate, hold) = held_after_promotion(automatic(&etcd).set("/watch/timeout", json!("1s")));
+    lose_majority(&etcd, &quorate, revision);
+    await_reached(&hold);
+    etcd.kill9("m2");
+    meanwhile(&etcd);
+    fs::remove_file(&hold).unwrap();
+    (etcd, quorate)
+}
+
+/// Rows: E6, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_ends_as_it_is_promoted_is_started_again() {
+    let (etcd, quorate) = kill_the_promoted(|_| {});
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(step(&run, "rejoin[m2].join.start_voter"), "done", "{run:#}");
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// Rows: E4, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
+    let (etcd, quorate) = kill_the_promoted(|etcd| etcd.wipe("m2"));
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    // where a look has seen it serve as a voter, its empty directory proves the loss, and the join ends earlier
+    let start = step(&run, "rejoin[m2].join.start_voter");
+    assert!(["skipped", "pending"].contains(&start.as_str()), "{run:#}");
+    assert!(etcd.dir().join("m2/masked").exists(), "empty, it could begin a cluster: {run:#}");
+    let why = run.to_string();
+    assert!(why.contains("became a voter") && !why.contains("learner is not known"), "{run:#}");
+    assert_eq!((etcd.pid("m2"), &run["state"]), (None, &json!("parked")));
+    let id = run["id"].as_str().unwrap();
+    cli(&quorate, &["abandon", id, "--reason", "its data is lost"]);
+    eventually(GENEROUS, "the way on is told", || {
+        cli(&quorate, &["runs", id]).contains(&format!("attest {CLUSTER} m2 --gone"))
+    });
+    assert!(!cli(&quorate, &["runs", id]).contains("start it, and move nothing"));
+}
+
+/// Rows: E19, E22.
+#[test]
+#[ignore = "tier: all"]
+fn a_joiner_that_is_masked_as_it_is_promoted_is_left_to_people() {
+    let mask = |etcd: &Etcd| etcd.dir().join("m2/masked");
+    let (etcd, quorate) = kill_the_promoted(|etcd| fs::write(mask(etcd), "").unwrap());
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(etcd.pid("m2"), None, "{run:#}");
+    fs::remove_file(mask(&etcd)).unwrap();
+    etcd.start("m2");
+    etcd.wait_leader();
+    cli(&quorate, &["resume", run["id"].as_str().unwrap(), "--reason", "it runs again"]);
+    let run = await_run(&quorate, &["succeeded", "parked"]);
+    assert_eq!(run["state"], "succeeded", "{run:#}");
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// Started, it would tell the rebuilt member that it was removed.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_joiner_that_is_forced_as_it_is_promoted_is_not_started() {
+    let (etcd, quorate) = kill_the_promoted(|etcd| {
+        etcd.pause("m1");
+        etcd.start_with("m2", &["--force-new-cluster"]);
+        eventually(GENEROUS, "it takes a write", || etcd.put("m2", "forced", "v").is_ok());
+        etcd.stop("m2");
+        etcd.resume("m1");
+    });
+    let mut start = String::new();
+    eventually(GENEROUS, "its start is decided", || {
+        start = step(&runs(&quorate)[0], "rejoin[m2].join.start_voter");
+        ["done", "failed", "skipped"].contains(&start.as_str())
+    });
+    assert_eq!((start.as_str(), etcd.pid("m2")), ("failed", None));
+}
+
+#[track_caller]
+fn lose_majority(etcd: &Etcd, quorate: &Quorate, revision: i64) {
+    await_seen(quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(quorate);
+}
+
+/// The run was taken back before the point of no return, and says why.
+#[track_caller]
+fn assert_undone(run: &Value, kind: &str, told: &str) {
+    assert_eq!(run["outcome"], "undone", "{run:#}");
+    assert_eq!(run["past_return"], json!(null));
+    assert_eq!(run["failure"]["kind"], kind, "{run:#}");
+    let message = run["failure"]["message"].as_str().unwrap();
+    assert!(message.contains(told), "{message}");
+}
+
+/// No mask, no arguments, no half-made directory is left where the member looks, and it runs.
+#[track_caller]
+fn assert_put_back(etcd: &Etcd, run: &Value) {
+    assert!(etcd.pid("m1").is_some(), "the survivor does not run: {run:#}");
+    for name in ["m1", "m2", "m3"] {
+        let left = |path: &str| etcd.dir().join(name).join(path).exists();
+        assert!(!left("masked") && !left("data/.quorate/args"), "something is left on {name}");
+    }
+}
+
+/// A file system of its own, much smaller than a disk; a write-ahead log alone takes 128 MB. Needs root.
+struct SmallDisk {
+    dir: PathBuf,
+}
+
+impl SmallDisk {
+    #[track_caller]
+    fn mount(dir: &Path, size: &str) -> Self {
+        fs::create_dir(dir).unwrap();
+        let mut mount = Command::new("mount");
+        let done = mount
+            .args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"])
+            .arg(dir)
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        Self { dir: dir.to_owned() }
+    }
+
+    /// Leaves a few kilobytes.
+    fn fill(&self) {
+        let mut file = File::create(self.dir.join("filler")).unwrap();
+        while file.write_all(&[7; 16 << 10]).is_ok() {}
+    }
+}
+
+/// A directory that is mounted on itself: the same files, and no rename. Needs root.
+struct Bound(PathBuf);
+
+impl Bound {
+    #[track_caller]
+    fn mount(dir: &Path) -> Self {
+        let done = Command::new("mount").arg("--bind").args([dir, dir]).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+        Self(dir.to_owned())
+    }
+}
+
+impl Drop for Bound {
+    fn drop(&mut self) {
+        drop(Command::new("umount").arg("-l").arg(&self.0).status());
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        // Lazily: what still writes there is ended by the drops that follow.
+        drop(Command::new("umount").arg("-l").arg(&self.dir).status());
+    }
+}
+
+/// As with gigabytes on a slow disk.
+/// Rows: E2, E23.
+#[test]
+#[ignore = "tier: all"]
+fn a_copy_that_loads_for_more_than_a_minute_is_waited_for() {
+    let etcd = Layout::of(3).start();
+    let setup =
+        crate::membership::replacement::patient(&etcd).set("/clusters/0/mode", json!("propose"));
+    let real = Tools::find().etcd.display().to_string();
+    let slow = format!("case \"$*\" in *force-new*) sleep 65;; esac\nexec {real} \"$@\"");
+    let slow = script(setup.dir(), "etcd", &slow);
+    let quorate = setup.set("/clusters/0/etcd/tools/etcd", json!(slow)).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.stop("m1");
+    etcd.start("m1");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval", "failed"]);
+    assert_eq!(step(&run, "save[m1].scratch"), "done", "{run:#}");
+}

@@ -1,0 +1,324 @@
+//! Rebuilds with `--force-new-cluster` keep the cluster id and the survivor's writes, and never leave the flag set.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{
+        By, Etcd, GENEROUS, Hosts, Layout, Machines, Planes, Quorate, Setup, TestDir, Tools, Unit,
+        eventually,
+    },
+    steps::{
+        CLUSTER, REPAIR, assert_rebuilt, automatic, await_run, await_seen, await_verdict, cli,
+        cluster, identities, pids, runs, script, step as state,
+    },
+};
+
+const FLAG: &str = "--force-new-cluster";
+const ACCEPTED: &str = "force_new_cluster_below_fix";
+const KEYS: u32 = 200;
+
+/// Everything that was started with the flag, by its pid.
+fn told_to_go_on_alone(etcd: &Etcd) -> Vec<String> {
+    let dir = etcd.dir().display().to_string();
+    let entries = fs::read_dir("/proc").unwrap().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().into_string().ok());
+    let is_told = |pid: &String| {
+        let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let line = String::from_utf8_lossy(&line).into_owned();
+        line.contains(&dir) && line.split('\0').any(|word| word.starts_with(FLAG))
+    };
+    pids.filter(is_told).collect()
+}
+
+/// What the on-call engineer types, and the yes to what it asks.
+#[track_caller]
+fn order(quorate: &Quorate) {
+    let order =
+        ["run", "etcd-force-new-cluster", "--cluster", CLUSTER, "--reason", "its id counts"];
+    cli(quorate, &order);
+}
+
+#[track_caller]
+fn approve(quorate: &Quorate) {
+    let run = await_run(quorate, &["awaiting_approval"]);
+    let shown = run["ask"]["commands"].to_string();
+    assert!(shown.contains(FLAG) && shown.contains("member add m3 --learner"), "{shown}");
+    assert!(!shown.contains("snapshot restore") && !shown.contains("static_pod"), "{shown}");
+    cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "their disks are gone"]);
+}
+
+/// The id of cluster and survivor, and its revisions, go on; and so they do when all are restarted, which a
+/// flag that was left behind would not survive.
+#[track_caller]
+fn assert_goes_on(etcd: &Etcd, quorate: &Quorate, before: (u64, u64), revision: i64) {
+    assert_rebuilt(etcd, quorate, KEYS as usize);
+    assert_eq!(identities(etcd)["m1"], before);
+    assert_eq!(etcd.status("m1").unwrap().revision, revision);
+    assert_eq!(told_to_go_on_alone(etcd), Vec::<String>::new());
+    let members = etcd.member_list("m1").unwrap();
+    assert_eq!(members.len(), 3);
+    for name in ["m1", "m2", "m3"] {
+        etcd.stop(name);
+        etcd.start(name);
+        etcd.wait_leader();
+    }
+    assert_eq!(etcd.member_list("m1"), Some(members));
+    assert!(etcd.put("m3", "writable", "still").is_ok());
+}
+
+/// Three members with keys that quorate has seen well; two disks are gone, one of them only for now.
+fn lost(setup: impl FnOnce(&Etcd) -> Setup) -> (Etcd, Quorate, (u64, u64), i64) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", KEYS);
+    let quorate = setup(&etcd).start();
+    await_seen(&quorate, revision);
+    let before = identities(&etcd)["m1"];
+    etcd.destroy("m2");
+    etcd.kill9("m3");
+    fs::rename(&etcd.member("m3").data, etcd.dir().join("old-m3")).unwrap();
+    await_verdict(&quorate, "lost");
+    (etcd, quorate, before, revision)
+}
+
+/// An etcd that is known to harm what it makes that way is refused with the reason, and nobody is stopped for
+/// it; whoever accepts that gets the cluster back under its old id.
+/// Rows: E3, E4, E5, E8, E14.
+#[test]
+#[ignore = "tier: ci"]
+fn a_cluster_keeps_its_id_and_every_write_and_an_etcd_with_faults_has_to_be_accepted() {
+    let dir = TestDir::new("old");
+    let real = Tools::find().etcd.display();
+    let body =
+        format!("[ \"$1\" = --version ] && exec echo 'etcd Version: 3.5.16'\nexec '{real}' \"$@\"");
+    let old = json!(script(dir.path(), "etcd", &body));
+    let (etcd, mut quorate, before, revision) =
+        lost(|etcd| automatic(etcd).set("/clusters/0/etcd/tools/etcd", old));
+    let running = pids(&etcd);
+    order(&quorate);
+    let run = await_run(&quorate, &["failed"]);
+    let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    for told in ["fixed in 3.5.22", ACCEPTED, "etcd-rebuild-hosts"] {
+        assert!(why.contains(told), "{told}: {why}");
+    }
+    assert_eq!(pids(&etcd), running);
+
+    quorate.edit(|config| config["clusters"][0]["etcd"]["allow"] = json!([ACCEPTED]));
+    assert!(quorate.sigterm().success());
+    quorate.start();
+    await_verdict(&quorate, "lost");
+    order(&quorate);
+    approve(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_goes_on(&etcd, &quorate, before, revision);
+
+    // its old disk is found after all: the cluster knows that member no more
+    etcd.stop("m3");
+    fs::rename(&etcd.member("m3").data, etcd.dir().join("new-m3")).unwrap();
+    fs::rename(etcd.dir().join("old-m3"), &etcd.member("m3").data).unwrap();
+    drop(etcd.try_start("m3", &[]));
+    eventually(GENEROUS, "the old m3 is turned away", || {
+        etcd.pid("m3").is_none() && etcd.log("m3").contains("permanently removed")
+    });
+    assert!(etcd.put("m1", "writable", "on").is_ok());
+}
+
+/// An etcd that, the first time it is told to go on alone, does so where nobody finds it.
+fn astray(dir: &TestDir) -> Value {
+    fs::write(dir.join("trap"), "").unwrap();
+    let (at, real) = (dir.path().display(), Tools::find().etcd.display());
+    let body = format!(
+        "if [[ \"$*\" == *{FLAG}* ]] && mv {at}/trap {at}/met 2>/dev/null; then\n  \
+         exec '{real}' \"$@\" --listen-client-urls=unix://astray.sock\nfi\nexec '{real}' \"$@\""
+    );
+    json!(script(dir.path(), "etcd", &body))
+}
+
+/// Killed while the copy runs with the flag, when the member is about to start, and while others join.
+/// Rows: B12, E8, E22.
+#[test]
+#[ignore = "tier: full"]
+fn whenever_quorate_is_killed_no_member_is_left_with_the_flag() {
+    let dir = TestDir::new("astray");
+    let (etcd, mut quorate, before, revision) = lost(|etcd| {
+        automatic(etcd)
+            .set("/clusters/0/etcd/tools/etcd", astray(&dir))
+            .set("/clusters/0/etcd/allow", json!([ACCEPTED]))
+    });
+    order(&quorate);
+    approve(&quorate);
+    eventually(REPAIR, "a copy runs with the flag", || {
+        dir.join("met").exists() && !told_to_go_on_alone(&etcd).is_empty()
+    });
+    quorate.kill9();
+    eventually(GENEROUS, "the copy has ended with quorate", || {
+        told_to_go_on_alone(&etcd).is_empty()
+    });
+    for step in ["rebuild.swap_in", "rebuild.start", "rebuild.rejoin[m2].join.add"] {
+        quorate.start();
+        eventually(REPAIR, &format!("{step} begins"), || {
+            let run = runs(&quorate).pop().unwrap();
+            assert!(!["succeeded", "failed", "parked"].contains(&run["state"].as_str().unwrap()));
+            ["running", "done"].contains(&state(&run, step).as_str())
+        });
+        quorate.kill9();
+        assert_eq!(told_to_go_on_alone(&etcd), Vec::<String>::new());
+    }
+    quorate.start();
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(runs(&quorate).len(), 1);
+    assert_goes_on(&etcd, &quorate, before, revision);
+}
+
+/// The survivor's sshd is killed while the flag is at work there, and a machine boots while its member joins.
+/// Rows: E8, E22.
+#[test]
+#[ignore = "tier: all"]
+fn a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots() {
+    let test = "rebuild::forced::a_cluster_keeps_its_id_over_ssh_although_an_sshd_is_killed_and_a_machine_boots";
+    Hosts::with(3, test, |hosts| {
+        let mut machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).by_systemd(Unit::Debian, &machines).start();
+        let revision = etcd.put_many("m1", "k", KEYS);
+        let setup = automatic(&etcd).on_machines(&etcd, &machines);
+        let quorate = setup.set("/clusters/0/etcd/allow", json!([ACCEPTED])).start();
+        await_seen(&quorate, revision);
+        let before = identities(&etcd)["m1"];
+        for member in ["m2", "m3"] {
+            etcd.stop(member);
+            etcd.wipe(member);
+        }
+        await_verdict(&quorate, "lost");
+        order(&quorate);
+        approve(&quorate);
+        let await_begun = |path| {
+            eventually(REPAIR, path, || {
+                !["absent", "pending"].contains(&&*state(&runs(&quorate)[0], path))
+            });
+        };
+        let shell = machines.shell().clone();
+        await_begun("rebuild.restore");
+        shell.run(1, "pkill -KILL -f '^sshd: quorate'");
+        await_begun("rebuild.rejoin[m2].join.args");
+        machines.power_cut(2);
+        machines.boot(2);
+        await_run(&quorate, &["succeeded"]);
+        assert_goes_on(&etcd, &quorate, before, revision);
+        assert!(
+            shell.ask(1, "pgrep -f 'force-new-[c]luster'").is_err(),
+            "the flag outlived its run"
+        );
+    });
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: all"]
+fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
+    let test =
+        "rebuild::forced::api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised";
+    Hosts::with(2, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(2).by_systemd(Unit::Debian, &machines).start();
+        let planes = Planes::start(&etcd, &machines, 2, By::Unit);
+        let quorate = automatic(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/etcd/allow", json!([ACCEPTED]))
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .set("/clusters/0/hosts/h2/control_plane", json!(true))
+            .start();
+        await_seen(&quorate, etcd.put_many("m1", "k", KEYS));
+        let before = [1, 2].map(|n| planes.pids(n));
+        etcd.stop("m2");
+        etcd.wipe("m2");
+        await_verdict(&quorate, "lost");
+        order(&quorate);
+        let asks = await_run(&quorate, &["awaiting_approval"]);
+        let id = asks["id"].as_str().unwrap();
+        cli(&quorate, &["approve", id, "--reason", "its disk is gone"]);
+        await_run(&quorate, &["succeeded"]);
+        let page = cli(&quorate, &["runs", id]);
+        for (n, before) in (1..).zip(before) {
+            assert!(planes.pids(n) != before && planes.is_ready(n), "h{n}: {page}");
+        }
+        assert!(!page.contains("by hand, it may still believe"), "{page}");
+        assert_eq!(etcd.count_keys("m2", "k"), Some(KEYS.into()));
+    });
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: ci"]
+fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
+    let test =
+        "rebuild::forced::the_static_pods_of_a_control_plane_are_restarted_the_api_server_first";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let etcd = Layout::of(1).by_systemd(Unit::Debian, &machines).start();
+        let (planes, shell) =
+            (Planes::start(&etcd, &machines, 1, By::Containerd), machines.shell());
+        let programs = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+        programs[1..].iter().for_each(|name| planes.add_pod(name));
+        // when each began, in ticks
+        let starts = || {
+            let ask = |name| format!("cut -d' ' -f22 /proc/$(pgrep -f '^/usr/bin/{name}')/stat");
+            programs.map(|name| shell.ask(1, &ask(name)).ok()?.parse::<u64>().ok())
+        };
+        let quorate = automatic(&etcd)
+            .on_machines(&etcd, &machines)
+            .set("/clusters/0/kubernetes", planes.entry())
+            .set("/clusters/0/hosts/h1/control_plane", json!(true))
+            .start();
+        eventually(GENEROUS, "all run", || {
+            starts().iter().all(Option::is_some) && cluster(&quorate)["api"]["verdict"] == "up"
+        });
+        let (before, manifests) = (starts(), "sha256sum /etc/kubernetes/manifests/*");
+        let written = shell.run(1, manifests);
+        cli(
+            &quorate,
+            &["run", "control-plane-restart", "--cluster", CLUSTER, "--reason", "restored"],
+        );
+        let run = await_run(&quorate, &["succeeded"]);
+        assert!(!run.to_string().contains("by hand, it may still believe"), "{run:#}");
+        eventually(GENEROUS, "all run again", || starts().iter().all(Option::is_some));
+        let after = starts();
+        let is_first = after[0] > before.into_iter().max().flatten();
+        assert!(is_first && after.iter().all(|one| *one >= after[0]), "{after:?}");
+        assert_eq!(shell.run(1, manifests), written);
+    });
+}
+
+/// The survivor crashed right after a write: its database has that, and its log does not say that it was committed.
+/// Rows: E3, E13.
+#[test]
+#[ignore = "tier: full"]
+fn no_member_votes_without_a_write_that_the_forced_survivor_has() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/clusters/0/etcd/allow", json!([ACCEPTED]));
+    let quorate = quorate
+        .grace("{for: 6s, samples: 2, max_gap: 6s}")
+        .set("/watch/timeout", json!("4s"))
+        .start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 9));
+    await_seen(&quorate, etcd.put("m1", "last", "acknowledged").unwrap());
+    etcd.hashkv("m1", 0).expect("it has its database written first");
+    etcd.names().for_each(|name| etcd.kill9(name));
+    etcd.wipe("m2");
+    etcd.wipe("m3");
+    etcd.start("m1");
+    await_verdict(&quorate, "lost");
+    order(&quorate);
+    approve(&quorate);
+    let run = await_run(&quorate, &["failed", "succeeded"]);
+    if run["state"] == "failed" {
+        assert!(run["failure"].to_string().contains("would lack them"), "{run:#}");
+        return assert_eq!(run["outcome"], "undone");
+    }
+    // an etcd with the fix, or a log that was synced in time
+    for voter in etcd.member_list("m1").unwrap().iter().filter(|one| !one.learner) {
+        let has = etcd.get_serializable(&voter.name, "last");
+        assert_eq!(has.as_deref(), Some("acknowledged"), "{}", voter.name);
+    }
+}

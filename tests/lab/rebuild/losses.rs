@@ -1,0 +1,271 @@
+//! Recorded loss bounds contain the writes that clients really lost.
+//!
+//! Every test that rebuilds a cluster ends in [`assert_losses_are_true`]; here are those in which a
+//! record is most easily wrong.
+
+use std::time::Duration;
+
+use quorate::domain::base::time::Time;
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Ack, Etcd, GENEROUS, Hosts, Layout, Quorate, SlowLink, eventually, eventually_some},
+    rebuild::abandoned::etcdctl,
+    steps::{
+        alert, assert_rebuilt, automatic, await_member_at, await_run, await_seen, await_verdict,
+        cli, cluster, output,
+    },
+};
+
+/// Where a member that is silent on its client port is looked at: looks lie further apart.
+const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+
+/// Holds every recorded loss against what this test's clients wrote, and what is left of it.
+#[track_caller]
+pub(crate) fn assert_losses_are_true(etcd: &Etcd, quorate: &Quorate) {
+    let losses = quorate.get("losses").json()["items"].clone();
+    for loss in losses.as_array().into_iter().flatten() {
+        let run = quorate.get(&format!("runs/{}", loss["run"].as_str().unwrap())).json();
+        let is_forced = !output(&run, "rebuild.choose").is_null();
+        let choose = if is_forced { "rebuild.choose" } else { "choose" };
+        let old = output(&run, choose)["cluster_id"].clone();
+        let old = u64::from_str_radix(old.as_str().unwrap(), 16).unwrap();
+        let acks = etcd.written().acks();
+        let acks: Vec<&Ack> = acks.iter().filter(|ack| ack.cluster == old).collect();
+        assert_loss_is_true(loss, &acks, etcd.written().untold());
+        assert_rest_is_kept(etcd, loss, &acks);
+    }
+}
+
+#[track_caller]
+fn assert_loss_is_true(loss: &Value, acks: &[&Ack], untold: u64) {
+    let kept = loss["retained_revision"].as_i64().unwrap();
+    let missing: Vec<&&Ack> = acks.iter().filter(|ack| ack.revision > kept).collect();
+    let truth = missing.len() as u64;
+    let (lower, upper) = (loss["lower"].as_u64().unwrap(), loss["upper"].as_u64());
+    let time = |key: &str| loss[key].as_str().map(|time| time.parse::<Time>().unwrap());
+    let (from, until) = (time("from"), time("until"));
+    assert!(lower <= truth + untold, "{truth} writes are missing, and {untold} untold: {loss:#}");
+    assert!(upper.is_none_or(|upper| truth <= upper), "{truth} writes are missing: {loss:#}");
+    let is_within = |ack: &Ack| {
+        from.is_none_or(|from| ack.acked >= from) && until.is_none_or(|until| ack.sent <= until)
+    };
+    let outside: Vec<_> = missing.iter().filter(|ack| !is_within(ack)).collect();
+    assert!(outside.is_empty(), "lost outside of the window: {outside:#?}\n{loss:#}");
+    let is_none = loss["state"] == "none";
+    assert!(!is_none || (truth, upper) == (0, Some(0)), "{truth} writes are missing: {loss:#}");
+}
+
+/// What the record does not name is there.
+#[track_caller]
+fn assert_rest_is_kept(etcd: &Etcd, loss: &Value, acks: &[&Ack]) {
+    let kept = loss["retained_revision"].as_i64().unwrap();
+    let what = format!("whatever the record does not name is there: {loss:#}");
+    eventually(GENEROUS, &what, || {
+        let Some(keys) = etcd.names().find_map(|name| etcd.keys(name, "")) else { return false };
+        acks.iter().filter(|ack| ack.revision <= kept).all(|ack| keys.contains(&ack.key))
+    });
+}
+
+#[track_caller]
+fn only_loss(quorate: &Quorate) -> Value {
+    let losses = quorate.get("losses").json()["items"].clone();
+    assert_eq!(losses.as_array().map(Vec::len), Some(1), "{losses:#}");
+    losses[0].clone()
+}
+
+/// Only quorate's way to the client ports breaks; clients write on, and the majority dies later.
+/// Rows: E1, E9.
+#[test]
+#[ignore = "tier: full"]
+fn writes_that_quorate_could_not_see_are_in_the_window() {
+    let etcd = Layout::of(3).start();
+    let lines: Vec<SlowLink> =
+        etcd.members().iter().map(|member| SlowLink::to(&member.client)).collect();
+    let mut setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    for (n, line) in lines.iter().enumerate() {
+        setup = setup.set(&format!("/clusters/0/etcd/members/{n}/client"), json!(line.url()));
+    }
+    let quorate = setup.start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_member_at(&etcd, "m3", revision);
+    await_seen(&quorate, revision);
+    // longer than a look waits, and no longer than a member takes to end: it waits for its connections
+    for line in &lines {
+        line.slow(Duration::from_secs(5));
+    }
+    eventually(GENEROUS, "quorate sees that it sees nothing", || {
+        cluster(&quorate)["verdict"] != "healthy"
+    });
+    etcd.pause("m3");
+    etcd.put_many(&leader_but(&etcd, "m3"), "unseen", 300);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.resume("m3");
+    // a line would still be answered where its member is gone: the way back is the members' own ports
+    quorate.edit(|config| {
+        for (n, member) in etcd.members().iter().enumerate() {
+            config["clusters"][0]["etcd"]["members"][n]["client"] = json!(member.client);
+        }
+    });
+    eventually(GENEROUS, "the way is back", || quorate.log().contains("changed: etcd"));
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    let loss = only_loss(&quorate);
+    assert!(loss["upper"].as_u64() >= Some(300), "{loss:#}");
+    assert_eq!(loss["state"], "possible");
+}
+
+/// Nobody writes for a while; then hundreds of writes come in the last moment, between two looks.
+/// Rows: E1.
+#[test]
+#[ignore = "tier: full"]
+fn a_burst_in_the_last_moment_is_in_the_window() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/watch/every", json!("10s")).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_member_at(&etcd, "m3", revision);
+    await_seen(&quorate, revision);
+    etcd.pause("m3");
+    etcd.put_many(&leader_but(&etcd, "m3"), "burst", 250);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.resume("m3");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    let loss = only_loss(&quorate);
+    assert!(loss["upper"].as_u64() >= Some(250), "{loss:#}");
+}
+
+/// `m3` was away for a while, and the majority died; a learner has followed to the end.
+/// Rows: E1, E12.
+#[test]
+#[ignore = "tier: full"]
+fn writes_that_only_a_learner_holds_are_not_given_up_unasked() {
+    let etcd = Layout::of(4).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let id = format!("{:x}", etcd.status("m4").unwrap().id);
+    let done = |args: &[&str]| etcdctl(&etcd, args).is_ok();
+    eventually(GENEROUS, "m4 is removed", || done(&["member", "remove", &id]));
+    eventually(GENEROUS, "m4 has ended", || etcd.pid("m4").is_none());
+    etcd.wipe("m4");
+    let peers = format!("--peer-urls={}", etcd.member("m4").peer);
+    eventually(GENEROUS, "m4 learns", || done(&["member", "add", "m4", "--learner", &peers]));
+    etcd.start_with("m4", &["--initial-cluster-state=existing"]);
+    let setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.kill9("m3");
+    let revision = etcd.put_many(&leader_but(&etcd, "m3"), "late", 50);
+    await_member_at(&etcd, "m4", revision);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.start("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    let told = format!("m4, a learner, holds revision {revision}");
+    assert!(page.contains(&told), "{told} is not told:\n{page}");
+    assert!(page.contains("m4 is a learner: this run neither"), "{page}");
+    assert_eq!(etcd.count_keys("m4", "late"), Some(50));
+}
+
+/// Two looks find no majority; between them there was one, which is lost with what it wrote.
+/// Rows: E1, E5.
+#[test]
+#[ignore = "tier: all"]
+fn what_a_majority_wrote_that_came_back_between_two_looks_is_in_the_window() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/watch/every", json!("10s")).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_member_at(&etcd, "m3", revision);
+    await_seen(&quorate, revision);
+    etcd.kill9("m1");
+    etcd.kill9("m2");
+    await_verdict(&quorate, "lost");
+    let looked_at = || cluster(&quorate)["looked_at"].clone();
+    let first = looked_at();
+    etcd.pause("m3");
+    etcd.start("m1");
+    etcd.start("m2");
+    etcd.put_many(&leader_but(&etcd, "m3"), "between", 50);
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.resume("m3");
+    assert_eq!(looked_at(), first, "nobody looked meanwhile");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 100);
+    let loss = only_loss(&quorate);
+    assert!(loss["upper"].as_u64() >= Some(50), "{loss:#}");
+}
+
+/// The leader is cut off and still claims to lead, while the others elect, commit and die.
+/// Rows: E1, E5.
+#[test]
+#[ignore = "tier: full"]
+fn that_the_survivor_led_proves_nothing() {
+    let test = "rebuild::losses::that_the_survivor_led_proves_nothing";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let quorate = automatic(&etcd).start();
+        let revision = etcd.put_many("m1", "k", 100);
+        await_seen(&quorate, revision);
+        let leader = etcd.wait_leader();
+        await_member_at(&etcd, &leader, revision);
+        let others: Vec<&str> = etcd.names().filter(|name| *name != leader).collect();
+        hosts.cut_peer_port(leader[1..].parse().unwrap());
+        eventually_some(GENEROUS, "the others take writes", || {
+            others.iter().find_map(|name| etcd.write(name, "behind its back"))
+        });
+        etcd.put_many(&leader_of(&etcd, &others), "behind", 30);
+        for name in &others {
+            etcd.destroy(name);
+        }
+        hosts.heal();
+        alert(&quorate);
+        await_verdict(&quorate, "lost");
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&etcd, &quorate, 100);
+        let loss = only_loss(&quorate);
+        assert_eq!(loss["survivor"], json!(leader));
+        assert_ne!(loss["upper"], json!(0), "{loss:#}");
+    });
+}
+
+/// The member that leads once `frozen` takes no part.
+#[track_caller]
+pub(crate) fn leader_but(etcd: &Etcd, frozen: &str) -> String {
+    let others: Vec<&str> = etcd.names().filter(|name| *name != frozen).collect();
+    leader_of(etcd, &others)
+}
+
+/// The one of these that the others follow, and that takes a write.
+#[track_caller]
+fn leader_of(etcd: &Etcd, members: &[&str]) -> String {
+    eventually_some(GENEROUS, "one of them leads", || {
+        let leads = |name: &&&str| {
+            etcd.status(name).is_some_and(|status| status.leader == Some(status.id))
+                && etcd.write(name, "leads").is_some()
+        };
+        members.iter().find(leads).map(|name| (*name).to_owned())
+    })
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn unwritten_cluster_reports_no_certain_loss() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).set("/clusters/0/mode", json!("propose")).start();
+    await_seen(&quorate, 1);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "both disks failed"]);
+    await_run(&quorate, &["succeeded"]);
+    let loss = quorate.get("losses").json()["items"][0].clone();
+    assert!(loss["lower"] == 0 && loss["from"].is_string(), "{loss:#}");
+}

@@ -1,0 +1,15 @@
+//! Rebuilds after a lost quorum.
+
+pub(crate) mod abandoned;
+mod alarms;
+mod approval;
+mod backups;
+mod builtin;
+mod clients_ahead;
+pub(crate) mod etcd_auth;
+pub(crate) mod failures;
+mod forced;
+pub(crate) mod losses;
+mod lost_majority;
+mod survivors;
+mod unsettled_version;

@@ -1,0 +1,415 @@
+//! Choosing the survivor. One bad member blocks no rebuild, and none stays stopped during an approval.
+
+use std::{
+    fs, io::Write as _, net::TcpStream, os::unix::fs::FileExt as _, process::Command,
+    time::Duration,
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Disk, Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, eventually},
+    rebuild::abandoned::etcdctl,
+    steps::{
+        CLUSTER, alert, assert_new_cluster, assert_rebuilt, attest, automatic, await_member_at,
+        await_revision, await_run, await_seen, await_verdict, cli, cluster, identities, output,
+        runs,
+    },
+};
+
+/// A member that is silent on its client port holds a look up for as long as the probe may take.
+const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+
+/// Without a member that is held stopped two of three have a leader after about a second.
+const ELECTION: Duration = Duration::from_secs(15);
+
+fn proposing(etcd: &Etcd) -> Quorate {
+    let setup = Setup::of(etcd, CLUSTER).grace(PATIENT_GRACE);
+    setup.set("/watch/timeout", json!("1s")).start()
+}
+
+/// A person's word about members that are down, before an alert: else quorate would start them first.
+#[track_caller]
+fn give_up(quorate: &Quorate, members: &[&str]) {
+    await_verdict(quorate, "lost");
+    attest(quorate, members);
+}
+
+/// The question of the run, and everything it shows as evidence.
+#[track_caller]
+fn asked(quorate: &Quorate) -> (Value, String) {
+    let run = await_run(quorate, &["awaiting_approval"]);
+    let lines = run["ask"]["evidence"].as_array().cloned().unwrap_or_default();
+    let lines: Vec<&str> = lines.iter().filter_map(Value::as_str).collect();
+    let shown = lines.join("\n");
+    (run, shown)
+}
+
+#[track_caller]
+fn approve(quorate: &Quorate, run: &Value) -> Value {
+    cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "it is gone for good"]);
+    await_run(quorate, &["succeeded"])
+}
+
+/// After a power cut `m1` alone is up, silent; `m2` comes back while somebody is asked.
+/// Rows: E2, E5, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_silent_survivor_is_up_while_a_person_thinks_and_a_majority_that_returns_has_quorum() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    etcd.stop("m1");
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    etcd.start("m1");
+    give_up(&quorate, &["m2", "m3"]);
+    alert(&quorate);
+    let (run, _) = asked(&quorate);
+    assert_eq!(output(&run, "choose")["member"], "m1", "{run:#}");
+    assert!(etcd.pid("m1").is_some(), "m1 is held stopped while a person thinks");
+    let before = etcd.pid("m1");
+    etcd.start("m2");
+    eventually(ELECTION, "m1 and m2 have a leader", || {
+        etcd.status("m1").is_some_and(|status| status.leader.is_some())
+    });
+    let run = await_run(&quorate, &["cancelled"]);
+    assert_eq!(run["past_return"], json!(null));
+    assert_eq!(etcd.pid("m1"), before, "m1 was stopped once more");
+    for name in ["m1", "m2"] {
+        assert_eq!(etcd.count_keys(name, "k"), Some(100), "keys on {name}");
+    }
+    assert!(etcd.put("m2", "writable", "again").is_ok());
+    assert_eq!(runs(&quorate).len(), 1);
+}
+
+/// `m3` died long ago; since then the store was compacted beyond what it holds.
+/// Rows: E1, E13.
+#[test]
+#[ignore = "tier: full"]
+fn data_from_before_the_last_compaction_is_passed_over_and_vetoes_nothing() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    etcd.stop("m3");
+    let newest = etcd.put_many("m1", "knew", 200);
+    etcd.compact("m1", newest - 20);
+    await_revision(&quorate, newest);
+    etcd.destroy("m2");
+    give_up(&quorate, &["m3"]);
+    alert(&quorate);
+    let (run, shown) = asked(&quorate);
+    assert_eq!(output(&run, "choose")["member"], "m1", "{run:#}");
+    let why = shown.lines().find(|line| line.starts_with("m3") && line.contains("compact"));
+    assert!(why.is_some(), "nothing says why m3 is passed over:\n{shown}");
+    approve(&quorate, &run);
+    assert_rebuilt(&etcd, &quorate, 300);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// The older one lacks nothing that was compacted: its data is compared, at one compaction.
+/// Rows: E1, E13.
+#[test]
+#[ignore = "tier: full"]
+fn a_laggard_that_missed_a_compaction_is_compared_all_the_same() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    etcd.stop("m3");
+    let newest = etcd.put_many("m1", "knew", 20);
+    etcd.compact("m1", revision - 50);
+    await_revision(&quorate, newest);
+    etcd.destroy("m2");
+    give_up(&quorate, &["m3"]);
+    alert(&quorate);
+    let (run, shown) = asked(&quorate);
+    let chosen = output(&run, "choose");
+    assert_eq!((&chosen["member"], &chosen["checked"]), (&json!("m1"), &json!(true)), "{shown}");
+    assert!(!shown.contains("integrity"), "{shown}");
+}
+
+/// Rows: E12, E15.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_hangs_is_left_as_it_was_found_until_the_approval_and_vetoes_nothing() {
+    let etcd = Layout::of(5).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    await_member_at(&etcd, "m1", revision);
+    let before = identities(&etcd);
+    let hung = etcd.pid("m2").unwrap();
+    let pid = Pid::from_raw(i32::try_from(hung).unwrap()).unwrap();
+    kill_process(pid, Signal::STOP).unwrap();
+    for name in ["m3", "m4", "m5"] {
+        etcd.destroy(name);
+    }
+    alert(&quorate);
+    let (run, shown) = asked(&quorate);
+    assert_eq!(output(&run, "choose")["member"], "m1", "{run:#}");
+    assert!(shown.lines().any(|line| line.starts_with("m2") && line.contains("hang")), "{shown}");
+    assert_eq!(etcd.pid("m2"), Some(hung));
+    assert_eq!(pending(hung), 0, "a signal waits for it, which nobody can take back");
+    approve(&quorate, &run);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// Its threads wait in the kernel, and its ports answer what needs no disk.
+/// Rows: E3, E12, E15.
+#[test]
+#[ignore = "tier: all"]
+fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
+    let test =
+        "rebuild::survivors::a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(5).start();
+        let disk = Disk::under(&etcd, "m2");
+        assert_ne!(etcd.wait_leader(), "m2", "it was started last");
+        let quorate = proposing(&etcd);
+        await_seen(&quorate, etcd.put_many("m1", "k", 99));
+        let (hung, frozen) = (etcd.pid("m2").unwrap(), disk.freeze());
+        await_revision(&quorate, etcd.put("m1", "k-last", "v").unwrap());
+        for name in ["m3", "m4", "m5"] {
+            etcd.destroy(name);
+        }
+        eventually(GENEROUS, "it is told why m2 still names a leader", || {
+            let reason = cluster(&quorate)["reason"].to_string();
+            reason.contains("only m2 says") && reason.contains("whose disk stalls")
+        });
+        drop(frozen);
+        await_verdict(&quorate, "lost");
+        // without a leader it writes nothing by itself
+        let frozen = disk.freeze();
+        let m2 = format!("--endpoints={}", etcd.member("m2").client);
+        etcdctl(&etcd, &[&m2, "--command-timeout=3s", "defrag"]).unwrap_err();
+        alert(&quorate);
+        let (run, shown) = asked(&quorate);
+        assert_eq!(output(&run, "choose")["member"], "m1", "{shown}");
+        assert!(shown.contains("has waited for a disk"), "{shown}");
+        assert_eq!((etcd.pid("m2"), pending(hung)), (Some(hung), 0), "{shown}");
+        drop(frozen);
+        approve(&quorate, &run);
+        assert_rebuilt(&etcd, &quorate, 100);
+    });
+}
+
+/// The signals that wait for a process, as /proc has them.
+fn pending(pid: u32) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("ShdPnd:")).unwrap();
+    u64::from_str_radix(line.trim(), 16).unwrap()
+}
+
+/// It was taken out while quorate was away, which knows it as a voter still.
+/// Rows: E11, E12.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_was_removed_is_passed_over_and_vetoes_nothing() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let mut quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    let before = identities(&etcd);
+    quorate.sigterm();
+    // a follower may be turned away by its peers before it has read of its removal: then its data does not tell
+    let id = format!("{:x}", before["m3"].0);
+    let all: Vec<_> = etcd.members().iter().map(|member| member.client.as_str()).collect();
+    eventually(GENEROUS, "m3 leads", || {
+        drop(etcdctl(&etcd, &["--endpoints", &all.join(","), "move-leader", &id]));
+        etcd.status("m3").is_some_and(|status| status.leader == Some(status.id))
+    });
+    let removal = ["member", "remove", &id];
+    eventually(GENEROUS, "m3 is removed", || etcdctl(&etcd, &removal).is_ok());
+    eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
+    etcd.destroy("m2");
+    quorate.start();
+    give_up(&quorate, &["m3"]);
+    alert(&quorate);
+    let (run, shown) = asked(&quorate);
+    assert_eq!(output(&run, "choose")["member"], "m1", "{run:#}");
+    assert!(
+        shown.lines().any(|line| line.starts_with("m3") && line.contains("removed")),
+        "{shown}"
+    );
+    approve(&quorate, &run);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// Rows: E13.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_with_a_broken_database_is_passed_over_and_vetoes_nothing() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = proposing(&etcd);
+    await_seen(&quorate, revision);
+    await_member_at(&etcd, "m1", revision);
+    let before = identities(&etcd);
+    etcd.destroy("m3");
+    etcd.stop("m2");
+    let database = etcd.member("m2").data.join("member/snap/db");
+    let file = fs::File::options().write(true).open(&database).unwrap();
+    file.write_all_at(&[0; 8192], 0).unwrap();
+    give_up(&quorate, &["m2"]);
+    alert(&quorate);
+    let (run, shown) = asked(&quorate);
+    assert_eq!(output(&run, "choose")["member"], "m1", "{run:#}");
+    let told = |line: &str| line.starts_with("m2") && line.contains("invalid database");
+    assert!(shown.lines().any(told), "{shown}");
+    assert!(shown.contains("integrity"), "nobody is left to compare m1 with:\n{shown}");
+    approve(&quorate, &run);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// etcd waits for everybody who has connected and not yet said what for: two minutes for one that
+/// stopped in its greeting, for ever for one that sends nothing.
+/// Rows: E3, E12.
+#[test]
+#[ignore = "tier: full"]
+fn a_survivor_that_waits_for_silent_clients_ends_all_the_same_and_is_not_killed() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    await_member_at(&etcd, "m1", revision);
+    let before = identities(&etcd);
+    let at = etcd.member("m1").client.strip_prefix("http://").unwrap();
+    let _says_nothing = TcpStream::connect(at).unwrap();
+    let mut greets = TcpStream::connect(at).unwrap();
+    greets.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(output(&run, "stop")["ended_by"], "term", "{run:#}");
+    assert!(etcd.log("m1").contains("closed etcd server"), "it did not come to its own end");
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// A rebuild looks some thirty times.
+/// Rows: E2.
+#[test]
+#[ignore = "tier: full"]
+fn a_silent_survivor_without_metrics_is_not_waited_for_at_each_look() {
+    let etcd = Layout::of(3).start();
+    let setup = crate::verdicts::probe_errors::without_metrics(
+        crate::membership::replacement::patient(&etcd),
+    );
+    let quorate = setup.set("/watch/timeout", json!("3s")).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m1");
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    etcd.start("m1");
+    eventually(GENEROUS, "it is given up early", || {
+        cli(&quorate, &["clusters", CLUSTER]).contains("other ports answered")
+    });
+}
+
+/// The best of five is chosen, and its data can be moved aside but not back.
+/// Rows: E1, E5, E25.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
+    let etcd = Layout::of(5).start();
+    let setup = crate::membership::replacement::patient(&etcd)
+        .edit_rules("responses", crate::steps::soon_again);
+    let (hold, swapped) = (setup.dir().join("hold"), "    - name: last_log\n");
+    fs::write(&hold, "").unwrap();
+    let fails = format!("[ ! -e '{}' ]", hold.display());
+    let fails = crate::steps::script(setup.dir(), "fails", &fails);
+    let run = format!("host.run: {{host: h1, argv: [{}], changes: nothing}}", fails.display());
+    let back = "{etcd.data_in: {member: \"${chosen.member}\", from: ";
+    let quorate = setup
+        .edit_rules("playbooks", |text| {
+            let text = text.replace(swapped, &format!("    - name: fails\n      {run}\n{swapped}"));
+            text.replace(&format!("{back}old"), &format!("{back}failed"))
+        })
+        .start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.stop("m5");
+    eventually(GENEROUS, "the others take a write", || etcd.put("m4", "only", "here").is_ok());
+    for name in ["m1", "m2", "m3"] {
+        etcd.destroy(name);
+    }
+    etcd.start("m5");
+    alert(&quorate);
+    let parked = await_run(&quorate, &["parked"]);
+    assert_eq!(output(&parked, "choose")["member"], "m4");
+    fs::remove_file(&hold).unwrap();
+    cli(&quorate, &["abandon", parked["id"].as_str().unwrap(), "--reason", "it is stuck"]);
+    eventually(GENEROUS, "a second attempt begins", || runs(&quorate).len() == 2);
+    let next = await_run(&quorate, &["awaiting_approval", "succeeded"]);
+    let page = cli(&quorate, &["runs", next["id"].as_str().unwrap()]);
+    assert!(page.contains("the data of m4 may not be lost"), "{page}");
+    assert_eq!(next["state"], "awaiting_approval");
+
+    // as the question says
+    let aside = format!(".quorate/{}/old", parked["id"].as_str().unwrap());
+    assert!(page.contains(&aside), "{page}");
+    cli(&quorate, &["deny", next["id"].as_str().unwrap(), "--reason", "m4 has more"]);
+    await_run(&quorate, &["cancelled"]);
+    let data = &etcd.member("m4").data;
+    fs::rename(data.join(aside).join("member"), data.join("member")).unwrap();
+    fs::remove_file(etcd.dir().join("m4/masked")).unwrap();
+    etcd.start("m4");
+    eventually(crate::steps::REPAIR, "the next attempt asks", || {
+        runs(&quorate).last().unwrap()["state"] == "awaiting_approval"
+    });
+    let last = runs(&quorate).pop().unwrap();
+    assert_eq!(output(&last, "choose")["member"], "m4");
+    cli(&quorate, &["approve", last["id"].as_str().unwrap(), "--reason", "m4 is read"]);
+    eventually(crate::steps::REPAIR, "m4 is restored", || {
+        let last = runs(&quorate).pop().unwrap();
+        assert!(last["failure"].is_null(), "{last:#}");
+        !last["past_return"].is_null()
+    });
+}
+
+/// As another quorate leaves it, or a run that is forgotten. A copy of a member's data is not what it last served on; the
+/// real one comes into sight while the question stands.
+/// Rows: E1, E5, E25.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
+    let etcd = Layout::of(3).start();
+    let quorate = automatic(&etcd).edit_rules("responses", crate::steps::soon_again).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    let old = ".quorate/run_01a2ca76-1416-7002-b78e-b26cd0e94a60/old";
+    let [_, (real, copy)] = ["m2", "m3"].map(|name| {
+        etcd.kill9(name);
+        let data = &etcd.member(name).data;
+        fs::create_dir_all(data.join(old)).unwrap();
+        fs::rename(data.join("member"), data.join(old).join("member")).unwrap();
+        (data.join("away"), data.join(old).join("member"))
+    });
+    fs::rename(&copy, &real).unwrap();
+    assert!(Command::new("cp").arg("-a").args([&real, &copy]).status().unwrap().success());
+    alert(&quorate);
+    let tells = |run: &Value| {
+        let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+        assert!(page.contains(old) && page.contains("if it is still open"), "{page}");
+        ["m2", "m3"].map(|name| page.contains(&format!("the data of {name} may not be lost")))
+    };
+    let first = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(tells(&first), [true, false]);
+
+    fs::remove_dir_all(&copy).unwrap();
+    fs::rename(&real, &copy).unwrap();
+    cli(&quorate, &["approve", first["id"].as_str().unwrap(), "--reason", "m2 lags"]);
+    eventually(crate::steps::REPAIR, "a second attempt begins", || runs(&quorate).len() == 2);
+    let first = runs(&quorate).remove(0);
+    assert!(first["failure"].to_string().contains("m3 may not be lost"), "{first:#}");
+    let second = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(tells(&second), [true, true]);
+    approve(&quorate, &second);
+}

@@ -1,0 +1,90 @@
+//! A restored member that accepts writes before it has set its cluster version.
+//!
+//! etcd does that in a few of a hundred starts on a busy machine, for 4 s. Here a line before its peer port has it say so
+//! each time.
+
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::{Shutdown, TcpListener, TcpStream},
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+    time::Duration,
+};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Etcd, Layout, eventually, free_port},
+    steps::{
+        REPAIR, alert, assert_rebuilt, automatic, await_reached, await_run, await_seen, holding,
+        runs, script, steps,
+    },
+};
+
+const ADD: &str = "rejoin[m2].join.add";
+const UNDECIDED: Duration = Duration::from_secs(4);
+const FIELD: &[u8] = b"\"etcdcluster\":\"";
+
+static IS_DECIDED: AtomicBool = AtomicBool::new(false);
+
+/// Rows: E6, E20.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_joins_before_the_restored_member_names_the_version_of_its_cluster() {
+    let etcd = Layout::of(3).start();
+    let peer = etcd.member("m1").peer.trim_start_matches("http://").to_owned();
+    let behind = format!("{}:{}", etcd.member("m1").address, free_port());
+    let setup = automatic(&etcd);
+    let hold = setup.dir().join("hold");
+    fs::write(&hold, "").unwrap();
+    let waits = holding(setup.dir(), "held", &hold, "[ \"$4\" = m1 ]");
+    let body = format!(
+        "[ \"$5\" != m1 ] || set -- \"$@\" --listen-peer-urls=http://{behind}\nexec \"$@\""
+    );
+    let moved = script(setup.dir(), "moved", &body);
+    let argv = json!([moved, waits, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 5));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reached(&hold);
+    let listener = TcpListener::bind(peer).unwrap();
+    thread::spawn(move || pass_on(&listener, &behind));
+    fs::remove_file(&hold).unwrap();
+    eventually(REPAIR, "the first learner is to be added", || {
+        steps(&runs(&quorate)[0]).iter().any(|(path, state)| path == ADD && state != "pending")
+    });
+    thread::sleep(UNDECIDED);
+    let listed = etcd.member_list("m1");
+    IS_DECIDED.store(true, Ordering::Relaxed);
+    assert_eq!(listed.map(|list| list.len()), Some(1));
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 5);
+}
+
+fn pass_on(listener: &TcpListener, to: &str) {
+    for near in listener.incoming().map_while(Result::ok) {
+        let Ok(far) = TcpStream::connect(to) else { continue };
+        let back = (far.try_clone().unwrap(), near.try_clone().unwrap());
+        for (from, to) in [(near, far), back] {
+            thread::spawn(move || carry(from, to));
+        }
+    }
+}
+
+/// What is no version is as good as `not_decided` to whoever joins, and this keeps the length of the answer.
+fn carry(mut from: TcpStream, mut to: TcpStream) {
+    let mut chunk = vec![0; 64 << 10];
+    while let Ok(count @ 1..) = from.read(&mut chunk) {
+        let found = chunk[..count].windows(FIELD.len()).position(|bytes| bytes == FIELD);
+        if let Some(at) = found.filter(|_| !IS_DECIDED.load(Ordering::Relaxed)) {
+            chunk[at + FIELD.len()] = b'n';
+        }
+        if to.write_all(&chunk[..count]).is_err() {
+            break;
+        }
+    }
+    drop(to.shutdown(Shutdown::Both));
+}

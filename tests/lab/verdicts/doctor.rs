@@ -1,0 +1,171 @@
+//! `quorate doctor` shows whether a repair would work.
+
+use serde_json::{Value, json};
+
+use crate::{
+    crash::restart::libfaketime,
+    harness::{GENEROUS, Hosts, Layout, Machines, PROGRAM, Quorate, Unit, eventually},
+    rebuild::{
+        abandoned::etcdctl,
+        etcd_auth::{PASSWORD, with_password},
+    },
+    steps::{CLUSTER, automatic, await_verdict, try_route},
+};
+
+/// A newcomer follows its lines and ends with a cluster that can be repaired.
+#[test]
+#[ignore = "tier: full"]
+fn what_a_repair_would_miss_is_told_with_what_to_do_until_it_is_there() {
+    let etcd = Layout::of(3).start();
+    let nowhere = etcd.dir().join("no-tools/etcdutl");
+    let quorate = automatic(&etcd)
+        .set("/clusters/0/etcd/tools/etcdutl", json!(nowhere))
+        .set("/clusters/0/hosts/h2/transport", json!({"command": ["/usr/bin/env", "no-quorate"]}))
+        .start();
+    await_verdict(&quorate, "healthy");
+    let told = quorate.cli(&["doctor", CLUSTER]);
+    assert_eq!(told.code, 1, "{}", told.stdout);
+    let lines: Vec<&str> = told.stdout.lines().filter(|line| line.contains("BAD")).collect();
+    let says = |what: &str, of: &str, text: &str| {
+        let fits = |line: &&&str| [what, of, text].iter().all(|part| line.contains(part));
+        assert!(lines.iter().find(fits).is_some(), "{what} {of} {text}: {}", told.stdout);
+    };
+    says("tools", "h1", "install it");
+    says("host", "h2", "install quorate there");
+    says("alerts", CLUSTER, "amtool alert add etcdRouteTest cluster=lab");
+    let ok = |what: &str| {
+        quorate.metric("quorate_capability_ok", &[("cluster", CLUSTER), ("what", what)])
+    };
+    assert_eq!((ok("tools"), ok("host"), ok("data")), (Some(0.0), Some(0.0), Some(1.0)));
+
+    try_route(&quorate);
+    quorate.edit(|config| {
+        let cluster = &mut config["clusters"][0];
+        cluster["etcd"]["tools"]["etcdutl"] = json!(crate::harness::Tools::find().etcdutl);
+        cluster["hosts"]["h2"]["transport"] = json!("local");
+    });
+    eventually(GENEROUS, "all is well", || {
+        let told = quorate.cli(&["doctor", CLUSTER, "-o", "json"]);
+        let view: Value = serde_json::from_str(&told.stdout).unwrap_or_default();
+        told.code == 0 && view["ok"] == true
+    });
+    assert_eq!((ok("tools"), ok("host")), (Some(1.0), Some(1.0)));
+}
+
+/// Waits until a line that is bad holds all these words.
+#[track_caller]
+pub(crate) fn await_bad(quorate: &Quorate, words: &[&str]) {
+    eventually(GENEROUS, &format!("the doctor says {words:?}"), || {
+        let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+        eprintln!("{told}");
+        told.lines().any(|line| ["BAD"].iter().chain(words).all(|word| line.contains(word)))
+    });
+}
+
+/// Waits until `doctor` has a line for this check, and none that fails.
+#[track_caller]
+pub(crate) fn await_ok(quorate: &Quorate, check: &str) {
+    eventually(GENEROUS, &format!("the check {check} passes"), || {
+        let report = quorate.cli(&["doctor", CLUSTER]).stdout;
+        eprintln!("{report}");
+        let is_check = |line: &&str| line.split_whitespace().take(2).any(|word| word == check);
+        let lines: Vec<&str> = report.lines().filter(is_check).collect();
+        !lines.is_empty() && !lines.iter().any(|line| line.contains("BAD"))
+    });
+}
+
+/// Rows: E15, E16.
+#[test]
+#[ignore = "tier: full"]
+fn certificates_that_end_a_backup_folder_and_monitoring_out_of_reach_are_told() {
+    let soon = jiff::Zoned::now().date() + jiff::Span::new().days(3);
+    let etcd = Layout::of(1).with_tls_until(soon).start();
+    let nobody = json!({"url": "http://127.0.0.1:1"});
+    let quorate = automatic(&etcd)
+        .set("/clusters/0/prometheus", nobody.clone())
+        .set("/clusters/0/alertmanager", nobody)
+        .set("/clusters/0/etcd/backups/dir", json!("/proc/backups"))
+        .start();
+    await_bad(&quorate, &["certificates", "renew it"]);
+    await_bad(&quorate, &["m1", "/proc/backups"]);
+    await_bad(&quorate, &["prometheus", "127.0.0.1:1"]);
+    await_bad(&quorate, &["alertmanager", "127.0.0.1:1"]);
+}
+
+/// Rows: E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_user_who_may_only_read_is_told() {
+    let etcd = Layout::of(1).start();
+    let add = format!("user add reader:{PASSWORD}");
+    let reads = "role grant-permission reads read --prefix ";
+    for command in [&add, "role add reads", reads, "user grant-role reader reads"] {
+        etcdctl(&etcd, &command.split(' ').collect::<Vec<_>>()).unwrap();
+    }
+    etcd.demand_users(PASSWORD, "client");
+    let setup = with_password(automatic(&etcd));
+    let quorate = setup.set("/clusters/0/etcd/auth/username", json!("reader")).start();
+    await_bad(&quorate, &["rights", "give quorate's user the role root"]);
+}
+
+/// Rows: E10.
+#[test]
+#[ignore = "tier: full"]
+fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
+    let etcd = Layout::of(3).start();
+    let library = format!("LD_PRELOAD={}", libfaketime().display());
+    let off_by = |seconds: &str| {
+        let (clock, own) = (format!("FAKETIME={seconds}"), "FAKETIME_DONT_FAKE_MONOTONIC=1");
+        json!({"command": ["/usr/bin/env", library, clock, own, PROGRAM, "agent"]})
+    };
+    let hello = json!({"Hello": {"version": "0.0.1", "protocol": 1, "machine": "m", "boot": "b", "now": "2026-01-01T00:00:00.000Z"}});
+    let length = u32::try_from(hello.to_string().len()).unwrap().to_be_bytes();
+    let said = etcd.dir().join("hello");
+    std::fs::write(
+        &said,
+        [&b"\nquorate agent 2\n"[..], &length, hello.to_string().as_bytes()].concat(),
+    )
+    .unwrap();
+    let quorate = automatic(&etcd)
+        .set("/clusters/0/hosts/h1/transport", off_by("-2"))
+        .set("/clusters/0/hosts/h2/transport", off_by("+2"))
+        .set("/clusters/0/hosts/h3/transport", json!({"command": ["/bin/cat", said, "-"]}))
+        .start();
+    await_bad(&quorate, &["clock", "h1", "one time server"]);
+    await_bad(&quorate, &["clock", "h2", "one time server"]);
+    await_bad(&quorate, &["h3", "uses protocol 1", "Install quorate"]);
+}
+
+/// Rows: E9, E23.
+#[test]
+#[ignore = "tier: full"]
+fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
+    let test = "verdicts::doctor::why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names";
+    Hosts::with(2, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(2).by_systemd(Unit::Debian, &machines).start();
+        let mut quorate = automatic(&etcd).on_machines(&etcd, &machines).start();
+        await_verdict(&quorate, "healthy");
+        let sshd = "/etc/ssh/sshd_config.d/closed.conf";
+        let reload = "systemctl reload ssh";
+        machines.shell().run(2, &format!("echo DenyUsers quorate >{sshd} && {reload}"));
+        await_bad(&quorate, &["h2", "takes no new one"]);
+        let hangs = "printf 'Match User quorate\\nForceCommand sleep 600\\n'";
+        machines.shell().run(2, &format!("{hangs} >{sshd} && {reload}"));
+        await_bad(&quorate, &["h2", "takes no new one: no answer within"]);
+        machines.shell().run(2, &format!("rm {sshd} && {reload}"));
+        quorate.sigterm();
+        hosts.cut(2);
+        machines.shell().run(1, "kill -STOP $(systemctl show -P MainPID ssh)");
+        quorate.start();
+        await_bad(&quorate, &["h1", "its sshd says nothing"]);
+        await_bad(&quorate, &["h2", "the machine or its network is down"]);
+        hosts.plug(2);
+        let astray =
+            json!(["/usr/bin/ssh", "-F", machines.shell().config(), "root@h2", "quorate", "agent"]);
+        quorate.edit(|config| {
+            config["clusters"][0]["hosts"]["h1"] = json!({"transport": {"command": astray}});
+        });
+        await_bad(&quorate, &["h2", "is the machine of h1"]);
+    });
+}

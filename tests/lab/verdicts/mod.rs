@@ -1,0 +1,9 @@
+//! What quorate concludes from its probes, and when it refuses to act.
+
+pub(crate) mod doctor;
+pub(crate) mod leaderless;
+mod partition;
+pub(crate) mod probe_errors;
+mod refusals;
+mod returning_members;
+mod source_trust;

@@ -1,0 +1,334 @@
+//! Members that refuse a probe or are misconfigured. A healthy cluster is left alone.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, eventually, free_port},
+    rebuild::{
+        abandoned::etcdctl,
+        etcd_auth::{PASSWORD, with_password},
+        losses::assert_losses_are_true,
+    },
+    steps::{
+        CLUSTER, alert, assert_left_alone, assert_new_cluster, assert_rebuilt, attest, automatic,
+        await_reason, await_revision, await_run, await_seen, await_verdict, cli, cluster,
+        identities, incidents, pids, runs, script,
+    },
+};
+
+/// Every verdict that the log tells.
+#[track_caller]
+fn assert_never_called(quorate: &Quorate, verdicts: &[&str]) {
+    let log = quorate.log();
+    for verdict in verdicts {
+        assert!(!log.contains(&format!("verdict {verdict}")), "{verdict} was said:\n{log}");
+    }
+}
+
+/// What `why` tells about the newest quorum incident.
+#[track_caller]
+fn why(quorate: &Quorate) -> String {
+    let incident = incidents(quorate, "etcd-quorum-lost").pop().unwrap();
+    let told = cli(quorate, &["why", incident["id"].as_str().unwrap()]);
+    assert!(!told.contains("no person is needed"), "{told}");
+    told
+}
+
+/// The members' metrics go through the same certificate, as where they have no listener of their own.
+pub(crate) fn without_metrics(setup: Setup) -> Setup {
+    (0..3).fold(setup, |setup, n| setup.unset(&format!("/clusters/0/etcd/members/{n}/metrics")))
+}
+
+/// The certificate of quorate expires, or is exchanged for one that nobody knows. The members go on.
+/// Rows: E9, E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_healthy_cluster_that_refuses_our_certificate_is_left_alone_and_the_certificate_is_named() {
+    let etcd = Layout::of(3).with_tls().start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let certs = etcd.certs().unwrap();
+    let denied = etcd.dir().join("denied");
+    let status = script(
+        etcd.dir(),
+        "status",
+        &format!(
+            "[ ! -e '{}' ] || {{ echo 'permission denied' >&2; exit 1; }}\nexec '{}' '{}' status \"$1\"",
+            denied.display(),
+            Etcd::service_script().display(),
+            etcd.dir().display()
+        ),
+    );
+    let quorate = without_metrics(automatic(&etcd))
+        .set("/clusters/0/etcd/service/command/status", json!([status, "${member}"]))
+        .start();
+    await_seen(&quorate, revision);
+    let before = pids(&etcd);
+    fs::copy(certs.file("client", "crt"), etcd.dir().join("good.crt")).unwrap();
+    fs::copy(certs.file("client", "key"), etcd.dir().join("good.key")).unwrap();
+    for (given, says) in [("expired", "expired on 2020-12-31"), ("stranger", "who signed")] {
+        certs.swap_client(given);
+        alert(&quorate);
+        let reason = || cluster(&quorate)["reason"].as_str().unwrap_or_default().to_owned();
+        eventually(GENEROUS, "the reason names the certificate", || {
+            reason().contains("client.crt") && reason().contains(says)
+        });
+        assert_eq!(cluster(&quorate)["verdict"], "unknown");
+        fs::write(&denied, "").unwrap();
+        assert_left_alone(&etcd, &quorate);
+        let view = cluster(&quorate);
+        assert_eq!(view["verdict"], "unknown", "{view:#}");
+        assert!(why(&quorate).contains(says), "{}", why(&quorate));
+        fs::remove_file(&denied).unwrap();
+    }
+    assert_never_called(&quorate, &["lost", "leaderless_alive"]);
+    for kind in ["key", "crt"] {
+        let good = etcd.dir().join(format!("good.{kind}"));
+        fs::copy(good, certs.file("client", kind)).unwrap();
+    }
+    await_verdict(&quorate, "healthy");
+    assert_eq!(pids(&etcd), before);
+    assert_eq!(etcd.count_keys("m3", "k"), Some(20));
+}
+
+/// Only quorate's way to the client ports is cut; clients write on.
+/// Rows: E9, E10.
+#[test]
+#[ignore = "tier: full"]
+fn client_ports_that_only_we_cannot_reach_are_never_called_leaderless() {
+    let test = "verdicts::probe_errors::client_ports_that_only_we_cannot_reach_are_never_called_leaderless";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let revision = etcd.put_many("m1", "k", 20);
+        let quorate = without_metrics(automatic(&etcd))
+            .grace("{for: 4s, samples: 3, max_gap: 4s}")
+            .set("/watch/timeout", json!("1s"))
+            .start();
+        await_seen(&quorate, revision);
+        (1..=3).for_each(|n| hosts.cut_client_port(n));
+        alert(&quorate);
+        await_verdict(&quorate, "unknown");
+        await_reason(&quorate, "unknown");
+        assert_left_alone(&etcd, &quorate);
+        let view = cluster(&quorate);
+        assert!(view["reason"].as_str().unwrap().contains("no voter could be asked"), "{view:#}");
+        assert_never_called(&quorate, &["lost", "leaderless_alive"]);
+        hosts.heal();
+        await_verdict(&quorate, "healthy");
+        assert!(etcd.put("m1", "k-later", "v").is_ok());
+    });
+}
+
+/// etcd lists addresses, and the inventory names them. Once the majority is gone it is rebuilt all the
+/// same.
+/// Rows: E4, E11.
+#[test]
+#[ignore = "tier: full"]
+fn members_whose_peer_urls_are_written_otherwise_are_known_told_and_rebuilt() {
+    assert_rebuilt_with_peers(|url| url.replace("127.0.0.1", "localhost"));
+}
+
+/// Members refuse to join at a URL that is not their own: etcd's list has it.
+/// Rows: E11.
+#[test]
+#[ignore = "tier: all"]
+fn members_whose_peer_urls_have_the_wrong_scheme_are_known_told_and_rebuilt() {
+    assert_rebuilt_with_peers(|url| url.replace("http://", "https://"));
+}
+
+#[track_caller]
+fn assert_rebuilt_with_peers(written: impl Fn(&str) -> String) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let named = |url: &str| json!(written(url));
+    let setup = etcd.members().iter().enumerate().fold(automatic(&etcd), |setup, (n, member)| {
+        setup.set(&format!("/clusters/0/etcd/members/{n}/peer"), named(&member.peer))
+    });
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    let advice = format!("write `peer: {}`", etcd.member("m2").peer);
+    assert!(cli(&quorate, &["clusters", CLUSTER]).contains(&advice));
+    assert_eq!(quorate.log().matches(&advice).count(), 1, "{}", quorate.log());
+    assert_eq!(cluster(&quorate)["members"].as_array().unwrap().len(), 3);
+    let before = identities(&etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 20);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// Somebody added `m4` by hand. It lives, and may hold what nobody else has.
+/// Rows: E11, E20.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_the_inventory_does_not_name_is_asked_about_before_a_rebuild() {
+    let etcd = Layout::of(4).start();
+    let (quorate, stranger) = beside_a_stranger(&etcd);
+    let before = identities(&etcd);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    alert(&quorate);
+    await_reason(&quorate, "permanence");
+    let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+    let text = incident["decision"]["text"].as_str().unwrap();
+    for told in [etcd.member("m4").peer.as_str(), "add it to `etcd.members`"] {
+        assert!(text.contains(told), "{told}: {text}");
+    }
+    assert_left_alone(&etcd, &quorate);
+    quorate.edit(|config| members(config).push(stranger));
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+    assert_new_cluster(&etcd, &before);
+}
+
+/// It died with the others, and nobody would ever name it: the page lists its URL, and so does a person.
+/// Rows: E11, E20, E25.
+#[test]
+#[ignore = "tier: all"]
+fn a_voter_that_is_known_by_its_url_alone_is_given_up_by_that_and_the_others_are_rebuilt() {
+    let etcd = Layout::of(4).start();
+    let (quorate, _) = beside_a_stranger(&etcd);
+    for name in ["m2", "m3", "m4"] {
+        etcd.destroy(name);
+    }
+    alert(&quorate);
+    await_reason(&quorate, "permanence");
+    let url = &etcd.member("m4").peer;
+    assert!(cli(&quorate, &["clusters", CLUSTER]).contains(url));
+    let word = ["attest", CLUSTER, url, "--gone", "--reason", "its host burnt down"];
+    let refused = quorate.cli(&word);
+    assert!(refused.stderr.contains("nobody sees whether"), "{}", refused.stderr);
+    assert_left_alone(&etcd, &quorate);
+    attest(&quorate, &[url]);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let why = run["ask"]["why"].as_str().unwrap();
+    assert!(why.contains(url) && why.contains("two clusters that take writes"), "{why}");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "I pulled its plug"]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
+    assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    assert_losses_are_true(&etcd, &quorate);
+}
+
+/// A quorate that has seen 50 keys, and whose inventory lacks the last member; what it would say of it.
+fn beside_a_stranger(etcd: &Etcd) -> (Quorate, Value) {
+    let revision = etcd.put_many("m1", "k", 50);
+    let mut quorate = automatic(etcd).write();
+    let mut stranger = Value::Null;
+    quorate.edit(|config| stranger = members(config).pop().unwrap());
+    quorate.start();
+    await_revision(&quorate, revision);
+    (quorate, stranger)
+}
+
+/// The inventory in a configuration.
+fn members(config: &mut Value) -> &mut Vec<Value> {
+    config["clusters"][0]["etcd"]["members"].as_array_mut().unwrap()
+}
+
+/// Somebody added two with etcdctl, and went home: one that nobody knows, and `m3` anew. What is told of each
+/// helps.
+/// Rows: E11, E20.
+#[test]
+#[ignore = "tier: full"]
+fn a_voter_that_was_added_and_never_started_is_named_as_that_with_what_to_do() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let done = |args: &[&str]| {
+        eventually(GENEROUS, &args.join(" "), || etcdctl(&etcd, args).is_ok());
+    };
+    let id = |peer: &str| {
+        let mut listed = etcd.member_list("m1").unwrap().into_iter();
+        format!("{:016x}", listed.find(|one| one.peers == [peer]).unwrap().id)
+    };
+    let told = |peer: &str, name: &str| {
+        let said = format!("{name}: it was added as a voter and has never started");
+        let advice = format!("or take it out: etcdctl member remove {}", id(peer));
+        eventually(GENEROUS, &format!("{said}, {advice}"), || {
+            let page = cli(&quorate, &["clusters", CLUSTER]);
+            page.contains(&said) && page.contains(&advice)
+        });
+        assert_eq!(quorate.log().matches(&said).count(), 1, "{}", quorate.log());
+    };
+    let stranger = format!("http://127.0.0.1:{}", free_port());
+    done(&["member", "add", "m9", &format!("--peer-urls={stranger}")]);
+    told(&stranger, &stranger);
+    done(&["member", "remove", &id(&stranger)]);
+    await_verdict(&quorate, "healthy");
+
+    let peer = &etcd.member("m3").peer;
+    done(&["member", "remove", &id(peer)]);
+    eventually(GENEROUS, "m3 has ended", || etcd.pid("m3").is_none());
+    etcd.wipe("m3");
+    done(&["member", "add", "m3", &format!("--peer-urls={peer}")]);
+    told(peer, "m3");
+    etcd.start_with("m3", &["--initial-cluster-state=existing"]);
+    await_verdict(&quorate, "healthy");
+    assert_eq!(runs(&quorate), Vec::<Value>::new());
+}
+
+/// Nothing was ever read of these: the scheme, the port or the authority is wrong, or no certificate is named.
+/// Rows: B20, E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_could_never_be_read_says_why() {
+    let etcd = Layout::of(3).with_tls().start();
+    let plain = |url: &str| json!(url.replace("https://", "http://"));
+    let loud = |url: &str| json!(url.replace("https://", "HTTPS://"));
+    let with = |setup: Setup, spelled: &dyn Fn(&str) -> Value| {
+        etcd.members().iter().enumerate().fold(setup, |setup, (n, member)| {
+            setup
+                .set(&format!("/clusters/0/etcd/members/{n}/client"), spelled(&member.client))
+                .set(&format!("/clusters/0/etcd/members/{n}/peer"), spelled(&member.peer))
+        })
+    };
+    let closed = |_: &str| json!(format!("https://127.0.0.1:{}", free_port()));
+    let other = json!(etcd.certs().unwrap().file("stranger", "crt"));
+    let ca = json!({"ca_file": etcd.certs().unwrap().ca()});
+    for (setup, says) in [
+        (with(automatic(&etcd), &plain), "write https://"),
+        (automatic(&etcd).set("/clusters/0/etcd/tls", ca), "set `etcd.tls.cert_file`"),
+        (
+            automatic(&etcd).set("/clusters/0/etcd/tls/ca_file", other),
+            "is not signed by the authority",
+        ),
+        (with(automatic(&etcd), &closed), "refused"),
+    ] {
+        assert_never_read(&etcd, setup, says);
+    }
+    await_verdict(&with(automatic(&etcd), &loud).start(), "healthy");
+}
+
+/// Rows: B20, E16.
+#[test]
+#[ignore = "tier: full"]
+fn a_cluster_that_never_let_our_user_read_says_why() {
+    let etcd = Layout::of(3).start();
+    etcdctl(&etcd, &["user", "add", &format!("guest:{PASSWORD}")]).unwrap();
+    etcd.demand_users(PASSWORD, "client");
+    for (user, says) in [("nobody", "invalid user ID or password"), ("guest", "permission denied")]
+    {
+        let setup = with_password(automatic(&etcd));
+        assert_never_read(&etcd, setup.set("/clusters/0/etcd/auth/username", json!(user)), says);
+    }
+}
+
+#[track_caller]
+fn assert_never_read(etcd: &Etcd, setup: Setup, says: &str) {
+    let quorate = setup.start();
+    alert(&quorate);
+    await_reason(&quorate, "forming");
+    await_verdict(&quorate, "forming");
+    let view = cluster(&quorate);
+    assert!(view["reason"].as_str().unwrap().contains(says), "{view:#}");
+    assert!(why(&quorate).contains(says), "{}", why(&quorate));
+    assert_left_alone(etcd, &quorate);
+    let warned = quorate.log();
+    let warned = warned.lines().filter(|line| line.contains("WARN") && line.contains(says));
+    assert_eq!(warned.count(), 1, "once, however often it looks:\n{}", quorate.log());
+}

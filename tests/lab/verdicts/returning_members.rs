@@ -1,0 +1,280 @@
+//! Members and data that were only hidden by a firewall or a late mount.
+
+use std::{fs, process::Command};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Hosts, Layout, Prometheus, Quorate, Setup, Volume, eventually},
+    rebuild::losses::leader_but,
+    steps::{
+        CLUSTER, REPAIR, alert, assert_left_alone, assert_rebuilt, automatic, await_closed,
+        await_member_at, await_reached, await_reason, await_run, await_seen, await_verdict, cli,
+        cluster, held_at, incidents, runs, script,
+    },
+    verdicts::source_trust::without_volumes,
+};
+
+/// Members that hang are waited for.
+const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+
+/// What failed is tried again at once.
+fn at_once(setup: Setup) -> Setup {
+    setup.edit_rules("responses", |text| text.replace("initial: 1m", "initial: 1s"))
+}
+
+/// Two disks are gone, with the newest writes on them, and are back while the survivor is about to be
+/// rebuilt: nothing is given up that can be had.
+/// Rows: E1, E5, E7.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_is_back_before_the_point_of_no_return_ends_the_rebuild_and_is_kept() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let (setup, hold) = held_at(
+        at_once(automatic(&etcd).grace(PATIENT_GRACE)).set("/watch/timeout", json!("1s")),
+        &etcd,
+        "stop",
+        "m1",
+    );
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.pause("m1");
+    etcd.put_many(&leader_but(&etcd, "m1"), "newest", 50);
+    let away = |name: &str| etcd.dir().join(name).join("away");
+    for name in ["m2", "m3"] {
+        etcd.kill9(name);
+        fs::rename(&etcd.member(name).data, away(name)).unwrap();
+    }
+    etcd.resume("m1");
+    alert(&quorate);
+    await_reached(&hold);
+    for name in ["m2", "m3"] {
+        fs::rename(away(name), &etcd.member(name).data).unwrap();
+    }
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &Value::Null), "{run:#}");
+    await_verdict(&quorate, "healthy");
+    let run = runs(&quorate).pop().unwrap();
+    assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+    assert_eq!(etcd.count_keys("m1", "newest"), Some(50));
+}
+
+/// A majority with the survivor in it is back while the first of the lost is about to be fenced, takes writes,
+/// and is lost again before anybody looks. The snapshot lacks them, and the survivor does not.
+/// Rows: E1, E5.
+#[test]
+#[ignore = "tier: full"]
+fn what_was_written_between_the_snapshot_and_the_fence_is_read_anew_and_kept() {
+    let etcd = Layout::of(3).start();
+    let quorate = back_before_the_fence(&etcd, &["m2"]);
+    let first = runs(&quorate).remove(0);
+    let said = first.to_string();
+    assert_eq!((&first["outcome"], &first["past_return"]), (&json!("undone"), &Value::Null));
+    assert!(said.contains("m1 was written to after it was read"), "{first:#}");
+    assert_eq!(etcd.count_keys("m3", "between"), Some(50));
+}
+
+/// The same without the survivor: what it never heard of is gone, and in the record.
+/// Rows: E1, E5.
+#[test]
+#[ignore = "tier: full"]
+fn what_others_wrote_between_the_snapshot_and_the_fence_is_in_the_record() {
+    let etcd = Layout::of(3).start();
+    let quorate = back_before_the_fence(&etcd, &["m2", "m3"]);
+    let loss = quorate.get("losses").json()["items"][0].clone();
+    assert!(loss["upper"].as_u64() >= Some(50), "{loss:#}");
+}
+
+/// The lost ones named are back for 50 writes while the run is held at its first fence; the survivor takes
+/// part where they need it. Returns when the cluster is rebuilt, by whichever run.
+#[track_caller]
+fn back_before_the_fence(etcd: &Etcd, back: &[&str]) -> Quorate {
+    let revision = etcd.put_many("m1", "k", 50);
+    let (setup, hold) = held_at(
+        at_once(automatic(etcd).grace(PATIENT_GRACE)).set("/watch/timeout", json!("1s")),
+        etcd,
+        "mask",
+        "m2",
+    );
+    let mut quorate = setup.start();
+    await_seen(&quorate, revision);
+    let away = |name: &str| etcd.dir().join(name).join("away");
+    for name in ["m2", "m3"] {
+        etcd.kill9(name);
+        fs::rename(&etcd.member(name).data, away(name)).unwrap();
+    }
+    alert(&quorate);
+    await_reached(&hold);
+    quorate.daemon().signal(Signal::STOP); // it looks at nothing meanwhile
+    let is_needed = back.len() < 2;
+    if !is_needed {
+        etcd.pause("m1");
+    }
+    for name in back {
+        fs::rename(away(name), &etcd.member(name).data).unwrap();
+        etcd.start(name);
+    }
+    let leader = if is_needed { etcd.wait_leader() } else { leader_but(etcd, "m1") };
+    let revision = etcd.put_many(&leader, "between", 50);
+    if is_needed {
+        await_member_at(etcd, "m1", revision);
+    }
+    for name in back {
+        etcd.destroy(name);
+    }
+    if !is_needed {
+        etcd.resume("m1");
+    }
+    fs::remove_file(&hold).unwrap();
+    quorate.daemon().signal(Signal::CONT);
+    eventually(REPAIR, "a run succeeds", || {
+        runs(&quorate).iter().any(|run| run["state"] == "succeeded")
+    });
+    assert_rebuilt(etcd, &quorate, 50);
+    quorate
+}
+
+/// The same disks are back a moment later: clients may write to the rebuilt cluster by then. What is on them
+/// is kept, and whoever looks for lost writes is told where.
+/// Rows: E5, E7.
+#[test]
+#[ignore = "tier: full"]
+fn data_that_is_back_after_the_point_of_no_return_is_kept_and_told() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let (setup, hold) = held_at(automatic(&etcd), &etcd, "start", "m1");
+    let quorate = setup.start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.kill9("m3");
+    let (data, away) = (&etcd.member("m3").data, etcd.dir().join("away"));
+    fs::rename(data, &away).unwrap();
+    alert(&quorate);
+    await_reached(&hold);
+    fs::create_dir_all(data).unwrap(); // a run may have made it
+    fs::rename(away.join("member"), data.join("member")).unwrap();
+    fs::remove_file(&hold).unwrap();
+    let run = await_run(&quorate, &["succeeded"]);
+    let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(told.contains("had data again when it was to join again"), "{told}");
+    let kept = data.join(".quorate").join(run["id"].as_str().unwrap()).join("failed");
+    assert!(kept.join("member/wal").exists() && told.contains(kept.to_str().unwrap()), "{told}");
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// A person gave up members whose volumes were not mounted. They are mounted now: that word was about
+/// something else.
+/// Rows: E7, E25.
+#[test]
+#[ignore = "tier: full"]
+fn a_word_on_data_that_was_out_of_reach_ends_when_that_can_be_read_again() {
+    let test = "verdicts::returning_members::a_word_on_data_that_was_out_of_reach_ends_when_that_can_be_read_again";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let (quorate, volumes) = without_volumes(&etcd);
+        await_verdict(&quorate, "lost");
+        for name in ["m2", "m3"] {
+            cli(&quorate, &["attest", CLUSTER, name, "--gone", "--reason", "its disk died"]);
+        }
+        volumes.iter().for_each(Volume::mount);
+        eventually(GENEROUS, "the words end", || cluster(&quorate)["attested"].is_null());
+        alert(&quorate);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+        await_verdict(&quorate, "healthy");
+        assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    });
+}
+
+/// All members stand on other machines and are well; a firewall keeps quorate and its Prometheus from
+/// them. Nobody is told to restore a backup, and who would give a member up reads what that may do.
+/// Rows: E5, E9.
+#[test]
+#[ignore = "tier: full"]
+fn members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly() {
+    let test = "verdicts::returning_members::members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly";
+    Hosts::with(3, test, |hosts| {
+        let etcd = Layout::of(3).on(hosts).start();
+        let revision = etcd.put_many("m1", "k", 20);
+        let prometheus = Prometheus::wanted().scrape_etcd(&etcd, CLUSTER).start();
+        eventually(GENEROUS, "all are scraped", || prometheus.query("sum(up)") == Some(3.0));
+        let setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+        let nothing = script(setup.dir(), "status", "exit 0");
+        let setup = setup
+            .set("/clusters/0/etcd/service/command/status", json!([nothing]))
+            .set("/clusters/0/etcd/data_dir", json!("/nonexistent/etcd/${member}"));
+        let quorate = setup.prometheus(&prometheus).start();
+        await_seen(&quorate, revision);
+        eventually(GENEROUS, "its Prometheus has shown them", || {
+            let page = cli(&quorate, &["clusters", CLUSTER]);
+            page.matches("prometheus  1").count() == 3
+        });
+        (1..=3).for_each(|n| hosts.cut_from_control(n));
+        alert(&quorate);
+        await_reason(&quorate, "permanence");
+        let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
+        let advice = incident["decision"]["text"].as_str().unwrap();
+        assert!(!advice.contains("backup"), "{advice}");
+        let word = ["attest", CLUSTER, "m2", "--gone", "--reason", "it looks dead"];
+        let refused = quorate.cli(&word);
+        assert_eq!(refused.code, 1, "{}", refused.stdout);
+        assert!(
+            refused.stderr.contains("a second cluster that takes writes"),
+            "{}",
+            refused.stderr
+        );
+        assert_left_alone(&etcd, &quorate);
+        hosts.heal();
+        await_verdict(&quorate, "healthy");
+        await_closed(&quorate, "etcd-quorum-lost");
+        assert_eq!(runs(&quorate), Vec::<Value>::new());
+        assert_eq!(etcd.count_keys("m3", "k"), Some(20));
+    });
+}
+
+/// Their pid files outlived the members, and name processes that have nothing to do with them; then none at
+/// all. Each is told, and nothing is done before it is mended.
+/// Rows: E2, E23.
+#[test]
+#[ignore = "tier: full"]
+fn a_pid_file_that_is_out_of_date_is_neither_a_member_that_lives_nor_kept_to_itself() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    let status = script(setup.dir(), "status", "cat \"$1/$2/pid\" 2>/dev/null || true");
+    let argv = json!([status, etcd.dir(), "${member}"]);
+    let quorate = setup.set("/clusters/0/etcd/service/command/status", argv).start();
+    await_seen(&quorate, revision);
+    let mut other = Command::new("sleep").arg("1000").spawn().unwrap();
+    let pids = ["m2", "m3"].map(|name| etcd.dir().join(name).join("pid"));
+    for (name, pid) in ["m2", "m3"].into_iter().zip(&pids) {
+        etcd.kill9(name);
+        fs::write(pid, other.id().to_string()).unwrap();
+    }
+    alert(&quorate);
+    await_told(&quorate, "which does not use the data of m2");
+    other.kill().unwrap();
+    other.wait().unwrap();
+    for name in ["m2", "m3"] {
+        etcd.wipe(name);
+    }
+    await_told(&quorate, "and /proc does not show it");
+    assert_left_alone(&etcd, &quorate);
+    for pid in &pids {
+        fs::write(pid, "").unwrap();
+    }
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// Waits until the decision about the quorum says this.
+#[track_caller]
+fn await_told(quorate: &Quorate, said: &str) {
+    eventually(GENEROUS, &format!("it is told: {said}"), || {
+        let incident = incidents(quorate, "etcd-quorum-lost").pop();
+        incident.is_some_and(|one| one["decision"]["text"].to_string().contains(said))
+    });
+}

@@ -1,0 +1,345 @@
+//! A source is trusted about a lost member only if it saw that member serve.
+
+use std::{fs, net::TcpListener};
+
+use jiff::{Span, Timestamp, tz::TimeZone};
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Disk, Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, Volume, eventually},
+    rebuild::losses::leader_but,
+    steps::{
+        CLUSTER, alert, assert_left_alone, assert_rebuilt, attest, automatic, await_closed,
+        await_member_at, await_reached, await_reason, await_run, await_seen, await_verdict, cli,
+        cluster, holding, incidents, runs, script,
+    },
+};
+
+/// Members that hang are waited for.
+const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
+
+/// quorate with an inventory by which `m2` and `m3` stand here; nothing here is theirs.
+fn elsewhere(etcd: &Etcd) -> Setup {
+    let setup = automatic(etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    let body = "case \"$4\" in m2|m3) exit 0 ;; esac\nexec \"$@\"";
+    let status = script(setup.dir(), "status", body);
+    let status = json!([status, Etcd::service_script(), etcd.dir(), "status", "${member}"]);
+    setup
+        .set("/clusters/0/etcd/service/command/status", status)
+        .set("/clusters/0/etcd/members/1/data_dir", json!("/nonexistent/etcd/m2"))
+        .set("/clusters/0/etcd/members/2/data_dir", json!("/nonexistent/etcd/m3"))
+}
+
+/// The inventory says `transport: local` of members that stand on other machines: here is neither a
+/// process nor data of theirs. They hang for a while, and are back.
+/// Rows: E7, E9.
+#[test]
+#[ignore = "tier: full"]
+fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = elsewhere(&etcd).start();
+    await_seen(&quorate, revision);
+    let told = "h2 shows no process of m2, although m2 serves";
+    await_warning(&quorate, told);
+    let labels = [("cluster", CLUSTER), ("about", "vantage")];
+    assert_eq!(quorate.metric("quorate_cluster_warnings", &labels), Some(4.0));
+    let doctor = quorate.cli(&["doctor", CLUSTER]);
+    assert!(doctor.code == 1 && doctor.stdout.contains("counts for nothing"), "{}", doctor.stdout);
+    for name in ["m2", "m3"] {
+        etcd.pause(name);
+    }
+    alert(&quorate);
+    await_reason(&quorate, "unknown");
+    assert_left_alone(&etcd, &quorate);
+    let view = cluster(&quorate);
+    assert_eq!(view["members"][1]["permanence"], json!(null), "{view:#}");
+    let said = view["reason"].as_str().unwrap();
+    assert!(said.contains("h2 shows no process of it, as it was said while"), "{said}");
+    let incident = &incidents(&quorate, "etcd-quorum-lost")[0];
+    let why = cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
+    assert!(why.contains(told), "{why}");
+    for name in ["m2", "m3"] {
+        etcd.resume(name);
+    }
+    await_verdict(&quorate, "healthy");
+    await_closed(&quorate, "etcd-quorum-lost");
+    assert_eq!(runs(&quorate), Vec::<Value>::new());
+    assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    assert_eq!(quorate.log().matches(told).count(), 1, "it is told once");
+}
+
+/// A person takes members for gone that hang on other machines than the inventory names. Nobody sees whether
+/// they are off, so `auto` asks, and says what comes of it if they are not. Once they go on, they are a
+/// majority: nothing was fenced there, so nothing is rebuilt.
+/// Rows: E5, E9.
+#[test]
+#[ignore = "tier: full"]
+fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = elsewhere(&etcd).start();
+    await_seen(&quorate, revision);
+    for name in ["m2", "m3"] {
+        etcd.pause(name);
+    }
+    await_verdict(&quorate, "unknown");
+    attest(&quorate, &["m2", "m3"]);
+    alert(&quorate);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    let why = run["ask"]["why"].to_string();
+    let last = format!("revision {revision}");
+    for told in ["m2 (client port: timeout", "m3 (client port: timeout", "two clusters", &last] {
+        assert!(why.contains(told), "{told} is not told: {why}");
+    }
+    assert!(why.contains("refuses a connection is on"), "{why}");
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "I am sure"]);
+    let run = await_run(&quorate, &["failed"]);
+    assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
+    let why = run["failure"]["message"].to_string();
+    assert!(why.contains("does not run on the host"), "{why}");
+    for name in ["m2", "m3"] {
+        etcd.resume(name);
+    }
+    await_verdict(&quorate, "healthy");
+    assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+}
+
+/// quorate comes back in a container, which shows it no process of its host, while two members hang. Their locks
+/// show that they run.
+/// Rows: E2, E9.
+#[test]
+#[ignore = "tier: full"]
+fn members_whose_processes_are_out_of_sight_are_not_taken_for_gone() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    let mut quorate = setup.start();
+    await_seen(&quorate, revision);
+    quorate.sigterm();
+    for name in ["m2", "m3"] {
+        etcd.pause(name);
+    }
+    let container = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    quorate.daemon().wrapped_in(&container);
+    quorate.start();
+    alert(&quorate);
+    await_reason(&quorate, "unknown");
+    assert_left_alone(&etcd, &quorate);
+    let said = cluster(&quorate)["reason"].to_string();
+    assert!(said.contains("another pid namespace"), "{said}");
+    for name in ["m2", "m3"] {
+        etcd.resume(name);
+    }
+    await_verdict(&quorate, "healthy");
+    assert_eq!(runs(&quorate), Vec::<Value>::new());
+}
+
+/// A load balancer stands before a lost member's peer port and takes connections for nobody. The member's
+/// host is known to show it, so its word is enough.
+/// Rows: E2, E5.
+#[test]
+#[ignore = "tier: full"]
+fn a_peer_port_that_is_open_for_a_dead_member_does_not_undo_its_fence() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 50);
+    let setup = automatic(&etcd);
+    let hold = setup.dir().join("hold");
+    fs::write(&hold, "").unwrap();
+    let start = holding(setup.dir(), "start", &hold, "[ \"$4\" = m1 ]");
+    let argv = json!([start, Etcd::service_script(), etcd.dir(), "start", "${member}"]);
+    let setup = setup.grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+    let quorate = setup.set("/clusters/0/etcd/service/command/start", argv).start();
+    await_seen(&quorate, revision);
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    let port = etcd.member("m2").peer.trim_start_matches("http://");
+    let balancer = TcpListener::bind(port).unwrap();
+    alert(&quorate);
+    await_reached(&hold);
+    drop(balancer);
+    fs::remove_file(&hold).unwrap();
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 50);
+}
+
+/// A quorate that has seen a cluster well, of which two members are down now and their volumes unmounted.
+pub(crate) fn without_volumes(etcd: &Etcd) -> (Quorate, [Volume; 2]) {
+    let volumes = ["m2", "m3"].map(|name| {
+        let volume = Volume::under(etcd, name);
+        etcd.wait_leader();
+        volume
+    });
+    let revision = etcd.put_many("m1", "k", 50);
+    let quorate = automatic(etcd).grace(PATIENT_GRACE).start();
+    await_seen(&quorate, revision);
+    for name in ["m2", "m3"] {
+        etcd.kill9(name);
+    }
+    volumes.iter().for_each(Volume::unmount);
+    (quorate, volumes)
+}
+
+/// Two hosts come back from a reboot without the volumes that hold the newest writes. Mounted again,
+/// all of it is there.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn a_volume_that_is_not_mounted_is_not_taken_for_lost_data() {
+    let test = "verdicts::source_trust::a_volume_that_is_not_mounted_is_not_taken_for_lost_data";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let (quorate, volumes) = without_volumes(&etcd);
+        alert(&quorate);
+        await_reason(&quorate, "permanence");
+        assert_left_alone(&etcd, &quorate);
+        let member = cluster(&quorate)["members"][1].clone();
+        assert_eq!(member["permanence"], json!(null), "{member:#}");
+        let readings = member["readings"].as_array().unwrap();
+        let data = readings.iter().find(|reading| reading["probe"] == "data").unwrap();
+        assert_eq!(data["cause"], "unmounted", "{member:#}");
+        volumes.iter().for_each(Volume::mount);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+        await_verdict(&quorate, "healthy");
+        await_closed(&quorate, "etcd-quorum-lost");
+        assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    });
+}
+
+/// A disk has another number after a boot. The member on it hangs before it can say what it holds, and the
+/// third one is lost: the rebooted one has not lost its data for that.
+/// Rows: E7, E10.
+#[test]
+#[ignore = "tier: full"]
+fn a_member_that_only_rebooted_is_not_taken_for_one_without_its_data() {
+    let test =
+        "verdicts::source_trust::a_member_that_only_rebooted_is_not_taken_for_one_without_its_data";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let mut disk = Disk::under(&etcd, "m3");
+        etcd.wait_leader();
+        let revision = etcd.put_many("m1", "k", 50);
+        await_member_at(&etcd, "m3", revision);
+        let quorate = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+        let quorate = quorate.start();
+        await_seen(&quorate, revision);
+        etcd.destroy("m2");
+        etcd.stop("m3");
+        disk.boot();
+        etcd.pause("m1"); // else the two have a leader before m3 hangs
+        etcd.start("m3");
+        etcd.pause("m3");
+        etcd.resume("m1");
+        alert(&quorate);
+        await_reason(&quorate, "not_confirmed");
+        assert_left_alone(&etcd, &quorate);
+        assert_eq!(cluster(&quorate)["members"][2]["state"], "alive");
+        etcd.resume("m3");
+        await_verdict(&quorate, "degraded");
+        assert_eq!(runs(&quorate), Vec::<Value>::new());
+        assert_eq!(etcd.count_keys("m3", "k"), Some(50));
+    });
+}
+
+/// Below a volume lies what the member had before it got that volume. Without the mount a start would bring
+/// back two voters that forgot the newest writes, and the third one never had them.
+/// Rows: E7, E19.
+#[test]
+#[ignore = "tier: full"]
+fn nobody_is_started_on_older_data_that_lies_below_a_missing_volume() {
+    let test =
+        "verdicts::source_trust::nobody_is_started_on_older_data_that_lies_below_a_missing_volume";
+    Hosts::with(1, test, |_| {
+        let etcd = Layout::of(3).start();
+        let volumes = ["m2", "m3"].map(|name| {
+            let volume = Volume::under(&etcd, name);
+            etcd.wait_leader();
+            volume
+        });
+        let revision = etcd.put_many("m1", "k", 50);
+        let quorate = automatic(&etcd).grace(PATIENT_GRACE).set("/watch/timeout", json!("1s"));
+        let quorate = quorate.start();
+        await_seen(&quorate, revision);
+        etcd.pause("m1");
+        etcd.put_many(&leader_but(&etcd, "m1"), "newest", 50);
+        for name in ["m2", "m3"] {
+            etcd.kill9(name);
+        }
+        etcd.resume("m1");
+        volumes.iter().for_each(Volume::unmount_to_older);
+        alert(&quorate);
+        await_reason(&quorate, "permanence");
+        assert_left_alone(&etcd, &quorate);
+        volumes.iter().for_each(Volume::mount);
+        let run = await_run(&quorate, &["succeeded"]);
+        assert_eq!(run["playbook"], "etcd-start-members", "{run:#}");
+        await_verdict(&quorate, "healthy");
+        assert_eq!(etcd.count_keys("m1", "newest"), Some(50));
+    });
+}
+
+/// Rows: E8, E16.
+#[test]
+#[ignore = "tier: full"]
+fn what_will_bite_later_is_told_while_the_cluster_works() {
+    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let etcd = Layout::of(1).with_tls_until(today.saturating_add(Span::new().days(7))).start();
+    etcd.stop("m1");
+    etcd.start_with("m1", &["--force-new-cluster"]);
+    etcd.wait_leader();
+    let quorate = automatic(&etcd).start();
+    await_warning(&quorate, "m1 runs with --force-new-cluster (in its arguments)");
+    await_warning(&quorate, "the certificate of the client port of m1 expires");
+    await_warning(&quorate, "the certificate of the peer port of m1 expires");
+    await_warning(&quorate, "client.crt (quorate's file) expires");
+    let page = cli(&quorate, &["clusters", CLUSTER]);
+    assert!(page.contains("warning     m1 runs with --force-new-cluster"), "{page}");
+    let doctor = quorate.cli(&["doctor", CLUSTER]).stdout;
+    assert!(doctor.contains("runs with --force-new-cluster (in its arguments)"), "{doctor}");
+    let checked = quorate.cli(&["check", quorate.path("quorate.yaml").to_str().unwrap()]);
+    assert!(checked.stdout.contains("Q413"), "{}{}", checked.stdout, checked.stderr);
+    etcd.stop("m1");
+    etcd.start("m1");
+    eventually(GENEROUS, "the flag is gone, and that is told", || {
+        quorate.log().contains("no longer so: m1 runs with --force-new-cluster")
+    });
+}
+
+/// An earlier repair by hand left it where no argument shows it.
+/// Rows: E8.
+#[test]
+#[ignore = "tier: full"]
+fn the_flag_that_makes_a_cluster_of_its_own_is_found_in_environment_and_file() {
+    let etcd = Layout::of(1).start();
+    let quorate = automatic(&etcd).start();
+    let units = etcd.dir().join("members.env");
+    let plain = fs::read_to_string(&units).unwrap();
+    etcd.stop("m1");
+    fs::write(&units, format!("{plain}export ETCD_FORCE_NEW_CLUSTER=true\n")).unwrap();
+    etcd.start("m1");
+    await_warning(&quorate, "(as ETCD_FORCE_NEW_CLUSTER in its environment)");
+
+    etcd.stop("m1");
+    fs::write(&units, plain).unwrap();
+    let (file, m1) = (etcd.dir().join("etcd.yaml"), etcd.member("m1"));
+    let config = json!({
+        "name": "m1", "data-dir": m1.data, "force-new-cluster": true,
+        "listen-client-urls": m1.client, "advertise-client-urls": m1.client,
+        "listen-peer-urls": m1.peer, "initial-advertise-peer-urls": m1.peer,
+        "listen-metrics-urls": m1.metrics, "initial-cluster": format!("m1={}", m1.peer),
+    });
+    fs::write(&file, config.to_string()).unwrap();
+    etcd.start_with("m1", &[&format!("--config-file={}", file.display())]);
+    await_warning(&quorate, &format!("(in its configuration file {})", file.display()));
+}
+
+/// Waits until a warning begins so, or holds it.
+#[track_caller]
+fn await_warning(quorate: &Quorate, text: &str) {
+    eventually(GENEROUS, &format!("a warning says {text:?}"), || {
+        let view = cluster(quorate);
+        let warnings = view["warnings"].as_array().into_iter().flatten();
+        warnings.filter_map(Value::as_str).any(|warning| warning.contains(text))
+    });
+}
