@@ -1,44 +1,28 @@
-//! A cell: everything that changes about one cluster, behind one pure function, [`Cell::step`].
+//! A cell holds all changing state of one cluster behind one pure function, [`Cell::step`].
 //!
-//! Inputs go in (alerts that touched the cluster, a look, the result of one call, a person's order,
-//! the passing of time); records to commit, effects to perform and the next cell come out. Nothing
-//! here waits, reads a clock or asks a system. It is the unit of ordering: two inputs of one cluster
-//! never interleave, and no cluster waits for another.
+//! A step takes inputs (alerts, probe results, call results, operator commands, the time) and returns records to
+//! commit, effects to perform and the next cell. Inputs of one cluster never interleave, and no cluster waits for
+//! another.
 //!
-//! # Design
+//! [`Cell::state`] is durable and changes only by applying records. The rest is volatile, and is rebuilt by probing
+//! after a crash. A step works on a cheap copy, the `Draft`. The engine adopts the copy once its records are durable
+//! and drops it otherwise, so memory is never ahead of the disk and readers always see a consistent state.
 //!
-//! A cell is *durable* state ([`Cell::state`], changed only by folding records) and *volatile* state
-//! (the last look, streaks, timers, what is under way). A step works on a copy, which shares what
-//! did not change; the shell takes the copy over once the records are durable, and drops it when they
-//! are not. So memory never holds what the disk does not, and a reader that was given a cell keeps a
-//! state that once was true as a whole. After a crash the volatile part is empty, and rebuilt by
-//! looking.
+//! The draft hands each input to one component:
 //!
-//! | file | what it does |
-//! |---|---|
-//! | `input`, `effect` | the closed lists of what comes in and goes out |
-//! | `alerts` | files alerts, opens incidents |
-//! | `looks` | when to look, and what a look changes |
-//! | `nodes`, `hosts` | the same for API servers and nodes, and for the services of their hosts |
-//! | `incidents` | samples, confirms, closes |
-//! | `health` | what is not well, and since when |
-//! | `decide`, `guards` | decides, dispatches |
-//! | `aim` | what a run repairs, by an alert or by hand |
-//! | `quarantine` | what goes first, and for a while after |
-//! | [`commands::types`], `orders` | what people want |
-//! | `words` | what people say of members |
-//! | `windows` | what a maintenance window holds back |
-//! | `others` | who else is at work on the cluster |
-//! | `schedule` | backups and drills, when their time has come |
-//! | `follow_ups` | follow-ups after a rebuild |
-//! | `leftovers` | what a repair that was given up left to be done by hand |
-//! | `cleaning` | what runs keep on the hosts, and when that goes |
-//! | `blocked` | a parked run in the way of a graver repair |
-//! | `fault`, `node_guards` | the fault domains, and what holds the repair of a node back |
-//! | [`executor`] | drives a run |
+//! | Module | Type | Responsibility |
+//! |---|---|---|
+//! | `observe` | `Observer` | Schedules probes and applies their results |
+//! | `incidents` | `IncidentHandler` | Opens and closes incidents, decides, and dispatches runs |
+//! | [`executor`] | `Executor`, `Gates` | Executes the open run, including its approval and safety gates |
+//! | [`commands`] | `CommandHandler` | Executes operator commands |
+//! | `cleanup` | `Cleaner` | Retention and follow-up checks |
+//!
+//! [`guards`] evaluates what can hold back a repair. [`fault`] abstracts over etcd, API servers, nodes and the network.
 
 mod cleanup;
 pub mod commands;
+mod draft;
 pub mod effect;
 pub mod executor;
 pub mod fault;
@@ -55,7 +39,6 @@ mod variables;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 pub use self::{
@@ -66,6 +49,7 @@ pub use self::{
 };
 use self::{
     commands::types::Ticket,
+    draft::Draft,
     effect::{Effect, Note},
     executor::in_flight::InFlight,
     input::Input,
@@ -85,7 +69,7 @@ use crate::{
         },
         recovery::loss::{LossRecord, Writes},
     },
-    incident::{Incident, Streaks, bounds::CardinalityLimit, correlation::Correlation},
+    incident::{Streaks, bounds::CardinalityLimit, correlation::Correlation},
     inventory::Cluster,
     journal::{cluster::ClusterState, record::Record},
     rules::{expr::Value, playbook::model::Playbook, response::Response},
@@ -282,11 +266,11 @@ impl Cell {
     pub fn step(&self, inputs: &[Input], now: Time) -> Step {
         let mut draft = Draft::new(self.clone(), now);
         for input in inputs {
-            draft.take(input);
+            draft.apply_input(input);
         }
-        draft.decide_due();
-        draft.drive();
-        draft.start_looks();
+        draft.incidents().decide_due();
+        draft.executor().drive();
+        draft.observer().start_looks();
         draft.finish()
     }
 
@@ -355,100 +339,5 @@ impl Cell {
     /// What the looks said of an incident's subject since the start.
     pub fn streaks_of(&self, incident: IncidentId) -> Streaks {
         self.streaks.get(&incident).copied().unwrap_or_default()
-    }
-}
-
-/// A cell under change, with what the change leads to.
-struct Draft {
-    cell: Cell,
-    now: Time,
-    records: Vec<Record>,
-    effects: Vec<Effect>,
-    notes: Vec<Note>,
-    observed: Option<Arc<Observed>>,
-    forgotten: (Vec<IncidentId>, Vec<RunId>),
-    /// When something asked to be looked at again.
-    wakes: Option<Time>,
-}
-
-impl Draft {
-    fn new(cell: Cell, now: Time) -> Self {
-        Self {
-            cell,
-            now,
-            records: Vec::new(),
-            effects: Vec::new(),
-            notes: Vec::new(),
-            observed: None,
-            forgotten: (Vec::new(), Vec::new()),
-            wakes: None,
-        }
-    }
-
-    fn take(&mut self, input: &Input) {
-        match input {
-            Input::Alerts { alerts, forgotten, arrived } => {
-                self.take_alerts(alerts, forgotten, *arrived);
-            }
-            Input::Looked(looked) => self.take_look(looked),
-            Input::LookFailed(why) => self.look_failed(why),
-            Input::NodesLooked(looked) => self.take_nodes(looked.as_deref()),
-            Input::RunLooked(looked) => self.take_run_look(looked),
-            Input::Called(answer) => self.take_answer(answer),
-            Input::Reconciled => self.cell.sight.reconciling = false,
-            Input::Examined(found) => self.examined(found),
-            Input::Unmarked(follow_up, is_done) => self.unmarked(follow_up, *is_done),
-            Input::Cleaned(run, member, bytes) => self.cleaned(*run, member, bytes),
-            Input::Proved(follow_up, equal) => self.proved(follow_up, *equal),
-            Input::Ordered(ticket, order) => self.order(*ticket, order.clone()),
-            Input::Reload(setup) => self.reload(setup.clone()),
-            Input::Skew(skew) => self.take_skew(*skew),
-            Input::Started => {
-                self.mark_downtime();
-                self.started();
-            }
-            Input::Compacted(rested) => {
-                self.cell.state.keep_in_brief(&rested.incidents, &rested.runs);
-            }
-            Input::Sweep(before) => {
-                let (incidents, runs) = self.cell.state.forget(*before);
-                self.forgotten.0.extend(incidents);
-                self.forgotten.1.extend(runs);
-                self.forget_alerts();
-            }
-            Input::Stopping => self.stop(),
-            Input::Wake => {}
-        }
-    }
-
-    /// Adds a record, and folds it in.
-    fn write(&mut self, record: Record) {
-        let legal = self.cell.state.apply(&record, self.now);
-        legal.expect("a cell only writes down what can happen");
-        self.records.push(record);
-    }
-
-    /// Asks to be stepped again at this time at the latest.
-    fn wake_at(&mut self, at: Time) {
-        // never at once: whoever asks for that has not made its own progress
-        let at = at.max(self.now.after(Duration::from_millis(1)));
-        self.wakes = Some(self.wakes.map_or(at, |before| before.min(at)));
-    }
-
-    fn incident(&self, id: IncidentId) -> Option<&Incident> {
-        self.cell.state.incidents.get(&id)
-    }
-
-    fn finish(mut self) -> Step {
-        self.wake_for_looks();
-        self.cell.wake = self.wakes;
-        Step {
-            next: self.cell,
-            records: self.records,
-            observed: self.observed,
-            effects: self.effects,
-            notes: self.notes,
-            forgotten: self.forgotten,
-        }
     }
 }

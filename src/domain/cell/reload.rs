@@ -94,7 +94,7 @@ impl Draft {
             let new = draft.cell.setup.rules.responses.get(name);
             Some((old.cloned(), new.cloned()))
         };
-        for id in self.open_ids() {
+        for id in self.incidents().open_ids() {
             if let Some((Some(old), Some(new))) = rules(id, self)
                 && (old.grace != new.grace || old.confirm.source() != new.confirm.source())
             {
@@ -106,18 +106,18 @@ impl Draft {
         if !is_same || before.is_retired != setup.is_retired {
             self.cell.sight.see_anew(self.now);
             self.cell.sight.ask(&self.cell.setup.cluster);
-            self.forget_readings();
+            self.executor().forget_readings();
         }
         let setup = &self.cell.setup;
         if !before.is_retired && !setup.is_retired && has_moved(&before.cluster, &setup.cluster) {
             self.park_run_of_another_entry();
         }
-        self.refuse_if_retired();
+        self.observer().refuse_if_retired();
         self.file_again();
         self.close_orphans();
-        self.look_soon();
-        self.open_due();
-        self.decide_all();
+        self.observer().look_soon();
+        self.incidents().open_due();
+        self.incidents().decide_all();
     }
 
     /// What a run did lies where the entry said that it began with: under another one it would look, and
@@ -156,7 +156,7 @@ impl Draft {
     /// Closes incidents that nothing can answer any more: their response is not loaded, or their
     /// cluster not in the inventory.
     fn close_orphans(&mut self) {
-        for id in self.open_ids() {
+        for id in self.incidents().open_ids() {
             let Some(incident) = self.incident(id) else { continue };
             let response = incident.subject.response.clone();
             let why = if self.cell.setup.is_retired {
@@ -166,7 +166,7 @@ impl Draft {
             } else {
                 continue;
             };
-            self.close(id, Closed::Abandoned, Some(why));
+            self.incidents().close(id, Closed::Abandoned, Some(why));
         }
     }
 }

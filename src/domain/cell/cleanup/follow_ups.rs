@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use super::Cleaner;
 use crate::{
     base::{id::EtcdId, time::Time},
-    cell::{Draft, effect::Effect},
+    cell::effect::Effect,
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     rules::{action::Call, expr::Value},
     run::state::Run,
@@ -32,22 +33,28 @@ pub(in crate::cell) fn after(run: &Run, kind: FollowUpKind, now: Time) -> Option
     Some(Record::FollowUpSet(FollowUp { run: run.id, kind, from, until, cluster_id }))
 }
 
-impl Draft {
+impl Cleaner<'_> {
     /// Attends to the follow-ups, after each look.
     pub(in crate::cell) fn check_follow_ups(&mut self) {
-        let due = self.cell.state.follow_ups.iter().filter(|follow_up| follow_up.from <= self.now);
+        let due = self
+            .draft
+            .cell
+            .state
+            .follow_ups
+            .iter()
+            .filter(|follow_up| follow_up.from <= self.draft.now);
         for follow_up in due.cloned().collect::<Vec<_>>() {
             match follow_up.kind {
                 FollowUpKind::Proof => self.start_proof(follow_up),
                 FollowUpKind::Marks => self.start_unmarking(follow_up),
                 FollowUpKind::OldMembers => {
                     if let Some(report) = self.old_members(&follow_up) {
-                        self.write(Record::FollowUpReported(report));
+                        self.draft.write(Record::FollowUpReported(report));
                     }
                 }
                 FollowUpKind::Leftovers => {
                     if let Some(report) = self.leftovers_end(&follow_up) {
-                        self.write(Record::FollowUpReported(report));
+                        self.draft.write(Record::FollowUpReported(report));
                     }
                 }
             }
@@ -56,11 +63,11 @@ impl Draft {
 
     /// Compares all members once more.
     fn start_proof(&mut self, follow_up: FollowUp) {
-        let Some(proof) = self.cell.setup.catalogue.values().find(|spec| spec.proves) else {
+        let Some(proof) = self.draft.cell.setup.catalogue.values().find(|spec| spec.proves) else {
             return;
         };
         let action = proof.name.to_owned();
-        if std::mem::replace(&mut self.cell.sight.proving, true) {
+        if std::mem::replace(&mut self.draft.cell.sight.proving, true) {
             return;
         }
         let cluster_id = Value::str(follow_up.cluster_id.to_string());
@@ -68,17 +75,17 @@ impl Draft {
             action,
             BTreeMap::from([("cluster_id".to_owned(), cluster_id)]),
             follow_up.run,
-            self.now,
+            self.draft.now,
         );
-        self.effects.push(Effect::Prove(follow_up, call));
+        self.draft.effects.push(Effect::Prove(follow_up, call));
     }
 
     /// All members hold the same, ten minutes later, or not. What is not well is tried again at every
     /// look, so that a finding ends when its cause does.
     pub(in crate::cell) fn proved(&mut self, follow_up: &FollowUp, equal: Option<bool>) {
-        self.cell.sight.proving = false;
+        self.draft.cell.sight.proving = false;
         let (run, kind) = (follow_up.run, follow_up.kind);
-        let late = self.now >= follow_up.until;
+        let late = self.draft.now >= follow_up.until;
         let (is_well, text) = match equal {
             Some(true) => (true, "all members still hold the same"),
             Some(false) => {
@@ -87,22 +94,22 @@ impl Draft {
             None if late => (false, "the members could not be compared again; compare by hand"),
             None => return, // a member moves or is silent: at the next look
         };
-        let known = self.cell.state.findings.get(&(run, kind));
+        let known = self.draft.cell.state.findings.get(&(run, kind));
         if !is_well && known.is_some_and(|known| known.text == text) {
             return;
         }
         let report = FollowUpReport { run, kind, is_well, ended: is_well, text: text.to_owned() };
-        self.write(Record::FollowUpReported(report));
+        self.draft.write(Record::FollowUpReported(report));
     }
 
     /// Members of the old cluster that answer again. What is found is told until it is gone, also
     /// past the time of the follow-up.
     fn old_members(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let key = (follow_up.run, follow_up.kind);
-        let foreign = &self.cell.sight.foreign;
-        let set = self.cell.look().and_then(|look| look.evidence.voters.as_ref());
+        let foreign = &self.draft.cell.sight.foreign;
+        let set = self.draft.cell.look().and_then(|look| look.evidence.voters.as_ref());
         let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
-        let replaced = self.cell.sight.observed.as_ref().and_then(|row| row.rebuilt_from());
+        let replaced = self.draft.cell.sight.observed.as_ref().and_then(|row| row.rebuilt_from());
         let are_old = foreign.values().all(|id| Some(*id) == replaced);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted(follow_up.cluster_id)).collect();
@@ -122,8 +129,8 @@ impl Draft {
                 )
             }
         });
-        let ended = self.now >= follow_up.until && found.is_none();
-        let known = self.cell.state.findings.get(&key).map(|report| report.text.clone());
+        let ended = self.draft.now >= follow_up.until && found.is_none();
+        let known = self.draft.cell.state.findings.get(&key).map(|report| report.text.clone());
         if found == known && !ended {
             return None;
         }
@@ -135,8 +142,8 @@ impl Draft {
     /// Who answers as a member of this cluster that its current list does not name: by nothing else are old
     /// members told from those of a cluster that kept its id.
     fn unlisted(&self, cluster: EtcdId) -> Vec<String> {
-        let changes = self.cell.state.open_run().is_some_and(Run::is_active);
-        let look = self.cell.look().filter(|look| look.judgement.voters_current && !changes);
+        let changes = self.draft.cell.state.open_run().is_some_and(Run::is_active);
+        let look = self.draft.cell.look().filter(|look| look.judgement.voters_current && !changes);
         let list = look.and_then(|look| Some((look, look.evidence.voters.as_ref()?)));
         let Some((look, set)) = list.filter(|(_, set)| set.cluster_id == cluster) else {
             return Vec::new();

@@ -1,18 +1,22 @@
 //! Lists the manual work left by a run that was abandoned past its point of no return.
 //!
-//! That something is left is a follow-up in the journal, so it outlives a restart and the run's own
-//! rows; what it is, is told from the run and the last look, so it shrinks as people work on it.
+//! A follow-up in the journal records that work is left, so this survives a restart and the run's retention. The list
+//! is computed from the run and the last probe, so it shrinks as operators work through it.
 
 use std::collections::BTreeMap;
 
+use super::Cleaner;
 use crate::{
     base::{
         id::{MemberName, RunId},
         time::Time,
     },
     cell::{
-        Cell, Draft,
-        executor::approval::command_preview::{entry_commands, member_commands, start_commands},
+        Cell,
+        executor::{
+            Executor,
+            approval::command_preview::{entry_commands, member_commands, start_commands},
+        },
     },
     etcd::probe::{
         evidence::{DataState, Observed, Permanence},
@@ -145,13 +149,13 @@ impl Cell {
         // a later run lists only whom it has restored or emptied
         let mut later = self.state.runs.values().filter(|one| one.started_at > run.started_at);
         let mut is_ours = |id| id == built || later.any(|one| one.built == Some(id));
-        Draft::chosen(run).is_some_and(|chosen| chosen.member == *member)
+        Executor::chosen(run).is_some_and(|chosen| chosen.member == *member)
             && read.is_some_and(|set| !is_ours(set.cluster_id) || !set.members.contains_key(member))
     }
 
     /// Whether a member is in the cluster that the run left: its survivor, or a voter of its list.
     fn is_in(&self, run: &Run, member: &MemberName) -> bool {
-        let survives = Draft::chosen(run).is_some_and(|chosen| chosen.member == *member);
+        let survives = Executor::chosen(run).is_some_and(|chosen| chosen.member == *member);
         let observed = self.sight.observed.as_deref();
         let passed = run.past_return.as_ref().and_then(|path| run.steps.get(path));
         let began = passed.map_or(run.started_at, |step| step.started_at);
@@ -201,27 +205,27 @@ fn armed(run: &Run) -> impl Iterator<Item = (EntryKey, &Entry)> {
     parking::left(run).into_iter().filter(|(key, _)| key.list == List::Finally)
 }
 
-impl Draft {
+impl Cleaner<'_> {
     /// Looks out for what a run leaves that was given up past its point of no return.
     pub(in crate::cell) fn look_out_for_leftovers(&mut self, run: &Run) {
         if run.unwind.is_none() || run.past_return.is_none() {
             return;
         }
         let of = |row: &Observed| row.epoch.cluster_id;
-        let known = run.built.or_else(|| self.cell.sight.observed.as_deref().map(of));
+        let known = run.built.or_else(|| self.draft.cell.sight.observed.as_deref().map(of));
         // nothing was ever seen of a cluster whose id is unknown here: any follow-up may replace it
         let cluster_id = known.unwrap_or_default();
-        let (from, until) = (self.now, self.now);
+        let (from, until) = (self.draft.now, self.draft.now);
         let follow_up =
             FollowUp { run: run.id, kind: FollowUpKind::Leftovers, from, until, cluster_id };
-        self.write(Record::FollowUpSet(follow_up));
+        self.draft.write(Record::FollowUpSet(follow_up));
     }
 
     /// Nothing is left once all members of the inventory are healthy voters again.
     pub(super) fn leftovers_end(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let text = "all members are healthy voters: nothing is left to do".to_owned();
         let (run, kind) = (follow_up.run, follow_up.kind);
-        let is_whole = self.cell.not_whole().is_empty();
+        let is_whole = self.draft.cell.not_whole().is_empty();
         is_whole.then_some(FollowUpReport { run, kind, is_well: true, ended: true, text })
     }
 }

@@ -1,16 +1,16 @@
 //! Removes the cordons, taints and pauses that a run could not remove itself.
 //!
-//! They go only through an API server, and that may be waiting for the next run. So such a run ends without, and a
-//! follow-up in the journal takes them off once an API server answers. Each of these calls takes off only what
-//! bears the run's own name, so it harms nothing however late and however often it comes. The manifest of a static
-//! pod that had to be left aside, on a host that was away, is put back in the same way, and waits for no API server:
-//! it may be that of the only one.
+//! Removing them needs an API server, which may itself be waiting for the next repair. The run therefore ends, and a
+//! follow-up removes them once an API server answers. Each call removes only marks with the run's own name, so it is
+//! safe to repeat. A static pod manifest left aside on an unreachable host is restored in the same way, but without
+//! waiting for an API server, because the pod may be the only one.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use super::Cleaner;
 use crate::{
     base::{id::EtcdId, time::Time},
-    cell::{Cell, Draft, effect::Effect},
+    cell::{Cell, effect::Effect},
     inventory::Mode,
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     rules::{
@@ -88,54 +88,62 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl Cleaner<'_> {
     /// Notes that a run ends with marks left.
     pub(in crate::cell) fn look_out_for_marks(&mut self, run: &Run) {
-        let left = self.cell.unmarkings(run, self.now);
+        let left = self.draft.cell.unmarkings(run, self.draft.now);
         if run.unwind.is_none() || left.is_empty() {
             return;
         }
-        let (run, kind, now) = (run.id, FollowUpKind::Marks, self.now);
+        let (run, kind, now) = (run.id, FollowUpKind::Marks, self.draft.now);
         let cluster_id = EtcdId::default(); // a rebuilt etcd holds them, too
-        self.write(Record::FollowUpSet(FollowUp { run, kind, from: now, until: now, cluster_id }));
+        self.draft.write(Record::FollowUpSet(FollowUp {
+            run,
+            kind,
+            from: now,
+            until: now,
+            cluster_id,
+        }));
         let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
         let text = format!(
             "{run} ended without {}: that is tried again until it is done; the log says what refuses it",
             left.join(", ")
         );
         let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
-        self.write(Record::FollowUpReported(report));
+        self.draft.write(Record::FollowUpReported(report));
     }
 
     /// Has them taken off, where that can be done now. An open run may rely on one that it found in place, unless
     /// it has done nothing but ask.
     pub(super) fn start_unmarking(&mut self, follow_up: FollowUp) {
-        let may = self.cell.state.open_run().is_none_or(Run::only_asks)
-            && self.cell.inventory().mode != Mode::Observe
-            && !self.cell.is_left_to_people(self.now);
-        let Some(run) = self.cell.state.runs.get(&follow_up.run).filter(|_| may) else { return };
+        let may = self.draft.cell.state.open_run().is_none_or(Run::only_asks)
+            && self.draft.cell.inventory().mode != Mode::Observe
+            && !self.draft.cell.is_left_to_people(self.draft.now);
+        let Some(run) = self.draft.cell.state.runs.get(&follow_up.run).filter(|_| may) else {
+            return;
+        };
         let needs_api = |call: &Call| {
-            let spec = self.cell.setup.catalogue.get(call.action.as_str());
+            let spec = self.draft.cell.setup.catalogue.get(call.action.as_str());
             spec.is_some_and(|spec| !spec.verbs.is_empty())
         };
-        let mut calls = self.cell.unmarkings(run, self.now);
+        let mut calls = self.draft.cell.unmarkings(run, self.draft.now);
         calls.sort_by_key(needs_api); // an API server that hangs takes all the time there is
-        let answers = self.cell.nodes_seen().is_some_and(|seen| seen.servers.is_answering());
+        let answers = self.draft.cell.nodes_seen().is_some_and(|seen| seen.servers.is_answering());
         if (answers || !calls.iter().all(needs_api))
-            && self.cell.sight.unmarking.insert(follow_up.run)
+            && self.draft.cell.sight.unmarking.insert(follow_up.run)
         {
-            self.effects.push(Effect::Unmark(follow_up, calls));
+            self.draft.effects.push(Effect::Unmark(follow_up, calls));
         }
     }
 
     /// What came of that; what failed is tried again after the next look.
     pub(in crate::cell) fn unmarked(&mut self, follow_up: &FollowUp, is_done: bool) {
         let (run, kind) = (follow_up.run, follow_up.kind);
-        self.cell.sight.unmarking.remove(&run);
+        self.draft.cell.sight.unmarking.remove(&run);
         if is_done {
             let text = format!("what {run} had left is taken back");
             let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
-            self.write(Record::FollowUpReported(report));
+            self.draft.write(Record::FollowUpReported(report));
         }
     }
 }

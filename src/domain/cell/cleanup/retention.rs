@@ -1,21 +1,21 @@
 //! Removes the files that runs keep on hosts, on request or beyond `backups.keep`.
 //!
-//! It is the only way by which a member's old data is ever deleted, and no playbook can take it. The order is durable
-//! before anything goes. Members go one at a time, each right after a look at which every guard is asked again; the
-//! first no ends the order, so none waits for a later day on which nobody thinks of it. What a restart cut off is
-//! done again, under the same guards.
+//! Nothing else deletes a member's old data, and playbooks cannot use it. The request is journalled first. Members are
+//! cleaned one at a time, each after a probe and a new check of the guards. The first refusal ends the request, so that
+//! it cannot take effect unexpectedly later. After a restart, the work resumes under the same guards.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
+use super::Cleaner;
 use crate::{
     base::{
         id::{MemberName, RunId},
         time::Time,
     },
-    cell::{Cell, Draft, commands::types::OrderError, effect::Effect},
+    cell::{Cell, commands::types::OrderError, effect::Effect},
     inventory::Mode,
     journal::{
         kept::{Aside, Kept, KeptChanged, KeptEvent, Worth, folders},
@@ -132,14 +132,15 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl Cleaner<'_> {
     fn write_kept(&mut self, run: RunId, event: KeptEvent) {
-        self.write(Record::KeptChanged(KeptChanged { run, event }));
+        self.draft.write(Record::KeptChanged(KeptChanged { run, event }));
     }
 
     /// Writes down what a run keeps that ends now. Backups and drills tidy up by themselves, unless they are cut off.
     pub(in crate::cell) fn append_kept(&mut self, run: &Run, outcome: Outcome) {
-        let (cluster, (left, has_moved)) = (self.cell.inventory(), self.cell.left_aside(run));
+        let (cluster, (left, has_moved)) =
+            (self.draft.cell.inventory(), self.draft.cell.left_aside(run));
         let aside = left.into_iter().filter_map(|(name, kinds)| {
             let member = cluster.member(name)?;
             let own = kinds.into_iter().flat_map(|keeps| folders(cluster, member, run.id, keeps));
@@ -172,12 +173,12 @@ impl Draft {
         run: RunId,
         said: Attribution,
     ) -> Result<String, OrderError> {
-        let is_open = self.cell.state.open_run().is_some_and(|open| open.id == run);
-        let why = match self.cell.state.kept.get(&run).filter(|kept| kept.is_there()) {
+        let is_open = self.draft.cell.state.open_run().is_some_and(|open| open.id == run);
+        let why = match self.draft.cell.state.kept.get(&run).filter(|kept| kept.is_there()) {
             None if is_open => Some("it has not ended".into()),
             None => Some("it is not known to keep anything".into()),
             Some(kept) if kept.is_going() => Some("that is under way already".into()),
-            Some(_) => self.cell.why_kept(run, self.now),
+            Some(_) => self.draft.cell.why_kept(run, self.draft.now),
         };
         if let Some(why) = why {
             let message = format!("{run} is not cleaned up: {why}");
@@ -189,26 +190,34 @@ impl Draft {
 
     /// Has the next member's removed, after a look.
     pub(in crate::cell) fn start_cleaning(&mut self) {
-        if self.cell.sight.cleaning || self.cell.is_stopping {
+        if self.draft.cell.sight.cleaning || self.draft.cell.is_stopping {
             return;
         }
-        let ordered = self.cell.state.kept.iter().find(|(_, kept)| kept.is_going());
+        let ordered = self.draft.cell.state.kept.iter().find(|(_, kept)| kept.is_going());
         let ordered = ordered.map(|(run, _)| *run);
-        let Some(run) = ordered.or_else(|| self.cell.beyond_keep(self.now)) else { return };
+        let Some(run) = ordered.or_else(|| self.draft.cell.beyond_keep(self.draft.now)) else {
+            return;
+        };
         if ordered.is_none() {
-            let keep = self.cell.inventory().etcd.backups.keep;
+            let keep = self.draft.cell.inventory().etcd.backups.keep;
             let (by, reason) =
                 ("backups.keep".into(), format!("that of {keep} later repairs stays"));
             self.write_kept(run, KeptEvent::Ordered { by, reason });
         }
-        if let Some(why) = self.cell.why_kept(run, self.now) {
+        if let Some(why) = self.draft.cell.why_kept(run, self.draft.now) {
             self.write_kept(run, KeptEvent::Stopped { why });
             return;
         }
-        let next = self.cell.state.kept.get(&run).and_then(|kept| self.cell.next_to_go(run, kept));
+        let next = self
+            .draft
+            .cell
+            .state
+            .kept
+            .get(&run)
+            .and_then(|kept| self.draft.cell.next_to_go(run, kept));
         if let Some(aside) = next.cloned() {
-            self.cell.sight.cleaning = true;
-            self.effects.push(Effect::Clean(run, aside));
+            self.draft.cell.sight.cleaning = true;
+            self.draft.effects.push(Effect::Clean(run, aside));
         }
     }
 
@@ -219,12 +228,12 @@ impl Draft {
         member: &MemberName,
         bytes: &Result<u64, String>,
     ) {
-        self.cell.sight.cleaning = false;
+        self.draft.cell.sight.cleaning = false;
         let event = match bytes {
             Ok(bytes) => KeptEvent::Removed { member: member.clone(), bytes: *bytes },
             Err(why) => KeptEvent::Stopped { why: format!("{member}: {why}") },
         };
         self.write_kept(run, event);
-        self.look_soon();
+        self.draft.observer().look_soon();
     }
 }

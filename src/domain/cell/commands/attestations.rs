@@ -1,21 +1,24 @@
 //! Records, withdraws and expires attestations that a member is permanently lost.
 //!
-//! A word settles that a member's data may be given up, so it is about one member of one history. It
-//! ends at the first look that finds that member alive, when the member is taken out or added anew, when the
-//! cluster is built anew, at its time, or when it is taken back: the next outage is another one.
+//! An attestation allows a member's data to be given up, so it applies to one member in one outage. It ends when a
+//! probe finds the member alive, the member is removed or added again, the cluster is rebuilt, it expires or it is
+//! withdrawn.
 
 use std::fmt::Write as _;
 
 use uuid::Uuid;
 
-use super::types::{OrderError, Terms};
+use super::{
+    CommandHandler,
+    types::{OrderError, Terms},
+};
 use crate::{
     base::{
         id::{EtcdId, MemberName, RunId},
         small::SmallMap,
         time::Time,
     },
-    cell::{Cell, Draft},
+    cell::{Cell, executor::Executor},
     etcd::{
         probe::{
             evidence::{Attestation, DataState, ListedMember, Permanence, VoterSet},
@@ -44,7 +47,7 @@ pub(in crate::cell) fn is_unheard(look: &Observation, member: &MemberName) -> bo
     !((has_host && now.process.asked()) || now.is_heard() || leads)
 }
 
-impl Draft {
+impl CommandHandler<'_> {
     /// A member will not come back.
     pub(in crate::cell) fn attest(
         &mut self,
@@ -53,15 +56,15 @@ impl Draft {
         terms: Terms,
     ) -> Result<String, OrderError> {
         let state = self.attestable(&member)?;
-        let cluster = self.cell.name();
-        let is_doubted = self.cell.look().is_some_and(|look| self.is_doubted(look, &member));
+        let cluster = self.draft.cell.name();
+        let is_doubted = self.draft.cell.look().is_some_and(|look| self.is_doubted(look, &member));
         self.must_not_live(&member, &state, is_doubted, terms)?;
-        if let Some(since) = terms.since.filter(|since| *since > self.now) {
+        if let Some(since) = terms.since.filter(|since| *since > self.draft.now) {
             let text =
                 format!("since: {since} is in the future: when did {member} last take part?");
             return Err(OrderError::Invalid(text));
         }
-        let readings = self.cell.look().and_then(|look| look.evidence.members.get(&member));
+        let readings = self.draft.cell.look().and_then(|look| look.evidence.members.get(&member));
         if let Some(why) = readings.and_then(|readings| readings.refusal()) {
             let text = format!("{member} answers, and only does not let quorate ask: {why}");
             return Err(OrderError::Invalid(text));
@@ -79,10 +82,10 @@ impl Draft {
         }
         let new_machine = self.new_machine(&member, terms)?;
         let is_settled = terms.despite_data || new_machine.is_some();
-        if !is_settled && self.cell.may_serve(self.cell.look(), &member) {
+        if !is_settled && self.draft.cell.may_serve(self.draft.cell.look(), &member) {
             return Err(unseen(&member, &state));
         }
-        let (at, until) = (self.now, self.now.after(terms.lasts));
+        let (at, until) = (self.draft.now, self.draft.now.after(terms.lasts));
         let mut text = match in_its_place {
             None if is_doubted => gives_up_what_it_had(&member, until),
             None => format!("{member} of {cluster} counts as gone for good until {until}"),
@@ -112,11 +115,11 @@ impl Draft {
             until,
             since: terms.since,
             id: state.id,
-            epoch: self.cell.sight.observed.as_deref().map(|row| row.epoch),
+            epoch: self.draft.cell.sight.observed.as_deref().map(|row| row.epoch),
             despite_data: terms.despite_data,
             new_machine,
         };
-        self.write(Record::Attested(Attested { member, attestation }));
+        self.draft.write(Record::Attested(Attested { member, attestation }));
         Ok(text)
     }
 
@@ -128,27 +131,30 @@ impl Draft {
         is_doubted: bool,
         terms: Terms,
     ) -> Result<(), OrderError> {
-        let is_unheard =
-            self.cell.look().is_some_and(|look| self.cell.is_held_unheard(look, member));
+        let is_unheard = self
+            .draft
+            .cell
+            .look()
+            .is_some_and(|look| self.draft.cell.is_held_unheard(look, member));
         let is_alive = state.alive == Some(true) || self.leads(member);
         if !is_alive || ((is_doubted || is_unheard) && terms.despite_data) {
             return Ok(());
         }
-        let run = self.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
+        let run = self.draft.cell.state.open_run().filter(|_| state.quiesced && !is_doubted);
         Err(run.map_or_else(|| lives(member, is_doubted), |run| held(member, run.id)))
     }
 
     /// One that no entry names is not asked, and the others may say that it leads them.
     fn leads(&self, member: &MemberName) -> bool {
-        let judgement = self.cell.look().map(|look| &look.judgement);
+        let judgement = self.draft.cell.look().map(|look| &look.judgement);
         judgement.is_some_and(|it| it.voters_current && it.leader.as_ref() == Some(member))
     }
 
     /// The machine that stands in the place of the member's, where the word is about that, too. Who gives it
     /// without is told that there is one: the member may live on the old one.
     fn new_machine(&self, member: &MemberName, terms: Terms) -> Result<Option<Uuid>, OrderError> {
-        let row = self.cell.sight.observed.as_deref();
-        let seen = row.zip(self.cell.look());
+        let row = self.draft.cell.sight.observed.as_deref();
+        let seen = row.zip(self.draft.cell.look());
         let other = seen.and_then(|(row, look)| row.another_machine(member, &look.evidence));
         match (other, terms.new_machine) {
             (Some((now, _)), true) => Ok(Some(now)),
@@ -171,7 +177,7 @@ impl Draft {
     /// Whether a member follows a leader in a cluster that is not believed: that is behind what was seen, or the member is on
     /// other data than then. A word on it gives up what it had.
     fn is_doubted(&self, look: &Observation, member: &MemberName) -> bool {
-        let known = self.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
+        let known = self.draft.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
         let Some(readings) = look.evidence.members.get(member) else { return false };
         let mark = readings.data.value().and_then(|data| data.mark.as_ref());
         let status = readings.client.value().filter(|status| status.leader.is_some());
@@ -184,10 +190,10 @@ impl Draft {
 
     /// Whoever the cluster's page lists can be spoken of, in the inventory or not.
     fn attestable(&self, member: &MemberName) -> Result<MemberState, OrderError> {
-        let cluster = self.cell.name();
+        let cluster = self.draft.cell.name();
         let unknown = || OrderError::NotFound(format!("member {member} in {cluster}"));
-        let Some(look) = self.cell.look() else {
-            self.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
+        let Some(look) = self.draft.cell.look() else {
+            self.draft.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
             let message = format!(
                 "{cluster} was not looked at since quorate started or its entry changed, so whether {member} lives is not \
                  known; try again in some seconds"
@@ -209,24 +215,24 @@ impl Draft {
 
     /// What is at stake with a member's data.
     fn held_at_most(&self, member: &MemberName) -> String {
-        let Some(row) = self.cell.sight.observed.as_deref() else {
+        let Some(row) = self.draft.cell.sight.observed.as_deref() else {
             return format!("and it is not known up to which revision {member} has it");
         };
         let (revision, at) = (row.voters.revision, row.at);
-        let best = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let best = self.draft.cell.look().into_iter().flat_map(|look| &look.judgement.members);
         let others = best.filter(|(name, state)| *name != member && state.alive == Some(true));
         let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
         let best = best.map_or("no other live member says its revision".to_owned(), |best| {
             format!("the best of those that live is {} at revision {}", best.1, best.0)
         });
-        let chosen = self.cell.state.open_run().and_then(Self::chosen);
+        let chosen = self.draft.cell.state.open_run().and_then(Executor::chosen);
         if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
             let revision = chosen.kept.revision;
             return format!(
                 "and is the best that the open run has read, at revision {revision}; {best}"
             );
         }
-        let own = self.cell.look().and_then(|look| look.evidence.members.get(member));
+        let own = self.draft.cell.look().and_then(|look| look.evidence.members.get(member));
         match own.and_then(|readings| readings.data.value()?.holds) {
             Some((least, most)) => {
                 let range = if least == most { String::new() } else { format!(" to {most}") };
@@ -247,30 +253,30 @@ impl Draft {
         member: MemberName,
         said: &Attribution,
     ) -> Result<String, OrderError> {
-        if !self.cell.state.attested.contains_key(&member) {
-            let what = format!("word on member {member} in {}", self.cell.name());
+        if !self.draft.cell.state.attested.contains_key(&member) {
+            let what = format!("word on member {member} in {}", self.draft.cell.name());
             return Err(OrderError::NotFound(what));
         }
-        let text = format!("{member} of {} may come back again", self.cell.name());
+        let text = format!("{member} of {} may come back again", self.draft.cell.name());
         let why = format!("taken back by {}: {}", said.by, said.reason);
-        self.write(Record::WordEnded(WordEnded { member, why }));
+        self.draft.write(Record::WordEnded(WordEnded { member, why }));
         Ok(text)
     }
 
     /// A word is on a member, not on its name: where the inventory gives that name to another place, the word
     /// stays with the one that it was given on.
     fn rename_words(&mut self, listed: &SmallMap<MemberName, ListedMember>) {
-        let words = &self.cell.state.attested;
+        let words = &self.draft.cell.state.attested;
         let renamed = words.iter().filter_map(|(member, word)| {
             let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == word.id)?;
             (name != member).then(|| (member.clone(), name.clone(), word.clone()))
         });
         for (old, member, attestation) in renamed.collect::<Vec<_>>() {
             let why = format!("the member that it was given on is {member} by now");
-            if !self.cell.state.attested.contains_key(&member) {
-                self.write(Record::Attested(Attested { member, attestation }));
+            if !self.draft.cell.state.attested.contains_key(&member) {
+                self.draft.write(Record::Attested(Attested { member, attestation }));
             }
-            self.write(Record::WordEnded(WordEnded { member: old, why }));
+            self.draft.write(Record::WordEnded(WordEnded { member: old, why }));
         }
     }
 
@@ -280,7 +286,7 @@ impl Draft {
         if let Some(set) = current {
             self.rename_words(&set.members);
         }
-        let epoch = self.cell.sight.observed.as_deref().map(|row| row.epoch);
+        let epoch = self.draft.cell.sight.observed.as_deref().map(|row| row.epoch);
         let ended = |(member, word): (&MemberName, &Attestation)| {
             let Some(state) = look.judgement.members.get(member) else {
                 let why = "it is not a member any more".to_owned();
@@ -291,7 +297,7 @@ impl Draft {
                 "another member has its name now"
             } else if state.alive == Some(true)
                 && !self.is_doubted(look, member)
-                && !self.cell.is_held_unheard(look, member)
+                && !self.draft.cell.is_held_unheard(look, member)
             {
                 "it was seen alive"
             } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
@@ -303,9 +309,10 @@ impl Draft {
             };
             Some(WordEnded { member: member.clone(), why: why.to_owned() })
         };
-        let ended: Vec<WordEnded> = self.cell.state.attested.iter().filter_map(ended).collect();
+        let ended: Vec<WordEnded> =
+            self.draft.cell.state.attested.iter().filter_map(ended).collect();
         for word in ended {
-            self.write(Record::WordEnded(word));
+            self.draft.write(Record::WordEnded(word));
         }
     }
 }

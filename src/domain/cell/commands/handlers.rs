@@ -1,11 +1,14 @@
 //! Executes an operator's command or refuses it with a reason.
 //!
-//! Whether somebody may is decided before (`http`); here only whether it can be.
+//! The `http` crate has already checked the caller's role.
 
-use super::types::{Order, OrderError, Reply, Ticket};
+use super::{
+    CommandHandler,
+    types::{Order, OrderError, Reply, Ticket},
+};
 use crate::{
     base::id::RunId,
-    cell::{Draft, effect::Effect},
+    cell::effect::Effect,
     journal::record::{Acknowledged, Attribution, Paused, Record},
     rules::{
         action::{ErrorKind, Failure},
@@ -22,24 +25,24 @@ fn conflict(run: &Run, message: impl Into<String>) -> OrderError {
     OrderError::Conflict { message: message.into(), run: Some(run.id) }
 }
 
-impl Draft {
+impl CommandHandler<'_> {
     /// Does what a person wants, or says why not. The answer goes out once it is durable.
     pub(in crate::cell) fn order(&mut self, ticket: Ticket, order: Order) {
         if matches!(order, Order::Look(_)) {
-            self.look_for(ticket);
+            self.draft.observer().look_for(ticket);
             return;
         }
         if matches!(order, Order::Examine(_)) {
-            self.examine_for(ticket);
+            self.draft.observer().examine_for(ticket);
             return;
         }
         let result = self.execute(order);
         if result.is_ok() {
-            self.look_soon(); // what was said is evidence
-            self.decide_all();
+            self.draft.observer().look_soon(); // what was said is evidence
+            self.draft.incidents().decide_all();
         }
         let result = result.map(|text| Reply { text });
-        self.effects.push(Effect::Answer(ticket, result));
+        self.draft.effects.push(Effect::Answer(ticket, result));
     }
 
     fn execute(&mut self, order: Order) -> Result<String, OrderError> {
@@ -59,8 +62,8 @@ impl Draft {
                         "is denied past its point of no return, and parks: resumed, it asks again";
                     return Ok(self.append(run, event, what));
                 }
-                let again = self.asks_again(run).map_or(String::new(), |again| {
-                    let cluster = self.cell.name();
+                let again = self.draft.incidents().asks_again(run).map_or(String::new(), |again| {
+                    let cluster = self.draft.cell.name();
                     format!(
                         "; while this lasts the question comes again, not before {again}: `quorate pause \
                          {cluster} --reason …` stops it"
@@ -70,8 +73,8 @@ impl Draft {
                 Ok(self.append(run, event, &what))
             }
             Order::Resume(run, said) => {
-                let (parked, entry) = (self.parked(run)?, self.cell.inventory());
-                let has_moved = !self.cell.setup.is_retired && !parked.plan.fits(entry);
+                let (parked, entry) = (self.parked(run)?, self.draft.cell.inventory());
+                let has_moved = !self.draft.cell.setup.is_retired && !parked.plan.fits(entry);
                 // Recording its places also marks a legacy run as checked by an operator.
                 let adopts = parked.plan.is_legacy && parked.past_return.is_some();
                 let places = (has_moved || adopts).then(|| parked.plan.places_in(entry));
@@ -86,25 +89,25 @@ impl Draft {
                 Ok(self.append(run, event, what))
             }
             Order::Abandon(run, said) => self.abandon(run, &said),
-            Order::Clean(run, said) => self.clean(run, said),
+            Order::Clean(run, said) => self.draft.cleaner().clean(run, said),
             Order::Ack(loss, said) => {
-                if !self.cell.state.losses.contains_key(&loss) {
+                if !self.draft.cell.state.losses.contains_key(&loss) {
                     return Err(OrderError::NotFound(format!("loss {loss}")));
                 }
-                self.write(Record::LossAcknowledged(Acknowledged { loss, said }));
+                self.draft.write(Record::LossAcknowledged(Acknowledged { loss, said }));
                 Ok(format!("{loss} is acknowledged"))
             }
             Order::Attest { member, said, terms, .. } => self.attest(member, said, terms),
             Order::Revoke(_, member, said) => self.revoke(member, &said),
             Order::Pause { said, lasts, .. } => {
-                let until = lasts.map(|lasts| self.now.after(lasts));
-                self.write(Record::Paused(Paused { said, until }));
+                let until = lasts.map(|lasts| self.draft.now.after(lasts));
+                self.draft.write(Record::Paused(Paused { said, until }));
                 let text = until.map_or("until unpaused".into(), |until| format!("until {until}"));
-                Ok(format!("{} is paused {text}", self.cell.name()))
+                Ok(format!("{} is paused {text}", self.draft.cell.name()))
             }
             Order::Unpause(_, said) => {
-                self.write(Record::Unpaused(said));
-                Ok(format!("{} is no longer paused", self.cell.name()))
+                self.draft.write(Record::Unpaused(said));
+                Ok(format!("{} is no longer paused", self.draft.cell.name()))
             }
             Order::Run(by_hand) => self.run_by_hand(*by_hand),
             // answered by what they ask for
@@ -123,11 +126,11 @@ impl Draft {
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_asking()) else {
             return Err(conflict(found, format!("{run} asks nothing: it is {}", found.word())));
         };
-        if ask.until <= self.now {
+        if ask.until <= self.draft.now {
             let text = format!("the question ended unanswered at {}", ask.until);
             return Err(OrderError::Gone(text));
         }
-        if let Some(why) = self.cell.makes_way(found, self.now) {
+        if let Some(why) = self.draft.cell.makes_way(found, self.draft.now) {
             return Err(OrderError::Gone(format!("the question is taken back: {why}")));
         }
         if digest.is_some_and(|digest| *digest != ask.digest) {
@@ -147,22 +150,22 @@ impl Draft {
         let found = self.run(run)?;
         if found.plan.is_routine() && found.is_active() && found.unwind.is_none() {
             // a backup or a drill has changed nothing of the cluster, and may take long
-            self.cancel(run, &format!("given up by {}: {}", said.by, said.reason));
+            self.draft.executor().cancel(run, &format!("given up by {}: {}", said.by, said.reason));
             return Ok(format!("{run} is given up"));
         }
         let parked = self.parked(run)?;
-        let undo = parked.past_return.is_none() && !self.is_built_in_use(parked);
+        let undo = parked.past_return.is_none() && !self.draft.cell.is_built_in_use(parked);
         let is_nowhere =
-            self.cell.setup.is_retired && self.cell.inventory().etcd.members.is_empty();
+            self.draft.cell.setup.is_retired && self.draft.cell.inventory().etcd.members.is_empty();
         // What is only ours, like a claim, binds nobody for long.
         let mut left = parking::left(parked).into_iter();
         let changes = undo && left.any(|(_, entry)| entry.call.traits.changes.is_of_cluster());
-        let may_serve = !self.cell.setup.is_retired
-            && self.cell.look().is_none_or(|look| {
+        let may_serve = !self.draft.cell.setup.is_retired
+            && self.draft.cell.look().is_none_or(|look| {
                 !look.judgement.lacks_quorum() || look.evidence.voters.is_some()
             });
         let is_rebuild = parked.plan.destroys == Destroys::Data;
-        if changes && is_rebuild && may_serve && !parked.plan.fits(self.cell.inventory()) {
+        if changes && is_rebuild && may_serve && !parked.plan.fits(self.draft.cell.inventory()) {
             let message = "the entry names other members or places than when the run acted, and a cluster may take \
                 writes there: its members would be masked and their data moved. Put the entry back, then abandon the run";
             return Err(OrderError::Conflict { message: message.into(), run: Some(run) });
@@ -171,7 +174,7 @@ impl Draft {
             let message = format!(
                 "cluster {} is not in the inventory any more, and where its members are is not known: \
                  nothing could be taken back; put its entry back, then abandon the run",
-                self.cell.name()
+                self.draft.cell.name()
             );
             return Err(OrderError::Conflict { message, run: Some(run) });
         }
@@ -182,7 +185,7 @@ impl Draft {
         let failure = Failure::new(ErrorKind::Denied, message);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         if !undo {
-            self.record_loss_of_abandoned(run);
+            self.draft.executor().record_loss_of_abandoned(run);
         }
         let what = if undo {
             "is given up; what it did is taken back as far as that can be done, and the rest is listed with it"
@@ -193,7 +196,7 @@ impl Draft {
     }
 
     fn run(&self, run: RunId) -> Result<&Run, OrderError> {
-        let found = self.cell.state.runs.get(&run);
+        let found = self.draft.cell.state.runs.get(&run);
         found.ok_or_else(|| OrderError::NotFound(format!("run {run}")))
     }
 
@@ -207,7 +210,7 @@ impl Draft {
 
     /// Adds an event of a run.
     fn append(&mut self, run: RunId, event: RunEvent, what: &str) -> String {
-        self.write(Record::Run(RunRecord { run, event }));
+        self.draft.write(Record::Run(RunRecord { run, event }));
         format!("{run} {what}")
     }
 }

@@ -1,14 +1,17 @@
 //! Starts a playbook on an operator's request, under the same guards as a response.
 //!
-//! The one thing to know: what a person may pass over is only when something is done, never whether it is
-//! right. Where data may be lost the run asks, as always.
+//! An operator can override guards about timing, but never those about safety. A run that can lose data still needs an
+//! approval.
 
 use std::sync::Arc;
 
-use super::types::{ByHand, OrderError};
+use super::{
+    CommandHandler,
+    types::{ByHand, OrderError},
+};
 use crate::{
     base::id::RunId,
-    cell::{Draft, guards},
+    cell::guards,
     incident::decision::{Action, Decision, Reason},
     inventory::Mode,
     journal::record::Record,
@@ -30,31 +33,31 @@ const OVERRIDABLE: [Reason; 7] = [
     Reason::Attempts,
 ];
 
-impl Draft {
+impl CommandHandler<'_> {
     /// Begins the run, or says what is in the way.
     pub(super) fn run_by_hand(&mut self, by_hand: ByHand) -> Result<String, OrderError> {
         let ByHand { cluster: _, playbook, params, said, overrides } = by_hand;
         if let Some(reason) = overrides.iter().find(|reason| !OVERRIDABLE.contains(reason)) {
             return Err(OrderError::Invalid(never(*reason)));
         }
-        let found = self.cell.setup.rules.playbooks.get(playbook.as_str()).cloned();
+        let found = self.draft.cell.setup.rules.playbooks.get(playbook.as_str()).cloned();
         let playbook = found.ok_or_else(|| OrderError::NotFound(format!("playbook {playbook}")))?;
-        let plan = self.cell.plan(&playbook, params);
+        let plan = self.draft.cell.plan(&playbook, params);
         let mut plan = plan.map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
-        let aim = self.cell.aim(&plan, self.now);
+        let aim = self.draft.cell.aim(&plan, self.draft.now);
         let of = (&*playbook, &plan, &aim);
-        let decision = guards::by_hand(&self.cell, of, &overrides, self.now);
+        let decision = guards::by_hand(&self.draft.cell, of, &overrides, self.draft.now);
         if decision.action != Action::Run {
             return Err(self.in_the_way(&playbook, &decision));
         }
         // what a person weighs is asked, whatever the mode
-        let weighed = aim.guards(&self.cell, false);
+        let weighed = aim.guards(&self.draft.cell, false);
         let is_weighed = weighed.iter().any(|guard| {
-            guard.decision(self.now).is_some_and(|decision| decision.action == Action::Ask)
+            guard.decision(self.draft.now).is_some_and(|decision| decision.action == Action::Ask)
         });
-        let asks = aim.always_asks(&plan) || self.cell.must_be_shown(&plan);
-        let pause = guards::pause_text(&self.cell, self.now);
-        let window = self.cell.maintenance(None, self.now);
+        let asks = aim.always_asks(&plan) || self.draft.cell.must_be_shown(&plan);
+        let pause = guards::pause_text(&self.draft.cell, self.draft.now);
+        let window = self.draft.cell.maintenance(None, self.draft.now);
         plan.ordered = Some(Ordered {
             response: aim.response.map(|response| response.name.clone()),
             labels: aim.subject.labels,
@@ -64,13 +67,14 @@ impl Draft {
             is_routine: playbook.may_be_scheduled()
                 && (playbook.calls().iter().any(|call| call.traits.measures)
                     || self
+                        .draft
                         .cell
                         .inventory()
                         .schedule
                         .iter()
                         .any(|(name, _)| *name == playbook.name)),
         });
-        let run = RunId(self.cell.ids.make(self.now));
+        let run = RunId(self.draft.cell.ids.make(self.draft.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();
         let despite = if despite.is_empty() {
             String::new()
@@ -79,14 +83,14 @@ impl Draft {
         };
         // one look is no grace: what destroys something asks once more, whatever the mode
         let is_unasked = plan.destroys == Destroys::Nothing && !is_weighed && !asks;
-        let mode = if is_unasked { self.cell.inventory().mode } else { Mode::Propose };
+        let mode = if is_unasked { self.draft.cell.inventory().mode } else { Mode::Propose };
         let event = RunEvent::RunStarted {
             incident: None,
             plan: Arc::new(plan),
             mode: mode.into(),
             by: format!("{} by hand{despite}: {}", said.by, said.reason),
         };
-        self.write(Record::Run(RunRecord { run, event }));
+        self.draft.write(Record::Run(RunRecord { run, event }));
         Ok(format!("{run} has begun: `quorate runs {run}` shows it, and what it asks"))
     }
 
@@ -94,7 +98,7 @@ impl Draft {
         let reason = decision.reason.filter(|reason| OVERRIDABLE.contains(reason));
         let way = reason
             .map_or(String::new(), |reason| format!("; `--override {reason}` passes over that"));
-        let run = self.cell.state.open_run().map(|run| run.id);
+        let run = self.draft.cell.state.open_run().map(|run| run.id);
         if run.is_some() && decision.reason == Some(Reason::Conflict) {
             return OrderError::Conflict { message: decision.text.clone(), run };
         }

@@ -4,3 +4,10 @@ pub(super) mod attestations;
 mod handlers;
 mod manual_run;
 pub mod types;
+
+use super::Draft;
+
+/// Executes operator commands.
+pub(super) struct CommandHandler<'d> {
+    pub(super) draft: &'d mut Draft,
+}

@@ -1,6 +1,6 @@
 //! The commands that operators can give, with their replies and errors.
 //!
-//! By the ids that they know: which cell an order is for, the engine finds out.
+//! A command names its target by id. The engine finds the cell.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::Draft;
+use super::Executor;
 use crate::{
     base::id::MemberName,
     etcd::probe::{evidence::Observed, observation::Observation},
@@ -20,7 +20,7 @@ use crate::{
     run::state::{Run, StepRun},
 };
 
-impl Draft {
+impl Executor<'_> {
     /// A call of the run.
     pub(super) fn make_call(
         &self,
@@ -30,9 +30,9 @@ impl Draft {
         row: Option<&StepRun>,
     ) -> Call {
         let started = row.filter(|row| row.started).map(|row| row.started_at);
-        let started_at = started.unwrap_or(self.now);
+        let started_at = started.unwrap_or(self.draft.now);
         let mut call = Call::new(action.action.clone(), args, run.id, started_at);
-        call.finished = self.cell.finished_lately(run);
+        call.finished = self.draft.cell.finished_lately(run);
         if action.traits.releases || action.traits.changes == Changes::Nothing {
             self.add_flag(&mut call);
         }
@@ -54,14 +54,18 @@ impl Draft {
     /// What the cell knows and the choice of a survivor needs: who voted last, and in which cluster.
     pub(super) fn add_observed(&self, call: &mut Call) {
         let mut fields = Vec::new();
-        if let Some(observed) = self.cell.known().observed {
+        if let Some(observed) = self.draft.cell.known().observed {
             let voters = observed.voters.voters().map(|(name, _)| Value::str(name.as_str()));
             fields.push(("voters", Value::list(voters.collect())));
             fields.push(("cluster_id", Value::str(observed.epoch.cluster_id.to_string())));
             fields.push(("highest", Value::Int(observed.highest)));
             // of one that has moved, those of its entry are taken
             let has_moved = |name: &str| {
-                self.cell.inventory().member(name).is_some_and(|entry| observed.has_moved(entry))
+                self.draft
+                    .cell
+                    .inventory()
+                    .member(name)
+                    .is_some_and(|entry| observed.has_moved(entry))
             };
             let all = observed.voters.members.iter().filter(|(name, _)| !has_moved(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
@@ -71,8 +75,11 @@ impl Draft {
             let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
             fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
             // a pod's volume is known by its claim
-            let all =
-                observed.voters.members.iter().filter(|_| self.cell.inventory().hosting.is_none());
+            let all = observed
+                .voters
+                .members
+                .iter()
+                .filter(|_| self.draft.cell.inventory().hosting.is_none());
             let unshown = all.filter(|(name, listed)| !observed.is_shown(name, Some(listed)));
             let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();
             fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
@@ -82,7 +89,7 @@ impl Draft {
 
     /// What the cell knows and a backup needs: the rebuilds after which somebody may still look for what was lost.
     pub(super) fn add_rebuilds(&self, call: &mut Call) {
-        let state = &self.cell.state;
+        let state = &self.draft.cell.state;
         let lost = state.losses.values().filter(|loss| loss.is_open()).map(|loss| loss.run);
         let watched = state.follow_ups.iter().filter(|one| one.kind != FollowUpKind::Marks);
         let all = lost.chain(watched.map(|one| one.run)).map(|run| Value::str(run.to_string()));
@@ -93,7 +100,7 @@ impl Draft {
     /// What the cell knows and a start needs, and who asks whether there may be one: whether the member is told to go on alone, and as whom.
     pub(super) fn add_flag(&self, call: &mut Call) {
         call.args.remove("forces");
-        let Some(observed) = self.cell.known().observed else { return };
+        let Some(observed) = self.draft.cell.known().observed else { return };
         let Some(member) = call.text("member").map(MemberName::from) else { return };
         let place = observed.forces.get(&member).and_then(Option::as_deref);
         if let Some((listed, place)) = observed.voters.members.get(&member).zip(place) {
@@ -112,8 +119,8 @@ impl Draft {
 
     /// The run's own last look, and the cell's.
     fn looks(&self) -> impl Iterator<Item = &Observation> {
-        let own = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
-        own.into_iter().chain(self.cell.look())
+        let own = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        own.into_iter().chain(self.draft.cell.look())
     }
 
     /// Whether a member's data is not what it served with. Of one that was seen in another history, not to see it is enough.
@@ -127,7 +134,7 @@ impl Draft {
     pub(super) fn with_expected_loss(&self, traits: &ActionTraits, mut done: Done) -> Done {
         let loss = self.loss_of(traits.choice(&done.output).as_ref());
         if let (Some(loss), Value::Map(fields)) = (loss, &mut done.output) {
-            let read = self.cell.known().observed.and_then(|observed| observed.reads.last());
+            let read = self.draft.cell.known().observed.and_then(|observed| observed.reads.last());
             let at = read.map(|(at, _)| ("at", Value::Time(at.0)));
             let last_seen = [("revision", Value::Int(loss.last_seen))].into_iter().chain(at);
             let added =

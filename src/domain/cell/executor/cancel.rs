@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Draft, Moved, UnderWay};
+use super::{Executor, Moved, UnderWay};
 use crate::{
     api_server::verdict::Verdict,
     base::id::RunId,
@@ -20,14 +20,13 @@ use crate::{
     inventory::Mode,
     rules::{
         action::{Changes, ErrorKind, Failure},
-        playbook::model::{ActionCall, Destroys, StepKind},
+        playbook::model::Destroys,
         response::About,
     },
     run::{
         event::{Outcome, RunEvent},
         next,
         state::{Run, Stage, StepRun},
-        todo::At,
     },
 };
 
@@ -65,7 +64,7 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl Executor<'_> {
     /// Cancels a run that [`gives_back`] where this look shows a majority, believed or not; whether it did.
     pub(super) fn give_back(&mut self, run: RunId, look: &Observation) -> bool {
         let is_other = look.evidence.voters.is_some() && look.judgement.is_unknown();
@@ -81,8 +80,8 @@ impl Draft {
     /// row, or another response goes first for as long; at once where the voters that ran when it stopped
     /// them and those that live now are a majority: then it is the run that keeps them without a quorum.
     pub(in crate::cell) fn cancel_if_back(&mut self) {
-        let Some(run) = self.cell.state.open_run() else {
-            self.cell.sight.needless = 0;
+        let Some(run) = self.draft.cell.state.open_run() else {
+            self.draft.cell.sight.needless = 0;
             return;
         };
         // what is parked waits for a person, whatever the cluster does meanwhile; and what destroys
@@ -93,13 +92,13 @@ impl Draft {
         let (id, incident) = (run.id, run.incident);
         if gives_back(run)
             && !run.quiesced.is_empty()
-            && self.cell.look().is_some_and(|look| look.judgement.is_majority_alive())
+            && self.draft.cell.look().is_some_and(|look| look.judgement.is_majority_alive())
         {
             self.cancel(id, MAJORITY);
             return;
         }
         // its service would have started it by now, had this run not stopped that
-        let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let members = self.draft.cell.look().into_iter().flat_map(|look| &look.judgement.members);
         let back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
         if let Some(name) = back.filter(|_| gives_back(run) && run.is_asking()) {
             self.cancel(
@@ -109,19 +108,20 @@ impl Draft {
             return;
         }
         if may_turn && run.plan.is_routine() {
-            if self.cell.is_needed_for_repairs(self.now) {
+            if self.draft.cell.is_needed_for_repairs(self.draft.now) {
                 self.cancel(id, "a repair needs the cluster: a schedule runs this again later");
             }
             return;
         }
-        let aim = self.cell.aim_of(run);
+        let aim = self.draft.cell.aim_of(run);
         let domain = aim.domain();
         let is_back =
-            domain.is_back(&self.cell, None, &aim.subject) && !self.is_confirmed(id, None);
+            domain.is_back(&self.draft.cell, None, &aim.subject) && !self.is_confirmed(id, None);
         // what a person began by hand is theirs to end
-        let answers = incident.and_then(|id| Some(&self.incident(id)?.subject.response));
-        let gives_way =
-            answers.is_some_and(|response| inhibited(&self.cell, response, self.now).is_some());
+        let answers = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        let gives_way = answers.is_some_and(|response| {
+            inhibited(&self.draft.cell, response, self.draft.now).is_some()
+        });
         let why = match (is_open, gives_way, is_back) {
             (true, true, _) => Some(GRAVER.to_owned()),
             (true, false, true) => Some(domain.came_back().to_owned()),
@@ -132,7 +132,7 @@ impl Draft {
                 .or_else(|| self.why_preempted(run)),
             _ => None,
         };
-        let needless = &mut self.cell.sight.needless;
+        let needless = &mut self.draft.cell.sight.needless;
         *needless = if why.is_some() { *needless + 1 } else { 0 };
         if let Some(why) = why.filter(|_| *needless >= 2) {
             self.cancel(id, &why);
@@ -141,8 +141,9 @@ impl Draft {
 
     /// A join cannot roll back without a quorum, so `end_if_blocking` abandons it instead.
     fn why_preempted(&self, run: &Run) -> Option<String> {
-        let is_join = self.cell.look().is_some_and(|look| self.cell.only_joins(run, look));
-        self.cell.preempts(run, self.now).filter(|_| !is_join)
+        let is_join =
+            self.draft.cell.look().is_some_and(|look| self.draft.cell.only_joins(run, look));
+        self.draft.cell.preempts(run, self.draft.now).filter(|_| !is_join)
     }
 
     /// Fails the next entry of a rollback that has kept a quorum repair waiting for too long.
@@ -150,16 +151,16 @@ impl Draft {
         if run.unwind.is_none() || touches_etcd(run) {
             return false;
         }
-        let Some(why) = self.cell.preempts(run, self.now) else { return false };
-        let since = *self.cell.driving.preempted_at.get_or_insert(self.now);
+        let Some(why) = self.draft.cell.preempts(run, self.draft.now) else { return false };
+        let since = *self.draft.cell.driving.preempted_at.get_or_insert(self.draft.now);
         if !self.is_time(since.after(ROLLBACK_WAIT_MAX)) {
             return false;
         }
-        let todos = next::next(run, &self.cell.driving.checked);
+        let todos = next::next(run, &self.draft.cell.driving.checked);
         let Some(entry) = todos.iter().find_map(|todo| todo.entry().cloned()) else { return false };
         let place = Place::Entry(entry.clone());
-        if matches!(self.cell.driving.under_way.remove(&place), Some(UnderWay::Acting)) {
-            self.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+        if matches!(self.draft.cell.driving.under_way.remove(&place), Some(UnderWay::Acting)) {
+            self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
         }
         let failure = Failure::new(ErrorKind::Timeout, format!("not finished: {why}"));
         self.record(run.id, RunEvent::EntryFailed { entry, failure, last: true });
@@ -170,35 +171,41 @@ impl Draft {
     fn is_upkeep_in_the_way(&self, run: &Run) -> bool {
         run.has_changed(|what| what == Changes::Store)
             && !run.has_changed(|what| what.is_of_cluster() && what != Changes::Store)
-            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
+            && self.draft.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
     }
 
     /// A question about one member may stand for an hour, and comes again: no API server is down for that long.
     fn outage_waits(&self, run: &Run) -> Option<String> {
         let only_asks = run.only_asks() && run.incident.is_some();
-        only_asks.then(|| goes_first(&self.cell, Precedence::ControlPlane, self.now))?
+        only_asks.then(|| goes_first(&self.draft.cell, Precedence::ControlPlane, self.draft.now))?
     }
 
     /// Why a run about nodes or API servers ends, whoever began it and however far it is.
     fn why_kubernetes_run_ends(&self, run: &Run) -> Option<String> {
-        let aim = Some(self.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
+        let aim = Some(self.draft.cell.aim_of(run)).filter(|aim| aim.about.is_of_kubernetes())?;
         let is_api_down =
-            self.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
-        if self.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
-            || ((is_api_down || self.cell.refuses_writes().is_some()) && aim.about != About::Api)
+            self.draft.cell.nodes_seen().is_some_and(|seen| seen.servers.verdict == Verdict::Down);
+        if self.draft.cell.look().is_some_and(|look| look.judgement.lacks_quorum())
+            || ((is_api_down || self.draft.cell.refuses_writes().is_some())
+                && aim.about != About::Api)
         {
             return Some(GRAVER.to_owned()); // it would come to no end, and keep that one waiting
         }
         let asks = aim.always_asks(&run.plan);
         if run.is_asking() && run.incident.is_some() && !has_changed(run) {
-            return goes_first(&self.cell, Precedence::of(&self.cell, aim.about, asks), self.now);
+            return goes_first(
+                &self.draft.cell,
+                Precedence::of(&self.draft.cell, aim.about, asks),
+                self.draft.now,
+            );
         }
-        if self.cell.has_called_hook(run) {
+        if self.draft.cell.has_called_hook(run) {
             return None;
         }
         let is_draining = asks && aim.about == About::Node && run.approval.is_some();
         let is_in_the_way = || {
-            self.against(run, true).or_else(|| goes_first(&self.cell, Precedence::Nodes, self.now))
+            self.against(run, true)
+                .or_else(|| goes_first(&self.draft.cell, Precedence::Nodes, self.draft.now))
         };
         self.why_unwanted(run).or_else(|| is_draining.then(is_in_the_way)?)
     }
@@ -206,68 +213,37 @@ impl Draft {
     /// Why such a run, or one that destroys something, is not wanted any more, whoever said yes: the cluster was paused
     /// or is only observed, or the node that it takes away is back. Only a person drains one that is well.
     pub(super) fn why_unwanted(&self, run: &Run) -> Option<String> {
-        let aim = self.cell.aim_of(run);
+        let aim = self.draft.cell.aim_of(run);
         if !aim.about.is_of_kubernetes() && run.plan.destroys == Destroys::Nothing {
             return None;
         }
         let is_back = aim.about == About::Node
             && aim.always_asks(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
-            && aim.domain().is_back(&self.cell, None, &aim.subject);
+            && aim.domain().is_back(&self.draft.cell, None, &aim.subject);
         self.why_halted(run).or_else(|| is_back.then(|| aim.domain().came_back().to_owned()))
     }
 
-    fn why_halted(&self, run: &Run) -> Option<String> {
+    pub(super) fn why_halted(&self, run: &Run) -> Option<String> {
         let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        let pause = pause_text(&self.cell, self.now).filter(|one| Some(one) != passed_over);
-        let is_observed = self.cell.inventory().mode == Mode::Observe;
+        let pause =
+            pause_text(&self.draft.cell, self.draft.now).filter(|one| Some(one) != passed_over);
+        let is_observed = self.draft.cell.inventory().mode == Mode::Observe;
         pause.or_else(|| is_observed.then(|| "the cluster is only observed by now".to_owned()))
-    }
-
-    /// A run that must not pass its point of no return does not work its way there: whoever has paused the cluster
-    /// may be at its members. One that destroys nothing goes on only once it has changed something.
-    pub(super) fn may_approach(&mut self, run: &Run, call: &ActionCall) -> Result<(), Moved> {
-        if run.past_return.is_some() || self.cell.aim_of(run).about.is_of_kubernetes() {
-            return Ok(());
-        }
-        let is_to_ask = run.plan.destroys != Destroys::Nothing
-            && run.incident.is_some()
-            && run.consent().is_none()
-            && !self.cell.aim_of(run).has_rung(&run.plan, Mode::Auto)
-            && (run.mode.into(), self.cell.inventory().mode) == (Mode::Auto, Mode::Propose);
-        let asks =
-            || is_to_ask.then(|| "the mode is `propose` by now: the next run asks".to_owned());
-        let begins = call.traits.changes.is_of_cluster()
-            && !run.has_changed(Changes::is_of_cluster)
-            && !run.plan.is_routine();
-        let halted = || self.why_halted(run).filter(|_| begins);
-        let Some(why) = self.why_unwanted(run).or_else(asks).or_else(halted) else { return Ok(()) };
-        self.cancel(run.id, &why);
-        Err(true)
-    }
-
-    /// The same once more, after what stands there was read: that may have taken long. Whether it turned back.
-    pub(super) fn is_halted_meanwhile(&mut self, run: &Run, at: &At<'_>) -> bool {
-        let StepKind::Action(call) = &at.step.kind else { return false };
-        let is_halted = self.may_approach(run, call).is_err();
-        if is_halted {
-            self.cell.driving.under_way.remove(&Place::Step(at.path.clone()));
-        }
-        is_halted
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not
     /// the one to repair. Past it a run may wait for just that.
     pub(in crate::cell) fn cancel_if_replaced(&mut self) {
-        let Some(run) = self.cell.state.open_run() else { return };
+        let Some(run) = self.draft.cell.state.open_run() else { return };
         if !run.is_active() || run.past_return.is_some() || run.unwind.is_some() {
             return;
         }
-        if self.cell.has_called_hook(run) {
+        if self.draft.cell.has_called_hook(run) {
             return;
         }
         let mut names = run.plan.nodes.keys();
-        let replaced = names.find_map(|name| self.cell.replaced(&run.plan, name.as_str()));
+        let replaced = names.find_map(|name| self.draft.cell.replaced(&run.plan, name.as_str()));
         if let (id, Some(why)) = (run.id, replaced) {
             self.cancel(id, &format!("{why}: it is not the one that was to be repaired"));
         }

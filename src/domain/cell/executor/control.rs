@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
-    Draft, Moved, POLL, Wait, Waiting,
+    Executor, Moved, POLL, Wait, Waiting,
     variables::{reads_nodes, reads_the_cluster},
 };
 use crate::{
@@ -39,7 +39,7 @@ enum Read {
     Late(String),
 }
 
-impl Draft {
+impl Executor<'_> {
     pub(super) fn expand(&mut self, run: &Run, at: &At<'_>) -> Moved {
         match self.is_wanted(run, at) {
             Some(true) => {}
@@ -115,21 +115,22 @@ impl Draft {
         expr: &Expr,
         read: impl Fn(&Expr, &Bindings) -> Result<T, EvalError>,
     ) -> Option<Result<T, EvalError>> {
-        let now = self.now;
-        let next = self.cell.driving.waits.get(&wait).map(|waiting| waiting.next);
+        let now = self.draft.now;
+        let next = self.draft.cell.driving.waits.get(&wait).map(|waiting| waiting.next);
         if next.is_some_and(|next| !self.is_time(next)) {
             return None;
         }
         let not_before = next.map_or(self.fresh(), |next| next.max(self.fresh()));
         let found = read(expr, &self.bindings(run, Some(at), expr.source(), not_before)?);
-        let waiting = self.cell.driving.waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
+        let waiting =
+            self.draft.cell.driving.waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
         let may_change = reads_the_cluster(expr.source()) || reads_nodes(expr.source());
         if found.is_ok() || !may_change || now.since(waiting.began) >= patience {
             return Some(found);
         }
         let next = now.after(POLL);
-        self.cell.driving.waits.insert(wait, Waiting { next, ..waiting });
-        self.wake_at(next);
+        self.draft.cell.driving.waits.insert(wait, Waiting { next, ..waiting });
+        self.draft.wake_at(next);
         None
     }
 
@@ -140,7 +141,7 @@ impl Draft {
             let event = RunEvent::ForeachStopped { step: at.path.clone(), item: item.clone() };
             self.record(run.id, event);
         } else {
-            self.cell.driving.checked.insert(at.path.iteration(item.clone()));
+            self.draft.cell.driving.checked.insert(at.path.iteration(item.clone()));
         }
         true
     }
@@ -200,7 +201,7 @@ impl Draft {
 
     /// Why the run's last look came to no verdict, or to no voters: what a person needs who reads that it is not known.
     fn why_unknown(&self) -> String {
-        let look = self.cell.driving.look.as_ref().and_then(|seen| seen.look.as_ref());
+        let look = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_ref());
         match look.map(|look| &look.judgement) {
             Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
             Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
@@ -224,7 +225,7 @@ impl Draft {
                 self.record(run.id, RunEvent::VerifyFailed { failure });
             }
         }
-        self.cell.driving.waits.remove(&Wait::Verify);
+        self.draft.cell.driving.waits.remove(&Wait::Verify);
         true
     }
 
@@ -244,7 +245,7 @@ impl Draft {
         let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_given_up)
             && run.plan.destroys != Destroys::Data
             && run.has_changed(|what| what == Changes::Membership)
-            && self.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+            && self.draft.cell.look().is_some_and(|look| look.judgement.lacks_quorum());
         let read = if waits_in_vain {
             match self.truth(run, Some(at), when, self.fresh(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),
@@ -275,19 +276,19 @@ impl Draft {
         [r#for, timeout, poll]: [Duration; 3],
         extra: &[(&str, Value)],
     ) -> Read {
-        let now = self.now;
+        let now = self.draft.now;
         let next = self.just_looked().filter(|_| r#for.is_zero()).unwrap_or(now);
         let first = || Waiting { next, ..Waiting::from(now) };
-        let mut waiting = self.cell.driving.waits.remove(wait).unwrap_or_else(first);
+        let mut waiting = self.draft.cell.driving.waits.remove(wait).unwrap_or_else(first);
         self.stand_still(run, &mut waiting);
-        self.cell.driving.waits.insert(wait.clone(), waiting.clone());
+        self.draft.cell.driving.waits.insert(wait.clone(), waiting.clone());
         let deadline = waiting.began.after(timeout);
-        self.wake_at(deadline);
+        self.draft.wake_at(deadline);
         if now < waiting.next {
-            self.wake_at(waiting.next);
+            self.draft.wake_at(waiting.next);
             return self.late(wait, &waiting, deadline);
         }
-        let not_before = waiting.next.max(self.cell.driving.floor);
+        let not_before = waiting.next.max(self.draft.cell.driving.floor);
         let Some(truth) = self.truth(run, at, condition, not_before, extra) else {
             return self.late(wait, &waiting, deadline);
         };
@@ -302,14 +303,14 @@ impl Draft {
         [r#for, poll]: [Duration; 2],
         deadline: Time,
     ) -> Read {
-        let now = self.now;
+        let now = self.draft.now;
         waiting.next = now.after(poll);
         let mut is_false = false;
         match truth {
             Ok(true) => {
                 let since = *waiting.holds.get_or_insert(now);
                 if now.since(since) >= r#for {
-                    self.cell.driving.waits.remove(wait);
+                    self.draft.cell.driving.waits.remove(wait);
                     return Read::True;
                 }
                 waiting.next = waiting.next.min(since.after(r#for));
@@ -323,8 +324,8 @@ impl Draft {
                 (waiting.holds, waiting.missed) = (None, missed);
             }
         }
-        self.wake_at(waiting.next);
-        self.cell.driving.waits.insert(wait.clone(), waiting.clone());
+        self.draft.wake_at(waiting.next);
+        self.draft.cell.driving.waits.insert(wait.clone(), waiting.clone());
         match self.late(wait, &waiting, deadline) {
             Read::Later if is_false => Read::False,
             read @ (Read::Later | Read::True | Read::False | Read::Late(_)) => read,
@@ -332,10 +333,10 @@ impl Draft {
     }
 
     fn late(&mut self, wait: &Wait, waiting: &Waiting, deadline: Time) -> Read {
-        if self.now < deadline {
+        if self.draft.now < deadline {
             return Read::Later;
         }
-        self.cell.driving.waits.remove(wait);
+        self.draft.cell.driving.waits.remove(wait);
         Read::Late(waiting.missed.clone())
     }
 }

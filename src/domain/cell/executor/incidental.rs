@@ -1,6 +1,6 @@
 //! Handles notes and silences, whose failure never fails a run.
 
-use super::Draft;
+use super::Executor;
 use crate::{
     base::id::RunId,
     cell::effect::Place,
@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-impl Draft {
+impl Executor<'_> {
     /// Nobody has to look at such a call, whatever of it may go on.
     pub(super) fn passed_over(&self, run: RunId, place: &Place, failure: Failure) -> Failure {
         let is_incidental = self.stored_call(run, place).is_some_and(|(it, _)| it.is_incidental);
@@ -20,7 +20,7 @@ impl Draft {
     /// Takes out of a silence what any response listens to, and names that as `spared`. A silenced alert opens no
     /// incident: a repair would keep the next one from being made, and people from being called about it.
     pub(super) fn spare_signals(&self, call: &mut Call) {
-        let setup = &self.cell.setup;
+        let setup = &self.draft.cell.setup;
         if !setup.catalogue.get(call.action.as_str()).is_some_and(|row| row.silences) {
             return;
         }

@@ -1,10 +1,10 @@
 //! Records a run's data loss once: when the rebuilt member leads, or when the run is abandoned past the point of no
 //! return.
 
-use super::{Draft, Moved, step::entry_of};
+use super::{Executor, Moved, step::entry_of};
 use crate::{
     base::id::{EtcdId, LossId, RunId},
-    cell::{cleanup::follow_ups, variables::missing},
+    cell::{Cell, cleanup::follow_ups, variables::missing},
     etcd::{
         probe::observation::Observation,
         recovery::loss::{Loss, LossRecord, LossState},
@@ -23,7 +23,27 @@ use crate::{
     },
 };
 
-impl Draft {
+impl Cell {
+    /// Whether the cluster that a run built answers although the run never started it: people have passed its point
+    /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
+    pub(in crate::cell) fn is_built_in_use(&self, run: &Run) -> bool {
+        let Some((chosen, look)) = Executor::chosen(run).zip(self.look()) else {
+            return false;
+        };
+        let answers = look.evidence.members.iter();
+        let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
+        answers.any(|(name, status)| {
+            let is_built = if *name == chosen.member {
+                status.member_id != chosen.id || is_swapped(run)
+            } else {
+                status.leader.is_some() && is_swapped(run) // people have added it
+            };
+            is_built && Some(status.cluster_id) == run.built
+        })
+    }
+}
+
+impl Executor<'_> {
     /// `record: {loss: …}`: the record and the step's result are one commit.
     pub(super) fn record_loss(
         &mut self,
@@ -49,9 +69,9 @@ impl Draft {
             }
         };
         let output = Value::map([("loss", Value::str(loss.id.to_string()))]);
-        self.write(Record::LossRecorded(loss));
-        if let Some(follow_up) = follow_ups::after(run, FollowUpKind::OldMembers, self.now) {
-            self.write(follow_up);
+        self.draft.write(Record::LossRecorded(loss));
+        if let Some(follow_up) = follow_ups::after(run, FollowUpKind::OldMembers, self.draft.now) {
+            self.draft.write(follow_up);
         }
         let event = RunEvent::StepDone {
             step: at.path.clone(),
@@ -91,8 +111,8 @@ impl Draft {
         let loss = run.loss.clone().unwrap_or_else(|| Loss::untold(&chosen.kept));
         let state = if loss.is_nothing() { LossState::Nothing } else { LossState::Possible };
         LossRecord {
-            id: LossId(self.cell.ids.make(self.now)),
-            cluster: self.cell.name().clone(),
+            id: LossId(self.draft.cell.ids.make(self.draft.now)),
+            cluster: self.draft.cell.name().clone(),
             run: run.id,
             survivor: chosen.member.clone(),
             survivor_id: chosen.id,
@@ -104,7 +124,7 @@ impl Draft {
             excluded: chosen.excluded.clone(),
             discarded_entries: chosen.discarded,
             rebuilt,
-            at: self.now,
+            at: self.draft.now,
             version: status
                 .map(|status| status.version)
                 .or_else(|| chosen.version.clone())
@@ -113,35 +133,19 @@ impl Draft {
         }
     }
 
-    /// Whether the cluster that a run built answers although the run never started it: people have passed its point
-    /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
-    pub(in crate::cell) fn is_built_in_use(&self, run: &Run) -> bool {
-        let Some((chosen, look)) = Self::chosen(run).zip(self.cell.look()) else { return false };
-        let answers = look.evidence.members.iter();
-        let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
-        answers.any(|(name, status)| {
-            let is_built = if *name == chosen.member {
-                status.member_id != chosen.id || is_swapped(run)
-            } else {
-                status.leader.is_some() && is_swapped(run) // people have added it
-            };
-            is_built && Some(status.cluster_id) == run.built
-        })
-    }
-
     /// A run that is given up past the point of no return lost what it lost all the same.
     pub(in crate::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
-        let Some(run) = self.cell.state.runs.get(&run).cloned() else { return };
-        let is_recorded = self.cell.state.losses.values().any(|loss| loss.run == run.id);
+        let Some(run) = self.draft.cell.state.runs.get(&run).cloned() else { return };
+        let is_recorded = self.draft.cell.state.losses.values().any(|loss| loss.run == run.id);
         if is_recorded || run.plan.destroys != Destroys::Data {
             return;
         }
         let Some(chosen) = Self::chosen(&run) else { return };
-        let look = self.cell.sight.look.clone();
+        let look = self.draft.cell.sight.look.clone();
         let loss = self.loss_record(&run, look.as_deref(), &chosen, Vec::new());
-        self.write(Record::LossRecorded(loss));
-        if let Some(follow_up) = follow_ups::after(&run, FollowUpKind::OldMembers, self.now) {
-            self.write(follow_up);
+        self.draft.write(Record::LossRecorded(loss));
+        if let Some(follow_up) = follow_ups::after(&run, FollowUpKind::OldMembers, self.draft.now) {
+            self.draft.write(follow_up);
         }
     }
 }

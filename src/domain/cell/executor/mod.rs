@@ -1,22 +1,21 @@
 //! Executes the open run: does whatever [`next`] says can be done now.
 //!
-//! What needs a call or a look asks for it and goes on when the answer comes in as an input; what
-//! needs time asks to be woken. Order of one step: `Started` durable, act, result durable. It keeps
-//! only what is under way; everything else is read from the run, so a run that somebody else changed
-//! is noticed at the next turn, and a resumed one takes the same turns as one that was never
-//! interrupted. That a run parks is decided by its frontier, never here.
+//! Each action step passes the `gates`, is journalled as started, acts, and has its result journalled. The executor
+//! never waits: it requests a call, a probe or a timer, and continues when the answer arrives as an input. It remembers
+//! only the work in flight and reads everything else from the run, so a resumed run takes the same turns as one that
+//! was never interrupted.
 
 pub mod approval;
 mod calls;
 mod cancel;
 mod control;
+mod gates;
 pub(super) mod in_flight;
 mod incidental;
 mod interruption;
 mod legacy;
 mod loss;
 mod observation_retry;
-mod second_cluster;
 mod step;
 mod undo;
 mod unreachable_hosts;
@@ -67,11 +66,16 @@ const TURNS_MAX: usize = 1_000_000;
 /// Whether a turn changed anything, so that the frontier is another.
 type Moved = bool;
 
-impl Draft {
+/// Executes the open run.
+pub(super) struct Executor<'d> {
+    pub(super) draft: &'d mut Draft,
+}
+
+impl Executor<'_> {
     /// Does what the open run can do now. Where quorate stops that is nothing: what was written down
     /// as started and then not begun would be in doubt after the restart.
     pub(super) fn drive(&mut self) {
-        if self.cell.is_stopping {
+        if self.draft.cell.is_stopping {
             return;
         }
         self.notice_standstill();
@@ -81,35 +85,35 @@ impl Draft {
 
     fn take_turns(&mut self) {
         for _ in 0..TURNS_AT_ONCE {
-            let run = self.cell.state.open_run().filter(|run| run.is_active()).cloned();
+            let run = self.draft.cell.state.open_run().filter(|run| run.is_active()).cloned();
             let Some(run) = run else {
-                self.cell.driving = InFlight::default();
+                self.draft.cell.driving = InFlight::default();
                 return;
             };
-            if self.cell.driving.run != Some(run.id) {
+            if self.draft.cell.driving.run != Some(run.id) {
                 let is_taken_up = !run.steps.is_empty();
-                self.cell.driving =
+                self.draft.cell.driving =
                     InFlight { run: Some(run.id), is_taken_up, ..InFlight::default() };
             }
             if !self.turn(&run) {
-                self.cell.driving.turns = 0;
+                self.draft.cell.driving.turns = 0;
                 return;
             }
-            self.cell.driving.turns += 1;
+            self.draft.cell.driving.turns += 1;
         }
-        let InFlight { turns, run, .. } = &self.cell.driving;
+        let InFlight { turns, run, .. } = &self.draft.cell.driving;
         assert!(*turns < TURNS_MAX, "the run {run:?} never rests");
-        self.wake_at(self.now);
+        self.draft.wake_at(self.draft.now);
     }
 
     fn turn(&mut self, run: &Run) -> Moved {
         // what a person gave up comes to its end: its calls fail, where nobody is there to take them
         let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
-        if self.cell.setup.is_retired && !is_given_up {
+        if self.draft.cell.setup.is_retired && !is_given_up {
             let why = format!(
                 "cluster {} is not in the inventory any more: nothing more is done to it; put it back, \
                  then resume or abandon the run",
-                self.cell.name()
+                self.draft.cell.name()
             );
             let armed = parking::armed(run);
             self.record(run.id, RunEvent::RunParked { why, armed });
@@ -118,11 +122,11 @@ impl Draft {
         if self.halt_legacy_run(run) || self.cut_rollback_short(run) {
             return true;
         }
-        if let Some(why) = self.cell.makes_way(run, self.now) {
+        if let Some(why) = self.draft.cell.makes_way(run, self.draft.now) {
             self.cancel(run.id, &why);
             return true;
         }
-        let checked = self.cell.driving.checked.clone();
+        let checked = self.draft.cell.driving.checked.clone();
         let todos = next::next(run, &checked);
         todos.into_iter().any(|todo| self.one(run, todo)) || self.end_stray_question(run)
     }
@@ -144,7 +148,8 @@ impl Draft {
             Todo::ResolveEntry(key, at, entry) => self.resolve_entry(run, key, &at, entry),
             Todo::Unwind(outcome, failure) => self.unwind(run, outcome, failure),
             Todo::Park(parking) => {
-                let said = [self.cell.idle_voters(), self.may_come_up(run), Some(parking.why)];
+                let said =
+                    [self.draft.cell.idle_voters(), self.may_come_up(run), Some(parking.why)];
                 let said: Vec<String> = said.into_iter().flatten().collect();
                 let (why, armed) = (said.join(". "), parking.armed);
                 self.record(run.id, RunEvent::RunParked { why, armed });
@@ -158,23 +163,35 @@ impl Draft {
         }
     }
 
+    /// What people have to know of a run that parks while the member that it has restored does not serve.
+    fn may_come_up(&self, run: &Run) -> Option<String> {
+        run.past_return.as_ref().and(run.built)?;
+        let own = Self::chosen(run)?.member;
+        let of_run = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        let status =
+            || of_run.or(self.draft.cell.look())?.evidence.members.get(&own)?.client.value();
+        status().is_none_or(|status| status.leader.is_none()).then(|| {
+            format!("{own} holds the rebuilt cluster: build no other until {own} is down and cannot start, also at a boot")
+        })
+    }
+
     /// Whether a time has come; else it is waited for.
     fn is_time(&mut self, at: Time) -> bool {
-        if self.now < at {
-            self.wake_at(at);
+        if self.draft.now < at {
+            self.draft.wake_at(at);
         }
-        self.now >= at
+        self.draft.now >= at
     }
 
     /// Adds an event of a run.
     fn record(&mut self, run: RunId, event: RunEvent) {
-        self.write(Record::Run(RunRecord { run, event }));
+        self.draft.write(Record::Run(RunRecord { run, event }));
     }
 
     /// The run's own limit; after the point of no return it only ends what has not begun.
     fn out_of_time(&self, run: &Run) -> Option<Failure> {
         let limit = run.plan.timeout;
-        (run.worked(self.now) > limit).then(|| {
+        (run.worked(self.draft.now) > limit).then(|| {
             let text = format!("the run has lasted for longer than {}", format_duration(limit));
             Failure::new(ErrorKind::Timeout, text)
         })
@@ -189,12 +206,13 @@ impl Draft {
         } else if outcome == Outcome::Undone {
             let fresh = self.fresh();
             let Some(look) = self.look_since(run, fresh) else { return false };
-            let aim = self.cell.aim_of(run);
+            let aim = self.draft.cell.aim_of(run);
             let is_back = |look: &Observation| {
-                aim.domain().is_back(&self.cell, Some(look), &aim.subject)
+                aim.domain().is_back(&self.draft.cell, Some(look), &aim.subject)
                     && !self.is_confirmed(run.id, Some(look))
             };
-            let is_anothers = |look: &Observation| self.cell.claimed_by_another(look).is_some();
+            let is_anothers =
+                |look: &Observation| self.draft.cell.claimed_by_another(look).is_some();
             if look.is_some_and(|look| is_back(&look) || is_anothers(&look)) {
                 outcome = Outcome::Cancelled;
             }
@@ -205,7 +223,8 @@ impl Draft {
 
     /// Begins the way back, and says what that will not reach.
     fn turn_back(&mut self, id: RunId, mut outcome: Outcome, mut failure: Failure) {
-        let (catalogue, run) = (&self.cell.setup.catalogue, self.cell.state.runs.get(&id));
+        let (catalogue, run) =
+            (&self.draft.cell.setup.catalogue, self.draft.cell.state.runs.get(&id));
         let stays = |action: &str| catalogue.get(action).is_some_and(|row| row.stays);
         // of people's scripts and requests only they can say whether anything stays: it is told, and no more
         let is_own =
@@ -223,39 +242,39 @@ impl Draft {
 
     fn end(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {
         if is_destructive(run) && outcome == Outcome::Succeeded {
-            let follow_up = follow_ups::after(run, FollowUpKind::Proof, self.now);
+            let follow_up = follow_ups::after(run, FollowUpKind::Proof, self.draft.now);
             if let Some(follow_up) = follow_up {
-                self.write(follow_up);
+                self.draft.write(follow_up);
             }
         }
-        self.look_out_for_leftovers(run);
-        self.look_out_for_marks(run);
-        self.append_kept(run, outcome);
+        self.draft.cleaner().look_out_for_leftovers(run);
+        self.draft.cleaner().look_out_for_marks(run);
+        self.draft.cleaner().append_kept(run, outcome);
         self.record(run.id, RunEvent::RunFinished { outcome, failure });
-        self.run_ended(run.id, outcome);
-        self.look_soon();
+        self.draft.incidents().run_ended(run.id, outcome);
+        self.draft.observer().look_soon();
     }
 
     /// Whether what the run answers still holds, as its response confirms it on this look or the last one.
     /// Where no response leads to it, a person saw what it is for.
     fn is_confirmed(&self, run: RunId, look: Option<&Observation>) -> bool {
-        let Some(run) = self.cell.state.runs.get(&run) else { return false };
+        let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
         if run.incident.is_none() && run.plan.destroys == Destroys::Nothing {
             return true; // who ordered it knows what it is for
         }
-        let Some((response, subject)) = self.cell.answered(run) else {
+        let Some((response, subject)) = self.draft.cell.answered(run) else {
             return run.incident.is_none() && run.plan.destroys != Destroys::Data;
         };
-        self.cell.is_confirmed(response, &subject, look, self.now)
+        self.draft.cell.is_confirmed(response, &subject, look, self.draft.now)
     }
 
     /// An answer of a call.
     pub(super) fn take_answer(&mut self, answer: &Answer) {
         let Answer { key: CallKey { run, place }, result } = answer.clone();
-        if self.cell.driving.run != Some(run) {
+        if self.draft.cell.driving.run != Some(run) {
             return; // of a run that is over, or from before a restart: it is asked for again
         }
-        let Some(under_way) = self.cell.driving.under_way.remove(&place) else { return };
+        let Some(under_way) = self.draft.cell.driving.under_way.remove(&place) else { return };
         if matches!(under_way, UnderWay::Reading(_)) && !self.is_next(run, &place) {
             return; // the run went another way since it was read
         }
@@ -269,7 +288,7 @@ impl Draft {
             }
             (UnderWay::Acting, Answered::Unbegun(why)) => {
                 self.take_up();
-                *self.cell.driving.late.entry(place.clone()).or_default() += 1;
+                *self.draft.cell.driving.late.entry(place.clone()).or_default() += 1;
                 self.unbegun(run, place, why);
             }
             (UnderWay::Probing(call), Answered::Probed(probed)) => {
@@ -289,8 +308,8 @@ impl Draft {
 
     /// Whether the frontier still asks for what is done at this place.
     fn is_next(&self, run: RunId, place: &Place) -> bool {
-        let Some(run) = self.cell.state.runs.get(&run) else { return false };
-        next::next(run, &self.cell.driving.checked).iter().any(|todo| match place {
+        let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
+        next::next(run, &self.draft.cell.driving.checked).iter().any(|todo| match place {
             Place::Step(step) => todo.begins() == Some(step),
             Place::Entry(entry) => todo.entry() == Some(entry),
         })
@@ -298,7 +317,7 @@ impl Draft {
 
     /// After an effect nothing that was read before counts.
     pub(super) fn forget_readings(&mut self) {
-        self.cell.driving.look = None;
-        self.cell.driving.floor = self.now;
+        self.draft.cell.driving.look = None;
+        self.draft.cell.driving.floor = self.draft.now;
     }
 }

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::Value as Json;
 
-use super::{AGE_MAX, Draft, Moved, POLL, UnderWay, Wait, Waiting};
+use super::{
+    Executor, Moved, POLL, UnderWay, Wait, Waiting,
+    gates::{Blocked, Clearance, Gates},
+};
 use crate::{
     base::{
         id::{MemberName, RunId},
@@ -34,18 +37,15 @@ use crate::{
 /// How long a `when` that is unknown is read again: a host that is away for longer has not just missed a look.
 const WHEN_MAX: Duration = Duration::from_secs(10);
 
-impl Draft {
+impl Executor<'_> {
     /// Begins (or tries again) a step, as far as it can be done now.
     pub(super) fn begin(&mut self, run: &Run, at: &At<'_>, again: bool) -> Moved {
         let place = Place::Step(at.path.clone());
         if run.is_asking() {
             return false; // nothing beside the question begins
         }
-        match self.cell.driving.at(&place) {
+        match self.draft.cell.driving.at(&place) {
             Some(UnderWay::Ready { call, before, since }) => {
-                if self.is_halted_meanwhile(run, at) {
-                    return true;
-                }
                 return self.start(run, at, (&call, &before), since);
             }
             Some(UnderWay::Reading(_) | UnderWay::Acting | UnderWay::Probing(_)) => return false,
@@ -65,14 +65,10 @@ impl Draft {
             }
         }
         match &at.step.kind {
-            StepKind::Action(call) => {
-                let may = self.may_approach(run, call).and_then(|()| self.may_go_on(run, at, call));
-                let may = may.and_then(|()| self.may_pass_return(run, at));
-                let may = may.and_then(|()| self.may_start_again(run, at));
-                let may = may.and_then(|()| self.may_change(run, at, call));
-                match may.and_then(|()| self.may_fence(run, at, call)) {
-                    Ok(()) => self.prepare(run, at, call),
-                    Err(moved) => moved,
+            StepKind::Action(action) => {
+                match (Gates { executor: self, run, at, action }).before_read() {
+                    Ok(()) => self.prepare(run, at, action),
+                    Err(blocked) => blocked == Blocked::Changed,
                 }
             }
             StepKind::Wait { until, r#for, timeout, poll } => {
@@ -94,7 +90,7 @@ impl Draft {
     }
 
     fn is_waited_for(&self, place: &Place) -> bool {
-        self.cell.driving.waits.contains_key(&Wait::At(place.clone()))
+        self.draft.cell.driving.waits.contains_key(&Wait::At(place.clone()))
     }
 
     /// Evaluates `when`; `Some(false)`: written down as skipped, or failed where it is unknown;
@@ -157,8 +153,8 @@ impl Draft {
         // a later try sees its own traces: the first reading counts
         let known = row.filter(|row| row.started).and_then(|row| Value::from_json(&row.before));
         if let Some(before) = known {
-            let ready = UnderWay::Ready { call, before, since: self.now };
-            self.cell.driving.under_way.insert(place, ready);
+            let ready = UnderWay::Ready { call, before, since: self.draft.now };
+            self.draft.cell.driving.under_way.insert(place, ready);
             return true;
         }
         self.ask(run.id, place, &call, Ask::Before, at.step.timeout);
@@ -175,16 +171,15 @@ impl Draft {
     ) {
         match (result, place) {
             (Ok(before), place) => {
-                let ready = UnderWay::Ready { call, before, since: self.now };
-                self.cell.driving.under_way.insert(place, ready);
+                let ready = UnderWay::Ready { call, before, since: self.draft.now };
+                self.draft.cell.driving.under_way.insert(place, ready);
             }
             (Err(failure), Place::Step(step)) => self.failed_try(run, &step, failure, true),
             (Err(failure), Place::Entry(entry)) => self.failed_entry(run, &entry, failure, true),
         }
     }
 
-    /// Writes `Started` down and has it done. Right before the point of no return everything is
-    /// looked at once more, on evidence that is not older than what was just read.
+    /// Journals the step as started and issues its call, if the gates allow it.
     fn start(
         &mut self,
         run: &Run,
@@ -193,29 +188,10 @@ impl Draft {
         since: Time,
     ) -> Moved {
         let StepKind::Action(action) = &at.step.kind else { return false };
-        let (place, mut begin_by) = (Place::Step(at.path.clone()), None);
-        // a further try of what was started already is beyond asking: it only goes forward
-        if at.step.irreversible && run.past_return.as_ref() != Some(&at.path) {
-            let Some(look) = self.last_look(since) else { return false };
-            if let Err(failure) = self.recheck(run, look.as_deref()) {
-                self.cell.driving.under_way.remove(&place);
-                self.fail_unstarted(run, at, failure);
-                return true;
-            }
-            // the disk and its turn may take long: what was looked at must not grow old meanwhile
-            begin_by = self.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX));
-        }
-        if let Err(moved) = self.check_legacy_guard(run, at, action, call) {
-            return moved;
-        }
-        let stale_at = match self.stale_at(run, at, action) {
-            Ok(by) => by,
-            Err(moved) => return moved,
-        };
-        let quiesced = match action.traits.quiesces.then(|| self.quiesced_by(run, at, call)) {
-            Some(Ok(quiesced)) => quiesced,
-            Some(Err(moved)) => return moved,
-            None => None,
+        let gates = Gates { executor: self, run, at, action };
+        let Clearance { begin_by, stale_at, quiesced } = match gates.before_start(call, since) {
+            Ok(clearance) => clearance,
+            Err(blocked) => return blocked == Blocked::Changed,
         };
         // what is lost is lost with the first try; a later one finds the cluster that it made
         let is_passed = at.step.irreversible && run.past_return.is_none();
@@ -231,7 +207,10 @@ impl Draft {
             loss,
         };
         self.record(run.id, started);
-        let (key, what) = (CallKey { run: run.id, place }, Ask::Act(before.clone()));
+        let (key, what) = (
+            CallKey { run: run.id, place: Place::Step(at.path.clone()) },
+            Ask::Act(before.clone()),
+        );
         let (call, timeout) = (call.clone(), at.step.timeout);
         self.want(CallWanted { key, call, what, timeout, begin_by, stale_at });
         true
@@ -256,8 +235,8 @@ impl Draft {
             Ask::Act(_) => UnderWay::Acting,
             Ask::Probe(_) => UnderWay::Probing(wanted.call.clone()),
         };
-        self.cell.driving.under_way.insert(wanted.key.place.clone(), under_way);
-        self.effects.push(Effect::Call(Box::new(wanted)));
+        self.draft.cell.driving.under_way.insert(wanted.key.place.clone(), under_way);
+        self.draft.effects.push(Effect::Call(Box::new(wanted)));
     }
 
     /// What was written down as started never began: an entry is done again, and would else be in doubt.
@@ -304,9 +283,9 @@ impl Draft {
     /// A step that was started and has no result: ask reality, never repeat blindly.
     pub(super) fn resolve(&mut self, run: &Run, at: &At<'_>) -> Moved {
         let place = Place::Step(at.path.clone());
-        if let Some(under_way) = self.cell.driving.under_way.get(&place) {
+        if let Some(under_way) = self.draft.cell.driving.under_way.get(&place) {
             if matches!(under_way, UnderWay::Acting) && run.unwind.is_some() && is_cut_off(at) {
-                self.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
+                self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
             }
             return false;
         }
@@ -339,8 +318,8 @@ impl Draft {
                 true
             }
             OnResume::Probe => {
-                let now = self.now;
-                let waits = &mut self.cell.driving.waits;
+                let now = self.draft.now;
+                let waits = &mut self.draft.cell.driving.waits;
                 let wait = waits.entry(Wait::Probe(place.clone()));
                 let next = wait.or_insert_with(|| Waiting::from(now)).next;
                 if !self.is_time(next) {
@@ -360,7 +339,7 @@ impl Draft {
             self.probed_entry(run, place, call, probed);
             return;
         };
-        let Some(found) = self.cell.state.runs.get(&run).cloned() else { return };
+        let Some(found) = self.draft.cell.state.runs.get(&run).cloned() else { return };
         let event = match probed {
             Probed::Done(done) => {
                 let Some((traits, call)) = self.stored_call(run, place) else { return };
@@ -377,7 +356,7 @@ impl Draft {
                 None => return,
             },
         };
-        self.cell.driving.waits.remove(&Wait::Probe(place.clone()));
+        self.draft.cell.driving.waits.remove(&Wait::Probe(place.clone()));
         self.record(run, event);
     }
 
@@ -389,19 +368,19 @@ impl Draft {
             let failure = Failure::new(ErrorKind::Other, why);
             return Some(RunEvent::StepFailed { step: step.clone(), failure, last: false });
         }
-        let (now, wait) = (self.now, Wait::Probe(Place::Step(step.clone())));
-        let waits = &mut self.cell.driving.waits;
+        let (now, wait) = (self.draft.now, Wait::Probe(Place::Step(step.clone())));
+        let waits = &mut self.draft.cell.driving.waits;
         let mut waiting = waits.remove(&wait).unwrap_or_else(|| Waiting::from(now));
         self.stand_still(run, &mut waiting);
         waiting.next = now.after(POLL);
-        self.cell.driving.waits.insert(wait, waiting.clone());
+        self.draft.cell.driving.waits.insert(wait, waiting.clone());
         let late = run.plan.step(step).is_none_or(|of| now >= waiting.began.after(of.timeout));
         late.then(|| RunEvent::StepDoubted { step: step.clone(), why })
     }
 
     /// The declarations and the journalled call of what is under way at a place.
     pub(super) fn stored_call(&self, run: RunId, place: &Place) -> Option<(ActionTraits, Call)> {
-        let run = self.cell.state.runs.get(&run)?;
+        let run = self.draft.cell.state.runs.get(&run)?;
         let (action, row) = match place {
             Place::Step(step) => {
                 let StepKind::Action(action) = &run.plan.step(step)?.kind else { return None };

@@ -1,7 +1,7 @@
 //! Executes `undo` and `finally` entries. Each is journalled and has its own timeout.
 
 use super::{
-    Draft, Moved, UnderWay,
+    Executor, Moved, UnderWay,
     step::{args_json, entry_of, released},
 };
 use crate::{
@@ -30,11 +30,11 @@ const TRIES_UNREACHED: u32 = 15;
 /// this run.
 const TRIES_GIVEN_UP: u32 = 2;
 
-impl Draft {
+impl Executor<'_> {
     /// One entry, as far as it can be done now: `when`, arguments, what stands there, effect.
     pub(super) fn entry(&mut self, run: &Run, key: EntryKey, at: &At<'_>, entry: &Entry) -> Moved {
         let place = Place::Entry(key.clone());
-        match self.cell.driving.at(&place) {
+        match self.draft.cell.driving.at(&place) {
             Some(UnderWay::Ready { call, before, .. }) => {
                 let attempt = run.entries.get(&key).map_or(0, |row| row.attempts) + 1;
                 let started = RunEvent::EntryStarted {
@@ -85,10 +85,11 @@ impl Draft {
             return true;
         }
         // what takes off only this run's own marks harms no other node, and not all of them stood on the node
-        let is_own = self.cell.unmarking(run, &(key.clone(), entry), self.now).is_some();
+        let is_own =
+            self.draft.cell.unmarking(run, &(key.clone(), entry), self.draft.now).is_some();
         let node = traits.node_argument().and_then(|name| args.get(name)?.as_str());
         let node = node.filter(|_| !is_own || key.list == List::Undo);
-        if let Some(why) = node.and_then(|node| self.cell.replaced(&run.plan, node)) {
+        if let Some(why) = node.and_then(|node| self.draft.cell.replaced(&run.plan, node)) {
             self.record(run.id, RunEvent::EntrySkipped { entry: key, why });
             return true;
         }
@@ -107,7 +108,7 @@ impl Draft {
         entry: &Entry,
     ) -> Moved {
         let place = Place::Entry(key.clone());
-        if self.cell.driving.under_way.contains_key(&place) {
+        if self.draft.cell.driving.under_way.contains_key(&place) {
             return self.is_ready(&place) && self.entry(run, key, at, entry);
         }
         match entry.call.traits.on_resume {
@@ -127,7 +128,7 @@ impl Draft {
     }
 
     fn is_ready(&self, place: &Place) -> bool {
-        matches!(self.cell.driving.under_way.get(place), Some(UnderWay::Ready { .. }))
+        matches!(self.draft.cell.driving.under_way.get(place), Some(UnderWay::Ready { .. }))
     }
 
     /// What reality says of an entry in doubt: entries can be done again, so all but a positive
@@ -137,7 +138,7 @@ impl Draft {
         match probed {
             Probed::Done(done) => self.entry_done(run, key, &done),
             Probed::NotDone { finding: why } | Probed::Unknown(why) => {
-                let found = self.cell.state.runs.get(&run);
+                let found = self.draft.cell.state.runs.get(&run);
                 let Some(entry) = found.and_then(|run| entry_of(&run.plan, key)) else { return };
                 if entry.when.is_some() {
                     self.unbegun(run, place.clone(), why);
@@ -164,7 +165,7 @@ impl Draft {
         failure: Failure,
         unstarted: bool,
     ) {
-        let Some(found) = self.cell.state.runs.get(&run) else { return };
+        let Some(found) = self.draft.cell.state.runs.get(&run) else { return };
         let Some(entry) = entry_of(&found.plan, key) else { return };
         if entry.call.traits.is_incidental {
             self.record(run, RunEvent::EntrySkipped { entry: key.clone(), why: failure.message });
@@ -179,7 +180,7 @@ impl Draft {
         let is_unreached = is_away && !entry.call.traits.stateless;
         let is_last = entry.retry.is_last(tries, &failure);
         let is_given_up = found.unwind.as_ref().is_some_and(Unwind::is_given_up)
-            || self.cell.is_given_up_since(found, key, self.now);
+            || self.draft.cell.is_given_up_since(found, key, self.draft.now);
         let most = if is_given_up { TRIES_GIVEN_UP } else { TRIES_UNREACHED };
         let last = is_last && !(is_unreached && tries < most);
         let event = RunEvent::EntryFailed { entry: key.clone(), failure, last };

@@ -1,12 +1,12 @@
 //! Waits for unreachable hosts after the point of no return and during a rollback.
 //!
-//! Most come back: a machine boots, somebody plugs a cable in again. Until then what needs one is tried again,
-//! and the time of what waits for one stands still, both within bounds; then a person is asked. Before the point
-//! of no return a run turns back instead, and the way back waits for them for a shorter time.
+//! Most hosts return after a reboot or a network fault. Until then, steps that need the host are retried and their
+//! timeouts are suspended, up to a limit. The run then parks. Before the point of no return, a run rolls back instead,
+//! and the rollback waits for a shorter time.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Draft, Waiting, step::entry_of};
+use super::{Executor, Waiting, step::entry_of};
 use crate::{
     base::{
         id::{HostName, RunId},
@@ -112,7 +112,7 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl Executor<'_> {
     /// A failed try; `last` where no other may follow.
     pub(super) fn failed_try(
         &mut self,
@@ -121,7 +121,7 @@ impl Draft {
         failure: Failure,
         unstarted: bool,
     ) {
-        let Some(found) = self.cell.state.runs.get(&run) else { return };
+        let Some(found) = self.draft.cell.state.runs.get(&run) else { return };
         let Some(row_of) = found.plan.step(step) else { return };
         let row = found.steps.get(step);
         let next = row.map_or(1, StepRun::next_try);
@@ -137,7 +137,7 @@ impl Draft {
     /// Whether a step that would be given up waits for its host instead. What was begun, and of which it was
     /// found since that it had no effect, is done again, save what is never repeated unasked.
     fn is_awaited(&self, run: &Run, step: &Path, failure: &Failure, unstarted: bool) -> bool {
-        let since = run.steps.get(step).and_then(|row| row.away).unwrap_or(self.now);
+        let since = run.steps.get(step).and_then(|row| row.away).unwrap_or(self.draft.now);
         let repeats = matches!(run.plan.step(step).map(|step| &step.kind),
             Some(StepKind::Action(call)) if call.traits.on_resume != OnResume::Park);
         let is_away = if unstarted {
@@ -150,7 +150,7 @@ impl Draft {
         is_away
             && run.past_return.as_ref().is_some_and(|passed| passed != step)
             && !self.is_in_the_way(run)
-            && self.now.since(since) < AWAY_MAX
+            && self.draft.now.since(since) < AWAY_MAX
             && self.out_of_time(run).is_none()
     }
 
@@ -164,12 +164,12 @@ impl Draft {
     /// Whether what came of a call is asked once its host is back. Nobody has to look for that: the host itself
     /// keeps the next call from meeting what may be left of this one.
     pub(super) fn is_told_later(&self, run: RunId, place: &Place, failure: &Failure) -> bool {
-        let Some(found) = self.cell.state.runs.get(&run) else { return false };
+        let Some(found) = self.draft.cell.state.runs.get(&run) else { return false };
         let Some((traits, call)) = self.stored_call(run, place) else { return false };
-        let member = call.text("member").and_then(|name| self.cell.inventory().member(name));
+        let member = call.text("member").and_then(|name| self.draft.cell.inventory().member(name));
         // a host that answers and hangs is another matter, whoever else is away
         let is_silent = || {
-            let host = self.cell.look()?.evidence.hosts.get(&member?.host)?;
+            let host = self.draft.cell.look()?.evidence.hosts.get(&member?.host)?;
             Some(!host.reachable)
         };
         let is_away = failure.kind == ErrorKind::Unavailable || is_silent() == Some(true);
@@ -179,13 +179,21 @@ impl Draft {
     /// Whether the cluster has lost its quorum, which this run does not bring back. A rebuild does, unless people have
     /// given up a voter of what it built.
     fn is_in_the_way(&self, run: &Run) -> bool {
-        let Some(judgement) = self.cell.look().map(|look| &look.judgement) else { return false };
+        let Some(judgement) = self.draft.cell.look().map(|look| &look.judgement) else {
+            return false;
+        };
         if run.plan.destroys != Destroys::Data {
             return judgement.lacks_quorum();
         }
         let passed = run.past_return.as_ref().and_then(|step| run.steps.get(step));
         let is_given_up = |voter| {
-            let word = self.cell.state.attested.get(voter).filter(|word| word.is_given(self.now));
+            let word = self
+                .draft
+                .cell
+                .state
+                .attested
+                .get(voter)
+                .filter(|word| word.is_given(self.draft.now));
             word.zip(passed).is_some_and(|(word, passed)| word.at > passed.at)
         };
         !judgement.voters_current && judgement.voters.iter().any(is_given_up)
@@ -193,11 +201,11 @@ impl Draft {
 
     /// Has the time of what waits stand still while a host is away.
     pub(super) fn stand_still(&self, run: &Run, waiting: &mut Waiting) {
-        if self.now.since(waiting.since) < AWAY_MAX
+        if self.draft.now.since(waiting.since) < AWAY_MAX
             && !self.is_in_the_way(run)
-            && self.cell.away(run).is_some()
+            && self.draft.cell.away(run).is_some()
         {
-            waiting.began = self.now;
+            waiting.began = self.draft.now;
         }
     }
 }

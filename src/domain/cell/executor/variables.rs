@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{AGE_MAX, RunObservation, step::args_of};
+use super::{AGE_MAX, Executor, RunObservation, step::args_of};
 use crate::{
     base::time::Time,
     cell::{
-        Draft, NodesObservation,
+        NodesObservation,
         effect::{Effect, Pace},
         input::RunLooked,
         variables::{add_look, add_nodes, missing},
@@ -30,7 +30,7 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 /// A look, or that it brought nothing.
 pub(super) type MaybeLook = Option<Arc<Observation>>;
 
-impl Draft {
+impl Executor<'_> {
     /// A look for the run that began no earlier than this; `None`: it was asked for, come again.
     pub(super) fn look_since(&mut self, run: &Run, not_before: Time) -> Option<MaybeLook> {
         let pace = if run.past_return.is_some() {
@@ -45,36 +45,39 @@ impl Draft {
     /// A look for the point of no return, over by the time its readings are too old: who does not
     /// answer at once is silent. The looks before it waited for longer.
     pub(super) fn last_look(&mut self, not_before: Time) -> Option<MaybeLook> {
-        let not_before = not_before.max(self.now.before(AGE_MAX)).max(self.cell.driving.floor);
+        let not_before =
+            not_before.max(self.draft.now.before(AGE_MAX)).max(self.draft.cell.driving.floor);
         self.look_at_pace(not_before, Pace::Brief)
     }
 
     fn look_at_pace(&mut self, not_before: Time, pace: Pace) -> Option<MaybeLook> {
-        if let Some(seen) = self.cell.driving.look.as_ref().filter(|seen| seen.began >= not_before)
+        if let Some(seen) =
+            self.draft.cell.driving.look.as_ref().filter(|seen| seen.began >= not_before)
         {
             return Some(seen.look.clone());
         }
-        if self.cell.driving.looking.is_none() {
-            self.cell.driving.looking = Some(self.now);
-            self.effects.push(Effect::RunLook(pace));
+        if self.draft.cell.driving.looking.is_none() {
+            self.draft.cell.driving.looking = Some(self.draft.now);
+            self.draft.effects.push(Effect::RunLook(pace));
         }
         None
     }
 
     pub(in crate::cell) fn take_run_look(&mut self, looked: &RunLooked) {
-        self.cell.driving.looking = None;
-        let Some(run) = self.cell.state.open_run().filter(|run| run.is_active()).cloned() else {
+        self.draft.cell.driving.looking = None;
+        let Some(run) = self.draft.cell.state.open_run().filter(|run| run.is_active()).cloned()
+        else {
             return;
         };
         let look = looked.evidence.clone().map(|evidence| {
-            let mut look = self.judge(evidence);
+            let mut look = self.draft.observer().judge(evidence);
             let has_changed_members = run.has_changed(|changes| changes == Changes::Membership);
             if has_changed_members {
-                self.keep_new_voters(&look);
+                self.draft.observer().keep_new_voters(&look);
             }
             // one that is later than its limit has lain somewhere
-            let limit = looked.began.after(self.cell.inventory().probe_timeout);
-            self.cell.driving.seen_until = self.now.min(limit);
+            let limit = looked.began.after(self.draft.cell.inventory().probe_timeout);
+            self.draft.cell.driving.seen_until = self.draft.now.min(limit);
             // who was added or promoted since the last list that we know would be taken for a stranger
             if run.past_return.is_some() || has_changed_members {
                 let members = &look.judgement.members;
@@ -84,24 +87,26 @@ impl Draft {
             }
             Arc::new(look)
         });
-        self.cell.driving.look = Some(RunObservation { began: looked.began, at: self.now, look });
+        self.draft.cell.driving.look =
+            Some(RunObservation { began: looked.began, at: self.draft.now, look });
     }
 
     /// The oldest look that an expression outside of a `wait` may see. A look takes as long as its
     /// most silent vantage: one that only just came in is as fresh as looks get, however long ago it
     /// began.
     pub(super) fn fresh(&self) -> Time {
-        let just_in = self.cell.driving.look.as_ref().filter(|seen| seen.at == self.now);
-        let oldest = self.now.before(AGE_MAX);
+        let just_in =
+            self.draft.cell.driving.look.as_ref().filter(|seen| seen.at == self.draft.now);
+        let oldest = self.draft.now.before(AGE_MAX);
         let oldest = just_in.map_or(oldest, |seen| seen.began.min(oldest));
-        self.cell.driving.floor.max(oldest)
+        self.draft.cell.driving.floor.max(oldest)
     }
 
     /// When the look began that has only just come in. Conditions that follow each other with nothing between are judged
     /// on it as one: beside a silent member each look of their own would take a second.
     pub(super) fn just_looked(&self) -> Option<Time> {
-        let seen = self.cell.driving.look.as_ref().filter(|seen| seen.look.is_some())?;
-        (self.now.since(seen.at) <= AT_ONCE).then_some(seen.began)
+        let seen = self.draft.cell.driving.look.as_ref().filter(|seen| seen.look.is_some())?;
+        (self.draft.now.since(seen.at) <= AT_ONCE).then_some(seen.began)
     }
 
     /// The variables at a place. The cluster is read only where the text names it; `None`: come
@@ -114,7 +119,7 @@ impl Draft {
         not_before: Time,
     ) -> Option<Bindings> {
         let mut values = values::names_for(run, &at.map_or_else(Path::root, At::scope), source);
-        values.insert("cluster".into(), bindings::cluster_value(self.cell.inventory()));
+        values.insert("cluster".into(), bindings::cluster_value(self.draft.cell.inventory()));
         if reads_the_cluster(source)
             && let Some(look) = self.look_since(run, not_before)?
         {
@@ -122,24 +127,24 @@ impl Draft {
         }
         if reads_nodes(source) {
             self.nodes_since(not_before)?;
-            add_nodes(&mut values, &self.cell);
+            add_nodes(&mut values, &self.draft.cell);
         }
-        Some(Bindings { values, cluster: self.cell.inventory().clone(), now: self.now })
+        Some(Bindings { values, cluster: self.draft.cell.inventory().clone(), now: self.draft.now })
     }
 
     /// Whether nodes and API servers were looked at since; `None`: that was asked for, come again.
     fn nodes_since(&mut self, not_before: Time) -> Option<()> {
-        let (now, floor) = (self.now, self.cell.driving.floor);
+        let (now, floor) = (self.draft.now, self.draft.cell.driving.floor);
         // one that only just came in is as fresh as looks get
         let is_fresh = |seen: &NodesObservation| {
             seen.began >= not_before || (seen.at == now && seen.began >= floor)
         };
-        if self.cell.inventory().kubernetes.is_none()
-            || self.cell.nodes_seen().is_some_and(is_fresh)
+        if self.draft.cell.inventory().kubernetes.is_none()
+            || self.draft.cell.nodes_seen().is_some_and(is_fresh)
         {
             return Some(());
         }
-        self.cell.sight.nodes.due = now;
+        self.draft.cell.sight.nodes.due = now;
         None
     }
 

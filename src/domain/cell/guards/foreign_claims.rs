@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     base::id::RunId,
-    cell::{Cell, Draft, effect::Effect},
+    cell::{Cell, effect::Effect},
     etcd::{
         probe::{evidence::ListedMember, observation::Observation},
         recovery::claim::Claim,
@@ -61,17 +61,14 @@ impl Cell {
         let told: Vec<String> = told.collect();
         (!told.is_empty()).then(|| told.join(". "))
     }
-}
 
-impl Draft {
-    /// Takes back what finished runs of ours have left, and has the open one give a sign of life where one is
-    /// due: it may wait for a person for days.
-    pub(in crate::cell) fn tend_claims(&mut self, look: &Observation) {
-        self.effects.extend(self.cell.left_claims(look).map(|claim| Effect::Unclaim(claim.run)));
-        let Some(run) = self.cell.state.open_run().map(|run| run.id) else { return };
-        let is_due = |claim: &Claim| claim.run == run && claim.is_due();
-        if look.evidence.claims.iter().any(is_due) {
-            self.effects.push(Effect::Renew(run));
-        }
+    /// Removes the claims that this server's finished runs left behind, and renews the open run's claim when it is due.
+    /// That run may wait days for an operator.
+    pub(in crate::cell) fn claim_effects(&self, look: &Observation) -> Vec<Effect> {
+        let is_due = |run: &RunId| {
+            look.evidence.claims.iter().any(|claim| claim.run == *run && claim.is_due())
+        };
+        let renew = self.state.open_run().map(|run| run.id).filter(is_due).map(Effect::Renew);
+        self.left_claims(look).map(|claim| Effect::Unclaim(claim.run)).chain(renew).collect()
     }
 }

@@ -1,9 +1,9 @@
 //! Applies maintenance windows to decisions and runs.
 //!
-//! No repair begins, and one that is before its point of no return makes way, whoever said yes. A question is taken
-//! back, too: what it shows is from before people began their work, and it comes again afterwards. Only a run on etcd
-//! that destroys nothing and has changed something goes on: its end is the shortest way back. What is scheduled
-//! changes nothing of the cluster, and goes on as ever.
+//! No repair starts during a window, and a run before its point of no return is cancelled even if it was approved. A
+//! pending approval request is withdrawn, because its evidence predates the maintenance. An etcd run that destroys
+//! nothing and has already made a change continues, as finishing is its quickest way out. Scheduled playbooks change
+//! nothing and are not affected.
 
 use crate::{
     base::time::Time,

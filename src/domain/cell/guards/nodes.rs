@@ -1,7 +1,7 @@
 //! Guards for node repairs: other controllers at work, and limits on unavailable nodes.
 //!
-//! What is not known holds it back as well. How much may be away is a person's to weigh: whoever runs a
-//! playbook by hand is asked, and shown what is said here.
+//! An unknown reading also holds back the repair. A manual run shows the limits in its approval request, and the
+//! approver decides.
 
 use crate::{
     api_server::verdict::Judgement as Servers,

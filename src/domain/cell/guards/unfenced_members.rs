@@ -1,8 +1,8 @@
 //! Tracks members that were attested as lost but never fenced, and so may still be running.
 //!
-//! A member that is merely cut off from quorate serves others. What is rebuilt here is then a second
-//! cluster that takes writes, and only whoever can go and look at the machine knows better. Nor does a rebuild read
-//! the data that an earlier run has moved aside and not put back: the empty directory passes for a loss.
+//! A member that is only cut off from quorate still serves other clients, so a rebuild would create a second writable
+//! cluster. Only an operator can rule that out. This module also tracks data that an earlier run moved aside and did
+//! not restore, because the empty directory looks like a loss.
 
 use std::{collections::BTreeSet, fmt};
 

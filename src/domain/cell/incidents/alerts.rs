@@ -1,10 +1,11 @@
 //! Files alerts under their subjects and opens incidents for them.
 //!
-//! What was filed is looked at again at every look, not only when an alert arrives: a `when` may
-//! become true with time, and an alert that was durable before a crash opens its incident after it.
+//! Filed alerts are evaluated again at every probe. A `when` can become true over time, and an alert stored before a
+//! crash must open its incident afterwards.
 
 use std::sync::Arc;
 
+use super::IncidentHandler;
 use crate::{
     alert::{Alert, labels::Labels},
     base::{
@@ -12,7 +13,6 @@ use crate::{
         time::Time,
     },
     cell::{
-        Draft,
         effect::Note,
         fault::domain_of,
         variables::{response_bindings, signals},
@@ -25,16 +25,16 @@ use crate::{
     journal::record::Record,
 };
 
-impl Draft {
+impl IncidentHandler<'_> {
     pub(in crate::cell) fn take_alerts(
         &mut self,
         alerts: &[Arc<Alert>],
         forgotten: &[i64],
         arrived: Time,
     ) {
-        self.cell.signals.remove(forgotten);
+        self.draft.cell.signals.remove(forgotten);
         let mut touched = Vec::new();
-        let rules = self.cell.setup.rules.clone();
+        let rules = self.draft.cell.setup.rules.clone();
         for alert in rules.heard(alerts) {
             let subjects = self.file(alert);
             touched.extend(subjects.into_iter().filter(|_| alert.firing));
@@ -48,30 +48,30 @@ impl Draft {
 
     /// Files one alert under its subjects; forgets what is over where there is no room.
     fn file(&mut self, alert: &Arc<Alert>) -> Vec<Subject> {
-        let (setup, now) = (self.cell.setup.clone(), self.now);
+        let (setup, now) = (self.draft.cell.setup.clone(), self.draft.now);
         let (name, responses) = (&setup.cluster.name, &setup.rules.responses);
-        let mut filed = self.cell.signals.observe(name, responses, alert, now);
-        if !filed.refused.is_empty() && self.cell.signals.is_forget_due(now) {
+        let mut filed = self.draft.cell.signals.observe(name, responses, alert, now);
+        if !filed.refused.is_empty() && self.draft.cell.signals.is_forget_due(now) {
             self.forget_alerts();
-            filed = self.cell.signals.observe(name, responses, alert, now);
+            filed = self.draft.cell.signals.observe(name, responses, alert, now);
         }
         for subject in filed.refused {
-            let is_first = self.cell.subjects_limit.refuse(&subject.response);
+            let is_first = self.draft.cell.subjects_limit.refuse(&subject.response);
             let alert = alert.labels.clone();
-            self.notes.push(Note::SubjectRefused { subject, alert, is_first });
+            self.draft.notes.push(Note::SubjectRefused { subject, alert, is_first });
         }
         filed.touched
     }
 
     /// Forgets subjects whose alerts are over, and says where there is room again.
     pub(in crate::cell) fn forget_alerts(&mut self) {
-        let setup = self.cell.setup.clone();
-        self.cell.signals.forget(&setup.rules.responses, self.now);
-        let full: Vec<ResponseName> = self.cell.subjects_limit.full().cloned().collect();
+        let setup = self.draft.cell.setup.clone();
+        self.draft.cell.signals.forget(&setup.rules.responses, self.draft.now);
+        let full: Vec<ResponseName> = self.draft.cell.subjects_limit.full().cloned().collect();
         for response in full {
-            let held = self.cell.signals.bounded(&response);
-            if self.cell.subjects_limit.has_room(&response, held, SUBJECTS_MAX) {
-                self.notes.push(Note::Room { response, incidents: false, held });
+            let held = self.draft.cell.signals.bounded(&response);
+            if self.draft.cell.subjects_limit.has_room(&response, held, SUBJECTS_MAX) {
+                self.draft.notes.push(Note::Room { response, incidents: false, held });
             }
         }
     }
@@ -79,9 +79,9 @@ impl Draft {
     /// Opens what is to be open and is not: what fires and was never answered by an incident, and
     /// what fires on and is contradicted by the last look.
     pub(in crate::cell) fn open_due(&mut self) {
-        let is_closed = |subject: &&Subject| self.cell.state.incident_of(subject).is_none();
+        let is_closed = |subject: &&Subject| self.draft.cell.state.incident_of(subject).is_none();
         let subjects: Vec<Subject> =
-            self.cell.signals.subjects().filter(is_closed).cloned().collect();
+            self.draft.cell.signals.subjects().filter(is_closed).cloned().collect();
         for subject in subjects {
             self.maybe_open(&subject, None);
         }
@@ -90,12 +90,14 @@ impl Draft {
 
     /// Opens what responses look out for by themselves, where the last look confirms it.
     fn open_seen(&mut self) {
-        let rules = self.cell.setup.rules.clone();
+        let rules = self.draft.cell.setup.rules.clone();
         let polled = rules.responses.values().filter(|response| response.opens_by_poll);
         for response in polled {
-            for subject in domain_of(response.about).ill(&self.cell, response) {
-                let is_open = self.cell.state.incident_of(&subject).is_some();
-                if !is_open && self.cell.is_confirmed(response, &subject, None, self.now) {
+            for subject in domain_of(response.about).ill(&self.draft.cell, response) {
+                let is_open = self.draft.cell.state.incident_of(&subject).is_some();
+                if !is_open
+                    && self.draft.cell.is_confirmed(response, &subject, None, self.draft.now)
+                {
                     self.open(&subject, Labels::new([("", ""); 0]), None);
                 }
             }
@@ -105,19 +107,22 @@ impl Draft {
     /// Opens an incident where `when` holds, unless its alerts are the ones that the last incident
     /// answered and nothing says that the subject is ill again.
     fn maybe_open(&mut self, subject: &Subject, arrived: Option<Time>) {
-        let Some(response) = self.cell.response(subject.response.as_str()).cloned() else { return };
-        if self.cell.state.incident_of(subject).is_some() || self.cell.setup.is_retired {
+        let Some(response) = self.draft.cell.response(subject.response.as_str()).cloned() else {
+            return;
+        };
+        if self.draft.cell.state.incident_of(subject).is_some() || self.draft.cell.setup.is_retired
+        {
             return;
         }
-        let began = self.cell.signals.began(subject);
-        let answered = self.cell.state.closed_at(subject);
+        let began = self.draft.cell.signals.began(subject);
+        let answered = self.draft.cell.state.closed_at(subject);
         let is_answered = answered.is_some_and(|closed| began.is_none_or(|began| began <= closed));
-        let is_ill = self.cell.is_well(&response, subject, self.now) == Some(false);
+        let is_ill = self.draft.cell.is_well(&response, subject, self.draft.now) == Some(false);
         if is_answered && !is_ill {
             return;
         }
-        let signals = signals(&self.cell, subject, &response, self.now);
-        let bindings = response_bindings(&self.cell, subject, &signals, self.now);
+        let signals = signals(&self.draft.cell, subject, &response, self.draft.now);
+        let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
         if response.when.truth(&bindings) != Ok(true) {
             return;
         }
@@ -127,7 +132,7 @@ impl Draft {
     }
 
     fn open(&mut self, subject: &Subject, alert: Labels, arrived: Option<Time>) {
-        if self.cell.setup.is_retired {
+        if self.draft.cell.setup.is_retired {
             return;
         }
         if self.is_crowded(subject) {
@@ -137,10 +142,10 @@ impl Draft {
             }
             return;
         }
-        let incident = IncidentId(self.cell.ids.make(self.now));
+        let incident = IncidentId(self.draft.cell.ids.make(self.draft.now));
         let event = IncidentEvent::IncidentOpened { subject: subject.clone(), alert };
-        self.write(Record::Incident(IncidentRecord { incident, event }));
-        self.look_soon();
+        self.draft.write(Record::Incident(IncidentRecord { incident, event }));
+        self.draft.observer().look_soon();
         self.decide(incident, arrived);
     }
 
@@ -150,17 +155,18 @@ impl Draft {
             return false;
         }
         let response = &subject.response;
-        let open = self.cell.state.open_with_labels(response);
-        if open < INCIDENTS_MAX && self.cell.incidents_limit.has_room(response, open, INCIDENTS_MAX)
+        let open = self.draft.cell.state.open_with_labels(response);
+        if open < INCIDENTS_MAX
+            && self.draft.cell.incidents_limit.has_room(response, open, INCIDENTS_MAX)
         {
             let response = response.clone();
-            self.notes.push(Note::Room { response, incidents: true, held: open });
+            self.draft.notes.push(Note::Room { response, incidents: true, held: open });
         }
         open >= INCIDENTS_MAX
     }
 
     fn refuse_incident(&mut self, subject: &Subject) {
-        let is_first = self.cell.incidents_limit.refuse(&subject.response);
-        self.notes.push(Note::IncidentRefused { subject: subject.clone(), is_first });
+        let is_first = self.draft.cell.incidents_limit.refuse(&subject.response);
+        self.draft.notes.push(Note::IncidentRefused { subject: subject.clone(), is_first });
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{
+    IncidentHandler,
     precedence::{Precedence, goes_first},
     preemption,
 };
@@ -12,7 +13,6 @@ use crate::{
         time::Time,
     },
     cell::{
-        Draft,
         effect::Note,
         guards,
         variables::{response_bindings, signals},
@@ -37,7 +37,7 @@ use crate::{
     },
 };
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Decides about every open incident.
     pub(in crate::cell) fn decide_all(&mut self) {
         for id in self.open_ids() {
@@ -50,11 +50,11 @@ impl Draft {
     pub(in crate::cell) fn decide_due(&mut self) {
         let is_due = |incident: &&Incident| {
             let until = incident.standing.as_ref().and_then(|standing| standing.until);
-            let is_seen = self.cell.streaks_of(incident.id).first_sample.is_some();
-            until.is_some_and(|until| until <= self.now)
-                && (is_seen || self.cell.sight.failed.is_some())
+            let is_seen = self.draft.cell.streaks_of(incident.id).first_sample.is_some();
+            until.is_some_and(|until| until <= self.draft.now)
+                && (is_seen || self.draft.cell.sight.failed.is_some())
         };
-        let due = self.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
+        let due = self.draft.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
         for id in due.collect::<Vec<_>>() {
             self.decide(id, None);
         }
@@ -62,12 +62,12 @@ impl Draft {
 
     /// Decides about one incident. `arrived`: when the alert came that asks for it.
     pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
-        let Some(incident) = self.incident(id) else { return };
+        let Some(incident) = self.draft.incident(id) else { return };
         if incident.closed.is_some() || incident.is_repairing() {
             return;
         }
         let response = incident.subject.response.clone();
-        let Some(response) = self.cell.response(response.as_str()).cloned() else { return };
+        let Some(response) = self.draft.cell.response(response.as_str()).cloned() else { return };
         let (mut rung, mut decision) = self.decision_for(id, &response);
         let is_over = decision.reason == Some(Reason::NoPlaybook)
             || self.applies_again(id, &response, &decision);
@@ -76,14 +76,17 @@ impl Draft {
             (rung, decision) = self.decision_for(id, &response);
         }
         if let Some((_, rung)) = rung.as_ref().filter(|_| decision.action == Action::Run)
-            && let Some(text) =
-                goes_first(&self.cell, Precedence::of_rung(&self.cell, &response, rung), self.now)
+            && let Some(text) = goes_first(
+                &self.draft.cell,
+                Precedence::of_rung(&self.draft.cell, &response, rung),
+                self.draft.now,
+            )
         {
             decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
         }
         if decision.action == Action::Run
-            && !self.cell.repairs_quorum(&response)
-            && let Some(repair) = self.cell.ready_quorum_repair(self.now)
+            && !self.draft.cell.repairs_quorum(&response)
+            && let Some(repair) = self.draft.cell.ready_quorum_repair(self.draft.now)
         {
             let text = preemption::goes_first(repair);
             decision = Decision { action: Action::Skip, reason: Some(Reason::Conflict), text };
@@ -94,7 +97,7 @@ impl Draft {
             decision = no_plan(rung, wrong);
         }
         if let Action::Wait(until) = decision.action {
-            self.wake_at(until);
+            self.draft.wake_at(until);
         }
         self.append_decision(id, &decision, arrived);
         if let Some((index, Ok(plan), rung)) = planned {
@@ -108,15 +111,18 @@ impl Draft {
         id: IncidentId,
         response: &Response,
     ) -> (Option<(usize, Rung)>, Decision) {
-        let decided = guards::decision_for(&self.cell, id, response, self.now);
+        let decided = guards::decision_for(&self.draft.cell, id, response, self.draft.now);
         if decided.1.reason == Some(Reason::Conflict)
-            && self.cell.repairs_quorum(response)
-            && self.cell.state.open_run().is_some_and(|run| {
-                run.incident.is_some() && self.cell.is_lesser(run) && !preemption::touches_etcd(run)
+            && self.draft.cell.repairs_quorum(response)
+            && self.draft.cell.state.open_run().is_some_and(|run| {
+                run.incident.is_some()
+                    && self.draft.cell.is_lesser(run)
+                    && !preemption::touches_etcd(run)
             })
         {
             // A lesser run must not hide that the quorum repair needs an operator.
-            let alone = guards::decision_beside(None, &self.cell, id, response, self.now);
+            let alone =
+                guards::decision_beside(None, &self.draft.cell, id, response, self.draft.now);
             if matches!(alone.1.action, Action::Ask | Action::Escalate) {
                 return alone;
             }
@@ -127,20 +133,21 @@ impl Draft {
     /// Whether an earlier rung did not apply for a time and does again, while the next one is held back by
     /// what its playbook declares. One attempt is left to the rungs that follow.
     fn applies_again(&self, id: IncidentId, response: &Response, decision: &Decision) -> bool {
-        let Some(incident) = self.incident(id) else { return false };
+        let Some(incident) = self.draft.incident(id) else { return false };
         let limit = &response.guards.attempts;
-        let tried = self.cell.state.ledgers.get(&incident.subject);
-        let tried = tried.map_or(0, |ledger| ledger.within(limit.per, self.now));
+        let tried = self.draft.cell.state.ledgers.get(&incident.subject);
+        let tried = tried.map_or(0, |ledger| ledger.within(limit.per, self.draft.now));
         decision.reason.is_some_and(Reason::is_of_playbook)
-            && !self.cell.streaks_of(id).is_tried
+            && !self.draft.cell.streaks_of(id).is_tried
             && tried + 1 < limit.max as usize
             && self.earlier_applies(incident, response)
     }
 
     /// Whether a rung before the next one applies.
     pub(super) fn earlier_applies(&self, incident: &Incident, response: &Response) -> bool {
-        let signals = signals(&self.cell, &incident.subject, response, self.now);
-        let bindings = response_bindings(&self.cell, &incident.subject, &signals, self.now);
+        let signals = signals(&self.draft.cell, &incident.subject, response, self.draft.now);
+        let bindings =
+            response_bindings(&self.draft.cell, &incident.subject, &signals, self.draft.now);
         response.rung_for(0..incident.rung, &bindings).is_some()
     }
 
@@ -151,20 +158,20 @@ impl Draft {
         decision: &Decision,
         arrived: Option<Time>,
     ) {
-        let Some(incident) = self.incident(id) else { return };
+        let Some(incident) = self.draft.incident(id) else { return };
         let reason = decision.reason.map(|reason| reason.label().to_owned());
         let same = incident.standing.as_ref().filter(|standing| {
             standing.action == decision.action.label() && standing.reason == reason
         });
-        if same.is_some_and(|standing| !is_news(decision, standing, self.now)) {
+        if same.is_some_and(|standing| !is_news(decision, standing, self.draft.now)) {
             return;
         }
         if same.is_none() {
             let response = incident.subject.response.clone();
-            let latency = latency(incident.standing.as_ref(), arrived, self.now);
-            self.notes.extend(latency.map(Note::DecisionLatency));
+            let latency = latency(incident.standing.as_ref(), arrived, self.draft.now);
+            self.draft.notes.extend(latency.map(Note::DecisionLatency));
             let skipped = decision.reason.map(|reason| Note::Skipped { response, reason });
-            self.notes.extend(skipped);
+            self.draft.notes.extend(skipped);
         }
         let event = IncidentEvent::Decided {
             action: decision.action.label().into(),
@@ -181,26 +188,26 @@ impl Draft {
 
     /// What a decision about an incident rests on now.
     fn basis(&self, id: IncidentId) -> Option<Box<Basis>> {
-        let incident = self.incident(id)?;
+        let incident = self.draft.incident(id)?;
         let subject = &incident.subject;
-        let response = self.cell.response(subject.response.as_str())?;
-        let signals = signals(&self.cell, subject, response, self.now);
-        let values = response_bindings(&self.cell, subject, &signals, self.now).values;
-        let ledger = self.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
-        let held = self.cell.streaks_of(id).confirming.progress();
-        Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.now)))
+        let response = self.draft.cell.response(subject.response.as_str())?;
+        let signals = signals(&self.draft.cell, subject, response, self.draft.now);
+        let values = response_bindings(&self.draft.cell, subject, &signals, self.draft.now).values;
+        let ledger = self.draft.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
+        let held = self.draft.cell.streaks_of(id).confirming.progress();
+        Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.draft.now)))
     }
 
     /// The plan that a rung comes to; `Err` says why there is none.
     fn plan(&self, id: IncidentId, response: &Response, rung: &Rung) -> Result<Plan, String> {
-        let incident = self.incident(id).ok_or("its incident is gone")?;
-        let rules = &self.cell.setup.rules;
+        let incident = self.draft.incident(id).ok_or("its incident is gone")?;
+        let rules = &self.draft.cell.setup.rules;
         let playbook = rules.playbooks.get(&rung.playbook).ok_or("it is not loaded")?;
         let subject = &incident.subject;
-        let signals = signals(&self.cell, subject, response, self.now);
-        let bindings = response_bindings(&self.cell, subject, &signals, self.now);
+        let signals = signals(&self.draft.cell, subject, response, self.draft.now);
+        let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
         let given = guards::params(rung, &bindings)?;
-        self.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))
+        self.draft.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))
     }
 
     /// Writes the plan down; the run begins in the same step.
@@ -211,35 +218,35 @@ impl Draft {
         (index, rung): (usize, &Rung),
         plan: Plan,
     ) {
-        let run = RunId(self.cell.ids.make(self.now));
+        let run = RunId(self.draft.cell.ids.make(self.draft.now));
         let playbook = rung.playbook.clone();
         self.write_incident(id, IncidentEvent::Dispatched { run, playbook, rung: index });
-        let mode = rung.mode.unwrap_or(self.cell.inventory().mode);
-        let mode = if self.cell.must_be_shown(&plan) { Mode::Propose } else { mode };
+        let mode = rung.mode.unwrap_or(self.draft.cell.inventory().mode);
+        let mode = if self.draft.cell.must_be_shown(&plan) { Mode::Propose } else { mode };
         let event = RunEvent::RunStarted {
             incident: Some(id),
             plan: Arc::new(plan),
             mode: mode.into(),
             by: format!("response {}", response.name),
         };
-        self.write(Record::Run(RunRecord { run, event }));
+        self.draft.write(Record::Run(RunRecord { run, event }));
     }
 
     /// Ends an attempt whose next rung will not come: none applies, or the incident ends. `true`:
     /// there was one.
     pub(super) fn end_attempt(&mut self, id: IncidentId) -> bool {
-        let incident = self.incident(id).filter(|incident| incident.rung > 0);
+        let incident = self.draft.incident(id).filter(|incident| incident.rung > 0);
         let Some(incident) = incident else { return false };
         let Some((run, _, Some(outcome))) = incident.runs.last().cloned() else { return false };
         let Some(attempt) = self.attempt(&incident.subject, run, outcome) else { return false };
         self.write_incident(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
-        self.write(attempt);
+        self.draft.write(attempt);
         true
     }
 
     /// What else is written down when a run ends.
     pub(in crate::cell) fn run_ended(&mut self, run: RunId, outcome: Outcome) {
-        let Some(ended) = self.cell.state.runs.get(&run) else { return };
+        let Some(ended) = self.draft.cell.state.runs.get(&run) else { return };
         if ended.plan.is_routine() {
             return;
         }
@@ -249,14 +256,14 @@ impl Draft {
             if outcome == Outcome::Undone && !ended.has_changed(Changes::is_of_cluster) {
                 return;
             }
-            let subject = self.cell.aim_of(ended).subject;
+            let subject = self.draft.cell.aim_of(ended).subject;
             if let Some(attempt) = self.attempt(&subject, run, outcome) {
-                self.write(attempt);
+                self.draft.write(attempt);
             }
             return;
         }
-        let Some(incident) = ended.incident.and_then(|id| self.incident(id)) else { return };
-        let response = self.cell.response(incident.subject.response.as_str());
+        let Some(incident) = ended.incident.and_then(|id| self.draft.incident(id)) else { return };
+        let response = self.draft.cell.response(incident.subject.response.as_str());
         let has_next = response.is_some_and(|response| incident.rung < response.ladder.len());
         // what a person gave up does not go on by itself, nor what destroyed something
         let is_over =
@@ -274,20 +281,20 @@ impl Draft {
         let (id, subject) = (incident.id, incident.subject.clone());
         let attempt = if is_last { self.attempt(&subject, run, outcome) } else { None };
         if !is_last {
-            let streaks = Streaks { is_tried: true, ..self.cell.streaks_of(id) };
-            self.cell.streaks.insert_mut(id, streaks);
+            let streaks = Streaks { is_tried: true, ..self.draft.cell.streaks_of(id) };
+            self.draft.cell.streaks.insert_mut(id, streaks);
         }
         self.write_incident(id, IncidentEvent::RungEnded { run, outcome, is_last });
         if let Some(attempt) = attempt {
-            self.write(attempt);
+            self.draft.write(attempt);
         }
     }
 
     /// When a question that gets a no now comes again at the earliest.
     pub(in crate::cell) fn asks_again(&self, run: RunId) -> Option<Time> {
-        let asked = self.cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
-        let (response, subject) = self.cell.answered(asked)?;
-        let mut ledger = self.cell.state.ledgers.get(&subject).cloned().unwrap_or_default();
+        let asked = self.draft.cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
+        let (response, subject) = self.draft.cell.answered(asked)?;
+        let mut ledger = self.draft.cell.state.ledgers.get(&subject).cloned().unwrap_or_default();
         ledger.ended(Attempt { denied: true, ..self.ended(run, Outcome::Cancelled)? });
         ledger.asks_again(&response.guards.backoff).map(|(_, at)| at)
     }
@@ -299,12 +306,12 @@ impl Draft {
     }
 
     fn ended(&self, run: RunId, outcome: Outcome) -> Option<Attempt> {
-        let run = self.cell.state.runs.get(&run)?;
+        let run = self.draft.cell.state.runs.get(&run)?;
         Some(Attempt {
             run: run.id,
             playbook: run.plan.playbook.clone(),
             outcome,
-            at: self.now,
+            at: self.draft.now,
             approved: run.consent().is_some(),
             destructive: is_destructive(run),
             denied: run.refusal().is_some(),

@@ -1,12 +1,12 @@
 //! Confirms, closes and reopens incidents from probe results.
 
+use super::IncidentHandler;
 use crate::{
     base::{
         id::{IncidentId, MemberName},
         time::Time,
     },
     cell::{
-        Draft,
         fault::domain_of,
         variables::{missing, response_bindings, signals},
     },
@@ -15,47 +15,51 @@ use crate::{
     rules::response::Response,
 };
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Takes the last look as one sample of each open incident, then decides. The look was asked for
     /// at `began`.
     pub(in crate::cell) fn sample(&mut self, began: Time) {
-        self.cancel_if_back();
+        self.draft.executor().cancel_if_back();
         self.end_if_blocking();
         self.open_due();
         self.sample_those(false);
-        self.look_again_for_incidents(began);
+        self.draft.observer().look_again_for_incidents(began);
     }
 
     /// The same for incidents about nodes and API servers, or for the others.
     pub(in crate::cell) fn sample_those(&mut self, of_nodes: bool) {
         for id in self.open_ids() {
-            let Some(subject) = self.incident(id).map(|incident| incident.subject.clone()) else {
+            let Some(subject) = self.draft.incident(id).map(|incident| incident.subject.clone())
+            else {
                 continue;
             };
-            let Some(response) = self.cell.response(subject.response.as_str()).cloned() else {
+            let Some(response) = self.draft.cell.response(subject.response.as_str()).cloned()
+            else {
                 continue;
             };
-            if self.is_of_nodes(response.about) != of_nodes {
+            if self.draft.cell.is_of_nodes(response.about) != of_nodes {
                 continue;
             }
             let (confirms, healthy) = self.sample_of(&subject, &response);
-            let mut streaks = self.cell.streaks_of(id);
-            streaks.sample(confirms.ok(), healthy, self.now, &response.grace);
-            streaks.is_tried &=
-                self.incident(id).is_some_and(|incident| self.earlier_applies(incident, &response));
+            let mut streaks = self.draft.cell.streaks_of(id);
+            streaks.sample(confirms.ok(), healthy, self.draft.now, &response.grace);
+            streaks.is_tried &= self
+                .draft
+                .incident(id)
+                .is_some_and(|incident| self.earlier_applies(incident, &response));
             // only a sample ends a grace, and the next one in turn may be many seconds later
             let ends = streaks.confirming.due(&response.grace);
-            if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.now) {
-                self.cell.sight.nodes.due = self.cell.sight.nodes.due.min(ends);
+            if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.draft.now) {
+                self.draft.cell.sight.nodes.due = self.draft.cell.sight.nodes.due.min(ends);
             }
-            self.cell.streaks.insert_mut(id, streaks);
+            self.draft.cell.streaks.insert_mut(id, streaks);
             self.settle(id, &response);
         }
     }
 
     /// The ids of the open incidents.
     pub(in crate::cell) fn open_ids(&self) -> Vec<IncidentId> {
-        self.cell.state.open_incidents().map(|incident| incident.id).collect()
+        self.draft.cell.state.open_incidents().map(|incident| incident.id).collect()
     }
 
     /// What the last look says about one subject: whether `confirm` holds (or what was missing),
@@ -65,17 +69,19 @@ impl Draft {
         subject: &Subject,
         response: &Response,
     ) -> (Result<bool, String>, Option<bool>) {
-        let signals = signals(&self.cell, subject, response, self.now);
-        let bindings = response_bindings(&self.cell, subject, &signals, self.now);
+        let signals = signals(&self.draft.cell, subject, response, self.draft.now);
+        let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
         let confirms = response.confirm.truth(&bindings).map_err(|error| missing(&error));
-        (confirms, self.cell.is_well(response, subject, self.now))
+        (confirms, self.draft.cell.is_well(response, subject, self.draft.now))
     }
 
     /// Confirms, contradicts, decides or closes after a sample.
     fn settle(&mut self, id: IncidentId, response: &Response) {
-        let Some(incident) = self.incident(id) else { return };
-        let complete = self.cell.streaks_of(id).confirming.is_complete(self.now, &response.grace);
-        let (verdict, text) = domain_of(response.about).verdict(&self.cell, &incident.subject);
+        let Some(incident) = self.draft.incident(id) else { return };
+        let complete =
+            self.draft.cell.streaks_of(id).confirming.is_complete(self.draft.now, &response.grace);
+        let (verdict, text) =
+            domain_of(response.about).verdict(&self.draft.cell, &incident.subject);
         if complete && incident.confirmed_at.is_none() {
             let event = IncidentEvent::IncidentConfirmed { verdict, text };
             self.write_incident(id, event);
@@ -89,11 +95,12 @@ impl Draft {
     }
 
     fn close_if_over(&mut self, id: IncidentId, response: &Response) -> bool {
-        let Some(incident) = self.incident(id) else { return true };
+        let Some(incident) = self.draft.incident(id) else { return true };
         if incident.is_repairing() {
             return false;
         }
-        let is_well = self.cell.streaks_of(id).healthy.is_complete(self.now, &response.grace);
+        let is_well =
+            self.draft.cell.streaks_of(id).healthy.is_complete(self.draft.now, &response.grace);
         let has_no_signals = self.has_no_signals(&incident.subject, response);
         if !is_well && !has_no_signals {
             return false;
@@ -114,7 +121,7 @@ impl Draft {
     /// Who of the inventory does not vote although all is well: nobody brings them back by itself.
     fn what_is_missing(&self) -> Option<String> {
         let missing: Vec<&str> =
-            self.cell.not_voting().into_iter().map(MemberName::as_str).collect();
+            self.draft.cell.not_voting().into_iter().map(MemberName::as_str).collect();
         (!missing.is_empty()).then(|| {
             format!(
                 "{} of the inventory do not vote: move the old data of each aside (keep it: it may hold what \
@@ -129,19 +136,19 @@ impl Draft {
     pub(in crate::cell) fn close(&mut self, id: IncidentId, outcome: Closed, why: Option<String>) {
         self.end_attempt(id);
         self.write_incident(id, IncidentEvent::IncidentClosed { outcome, why });
-        self.cell.streaks.remove_mut(&id);
+        self.draft.cell.streaks.remove_mut(&id);
     }
 
     /// Whether nothing speaks any more: no alert fires or is remembered, and nothing could ever say
     /// that the subject is well.
     fn has_no_signals(&self, subject: &Subject, response: &Response) -> bool {
-        let signals = signals(&self.cell, subject, response, self.now);
+        let signals = signals(&self.draft.cell, subject, response, self.draft.now);
         let silent = signals.iter().all(|s| s.firing + s.silenced + s.resolved == 0);
-        silent && !domain_of(response.about).has_readings(&self.cell, subject)
+        silent && !domain_of(response.about).has_readings(&self.draft.cell, subject)
     }
 
     /// Adds a record about an incident.
     pub(super) fn write_incident(&mut self, incident: IncidentId, event: IncidentEvent) {
-        self.write(Record::Incident(IncidentRecord { incident, event }));
+        self.draft.write(Record::Incident(IncidentRecord { incident, event }));
     }
 }

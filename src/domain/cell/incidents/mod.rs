@@ -9,3 +9,10 @@ pub(super) mod preemption;
 pub(super) mod quarantine;
 mod schedule;
 pub(super) mod subject;
+
+use super::Draft;
+
+/// Opens, confirms and closes incidents, and dispatches their runs.
+pub(super) struct IncidentHandler<'d> {
+    pub(super) draft: &'d mut Draft,
+}

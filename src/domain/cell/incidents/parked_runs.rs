@@ -1,20 +1,18 @@
 //! Handles a parked run that blocks the repair of a lost quorum.
 //!
-//! One run works on a cluster at a time, and one that is parked waits for a person. That may take a night, and
-//! the repair of one member must not keep a whole cluster down for as long. So it is taken back; past its point of
-//! no return its finalizers clean up. That is tried once. Where it parks again somebody has to look, and what a
-//! person began, or what may have destroyed data, is never ended unasked: then it is told who is in the way, and
-//! what ends that.
+//! A parked run holds the cluster until an operator acts, which may take hours. If it only repairs one member, it is
+//! rolled back once, or its finalizers run if it is past the point of no return. A run that parks again, was started
+//! manually or may have destroyed data is never ended automatically. The decision then names it and says how to end it.
 //!
-//! A join can neither go on nor be cleaned up without a quorum. It is given up as it stands, parked or not: its member
-//! is masked or told to join, and votes on nothing.
+//! A join can neither continue nor roll back without a quorum, so it is abandoned as it is. Its member is masked or
+//! configured to join, and does not vote.
 
 use std::time::Duration;
 
-use super::{preemption::touches_etcd, quarantine::inhibited};
+use super::{IncidentHandler, preemption::touches_etcd, quarantine::inhibited};
 use crate::{
     base::id::EtcdId,
-    cell::{Cell, Draft},
+    cell::Cell,
     etcd::probe::observation::Observation,
     journal::record::Record,
     rules::{
@@ -136,11 +134,12 @@ fn only_fails_to_start(run: &Run) -> bool {
         && left.iter().all(|(_, entry)| entry.call.traits.releases)
 }
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Gives up a run that waits for an API server or a dead host, which may in turn wait for the next run.
     fn end_if_nobody_is_needed(&mut self) {
-        let run = self.cell.state.open_run();
-        let Some(run) = run.filter(|run| self.cell.is_parked_needlessly(run, self.now)) else {
+        let run = self.draft.cell.state.open_run();
+        let Some(run) = run.filter(|run| self.draft.cell.is_parked_needlessly(run, self.draft.now))
+        else {
             return;
         };
         let why = "it was parked, nothing of it needs a person, and other repairs must not wait";
@@ -150,7 +149,7 @@ impl Draft {
         let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
         let undo = run.past_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
-        self.write(Record::Run(RunRecord { run: run.id, event }));
+        self.draft.write(Record::Run(RunRecord { run: run.id, event }));
     }
 
     /// Ends a run of less weight once the quorum has been gone for long enough; not while somebody has
@@ -158,24 +157,33 @@ impl Draft {
     pub(super) fn end_if_blocking(&mut self) {
         self.end_if_nobody_is_needed();
         self.abandon_preempted_run();
-        let Some(look) = self.cell.sight.look.clone() else { return };
+        let Some(look) = self.draft.cell.sight.look.clone() else { return };
         if !look.judgement.lacks_quorum() {
-            self.cell.sight.without_quorum = None;
+            self.draft.cell.sight.without_quorum = None;
             return;
         }
-        let since = *self.cell.sight.without_quorum.get_or_insert(self.now);
-        let run = self.cell.state.open_run().filter(|run| self.cell.may_end_unasked(run, &look));
-        let Some(run) = run.filter(|run| may_turn_back(run) || self.cell.only_joins(run, &look))
+        let since = *self.draft.cell.sight.without_quorum.get_or_insert(self.draft.now);
+        let run = self
+            .draft
+            .cell
+            .state
+            .open_run()
+            .filter(|run| self.draft.cell.may_end_unasked(run, &look));
+        let Some(run) =
+            run.filter(|run| may_turn_back(run) || self.draft.cell.only_joins(run, &look))
         else {
             return;
         };
-        let answers = run.incident.and_then(|id| Some(&self.incident(id)?.subject.response));
-        if answers.is_none_or(|response| inhibited(&self.cell, response, self.now).is_none())
-            && self.cell.preempts(run, self.now).is_none()
+        let answers = run.incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
+        if answers
+            .is_none_or(|response| inhibited(&self.draft.cell, response, self.draft.now).is_none())
+            && self.draft.cell.preempts(run, self.draft.now).is_none()
         {
             return; // nobody wants to repair it yet
         }
-        if self.now.since(since) < GONE_FOR || self.cell.is_left_to_people(self.now) {
+        if self.draft.now.since(since) < GONE_FOR
+            || self.draft.cell.is_left_to_people(self.draft.now)
+        {
             return;
         }
         let (id, undo) = (run.id, run.past_return.is_none());
@@ -186,7 +194,7 @@ impl Draft {
         };
         if run.parked.is_none() {
             let (why, armed) = ("no member can join without a quorum".into(), parking::armed(run));
-            self.write(Record::Run(RunRecord {
+            self.draft.write(Record::Run(RunRecord {
                 run: id,
                 event: RunEvent::RunParked { why, armed },
             }));
@@ -194,6 +202,6 @@ impl Draft {
         let why = "it was parked while the cluster lost its quorum: a more urgent repair needs the cluster";
         let failure = Failure::new(ErrorKind::RefusedByGuard, why);
         let event = RunEvent::UnwindStarted { outcome, failure, undo };
-        self.write(Record::Run(RunRecord { run: id, event }));
+        self.draft.write(Record::Run(RunRecord { run: id, event }));
     }
 }

@@ -1,7 +1,7 @@
 //! Ranks the incidents that compete for the cluster's single run.
 //!
-//! A question about a node may stand for long, and comes again. It must not keep waiting what is graver, nor what
-//! needs no answer.
+//! An approval request for a node can stay open for a long time, and is repeated. It must not delay a more urgent
+//! repair, or one that needs no approval.
 
 use crate::{
     api_server::verdict::Verdict,

@@ -3,9 +3,10 @@
 //! A lesser run is cancelled at its next step boundary, unless it is past its point of no return. If it does not touch
 //! etcd, a rollback that fails or takes too long is abandoned, and what remains is listed with the run.
 
+use super::IncidentHandler;
 use crate::{
     base::time::Time,
-    cell::{Cell, Draft, guards::decision_beside},
+    cell::{Cell, guards::decision_beside},
     incident::{Incident, decision::Action},
     journal::record::Record,
     rules::{
@@ -85,16 +86,18 @@ pub(in crate::cell) fn touches_etcd(run: &Run) -> bool {
     })
 }
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Abandons a parked run that does not touch etcd and would keep a quorum repair waiting.
     pub(super) fn abandon_preempted_run(&mut self) {
-        let Some(run) = self.cell.state.open_run().filter(|run| !touches_etcd(run)) else { return };
+        let Some(run) = self.draft.cell.state.open_run().filter(|run| !touches_etcd(run)) else {
+            return;
+        };
         let Some(parked) = &run.parked else { return };
-        let Some(why) = self.cell.preempts(run, self.now) else { return };
+        let Some(why) = self.draft.cell.preempts(run, self.draft.now) else { return };
         let message = format!("abandoned: {why}. It had parked: {}", parking::cause(parked));
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
         let undo = run.past_return.is_none() && !parking::is_at_its_end(run);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
-        self.write(Record::Run(RunRecord { run: run.id, event }));
+        self.draft.write(Record::Run(RunRecord { run: run.id, event }));
     }
 }

@@ -1,16 +1,16 @@
 //! Inhibition between responses, and the quarantine that extends it after a recovery.
 //!
-//! When etcd or the API servers are back, all that they have of the nodes is from before. Whoever believes it then
-//! takes healthy nodes for dead ones: so nodes are left alone until each was heard again, or is known to be
-//! silent.
+//! After etcd or the API servers recover, their node status is stale and healthy nodes can look dead. Nodes are
+//! therefore left alone until each has reported again or is known to be unresponsive.
 
+use super::IncidentHandler;
 use crate::{
     base::{
         id::{IncidentId, ResponseName},
         time::{Time, format_duration},
     },
     cell::{
-        Cell, Draft,
+        Cell,
         fault::domain_of,
         variables::{response_bindings, signals},
     },
@@ -65,13 +65,13 @@ fn rule_of<'r>(cell: &Cell, response: &'r Response) -> Option<&'r Quarantine> {
     response.quarantine.as_ref().filter(|_| cell.inventory().kubernetes.is_some())
 }
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Begins the quarantine once what was confirmed is not in question any more, and ends it. `true`: it goes on.
     /// The incident may stay confirmed beyond it: one API server of several may be down for days.
     pub(super) fn is_in_quarantine(&mut self, id: IncidentId, response: &Response) -> bool {
-        let Some(rule) = rule_of(&self.cell, response) else { return false };
-        let Some(incident) = self.incident(id) else { return false };
-        let is_in_question = domain_of(response.about).is_in_question(&self.cell);
+        let Some(rule) = rule_of(&self.draft.cell, response) else { return false };
+        let Some(incident) = self.draft.incident(id) else { return false };
+        let is_in_question = domain_of(response.about).is_in_question(&self.draft.cell);
         let is_over = !is_in_question && !incident.is_repairing();
         match incident.quarantine {
             Quarantined::No | Quarantined::Since(_)
@@ -98,15 +98,16 @@ impl Draft {
         response: &Response,
         (rule, since): (&Quarantine, Time),
     ) -> Option<String> {
-        let lasted = self.now.since(since);
+        let lasted = self.draft.now.since(since);
         if lasted < rule.at_least {
             return None;
         }
         if lasted >= rule.at_most {
             return Some(format!("it lasted for {}", format_duration(rule.at_most)));
         }
-        let signals = signals(&self.cell, &incident.subject, response, self.now);
-        let bindings = response_bindings(&self.cell, &incident.subject, &signals, self.now);
+        let signals = signals(&self.draft.cell, &incident.subject, response, self.draft.now);
+        let bindings =
+            response_bindings(&self.draft.cell, &incident.subject, &signals, self.draft.now);
         let is_over = rule.until.truth(&bindings) == Ok(true);
         is_over.then(|| format!("{} holds", rule.until.source()))
     }

@@ -1,17 +1,18 @@
 //! Starts scheduled playbooks, such as backups and drills.
 //!
-//! Such a run changes nothing of the cluster, so no guard of a repair is asked. It has the cluster's one place for a
-//! run all the same, and gives that up for whatever repair wants it.
+//! A scheduled run does not change the cluster, so the repair guards do not apply. It occupies the cluster's single run
+//! slot, and yields it to any repair.
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use super::IncidentHandler;
 use crate::{
     base::{
         id::RunId,
         time::{Time, format_duration},
     },
     cell::{
-        Cell, Draft,
+        Cell,
         guards::{decision_beside, pause_text},
     },
     incident::{
@@ -42,16 +43,16 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl IncidentHandler<'_> {
     /// Begins the first one that is due; after a look, and after the decisions that this led to.
     pub(in crate::cell) fn start_scheduled(&mut self) {
-        let cell = &self.cell;
+        let cell = &self.draft.cell;
         let Some(look) = cell.look().filter(|look| look.judgement.has_quorum()) else { return };
         if cell.is_stopping
             || cell.state.open_run().is_some()
-            || cell.is_needed_for_repairs(self.now)
+            || cell.is_needed_for_repairs(self.draft.now)
             || cell.claimed_by_another(look).is_some()
-            || pause_text(cell, self.now).is_some()
+            || pause_text(cell, self.draft.now).is_some()
         {
             return;
         }
@@ -59,7 +60,7 @@ impl Draft {
         let due = cell.inventory().schedule.iter().find_map(|(name, every)| {
             let last = cell.state.routines.get(name);
             let playbook = cell.setup.rules.playbooks.get(name).filter(|playbook| {
-                last.is_none_or(|last| last.due(*every, rebuilt) <= self.now)
+                last.is_none_or(|last| last.due(*every, rebuilt) <= self.draft.now)
                     && playbook.may_be_scheduled()
             })?;
             Some((cell.plan(playbook, BTreeMap::new()).ok()?, *every))
@@ -72,7 +73,7 @@ impl Draft {
             mode: Mode::Auto.into(),
             by: format!("the schedule, every {}", format_duration(every)),
         };
-        let run = RunId(self.cell.ids.make(self.now));
-        self.write(Record::Run(RunRecord { run, event }));
+        let run = RunId(self.draft.cell.ids.make(self.draft.now));
+        self.draft.write(Record::Run(RunRecord { run, event }));
     }
 }

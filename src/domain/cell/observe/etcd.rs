@@ -1,15 +1,15 @@
 //! Schedules etcd probes and applies their results.
 //!
-//! While all is well a look asks the client ports only; anything else, and once a minute, it asks
-//! every vantage. A look sets what the cluster is known to have been, keeps the last revision seen,
-//! and notices what no alert says. It never acts.
+//! A healthy cluster is probed only at its client ports. Every source is probed once a minute, and whenever something
+//! is wrong. A probe updates the stored observation and detects problems that no alert reports.
 
 use std::{sync::Arc, time::Duration};
 
+use super::Observer;
 use crate::{
     base::{id::MemberName, time::Time},
     cell::{
-        Away, Draft, Sight,
+        Away, Sight,
         commands::types::{OrderError, Reply, Ticket},
         effect::{Effect, LookWanted, Note},
         input::Looked,
@@ -79,20 +79,21 @@ impl Sight {
     }
 }
 
-impl Draft {
+impl Observer<'_> {
     /// Starts the look and the reconciliation that are due.
     pub(in crate::cell) fn start_looks(&mut self) {
-        if self.cell.setup.is_retired {
+        if self.draft.cell.setup.is_retired {
             return;
         }
-        let (now, due) = (self.now, self.reconcile_due());
-        let sight = &mut self.cell.sight;
-        if self.cell.setup.cluster.alertmanager.is_some() && due <= now && !sight.reconciling {
+        let (now, due) = (self.draft.now, self.reconcile_due());
+        let sight = &mut self.draft.cell.sight;
+        if self.draft.cell.setup.cluster.alertmanager.is_some() && due <= now && !sight.reconciling
+        {
             sight.reconciling = true;
             sight.reconcile_due = now.after(RECONCILE_EVERY);
-            self.effects.push(Effect::Reconcile);
+            self.draft.effects.push(Effect::Reconcile);
         }
-        if self.cell.sight.look_due <= now && self.cell.sight.looking.is_none() {
+        if self.draft.cell.sight.look_due <= now && self.draft.cell.sight.looking.is_none() {
             self.start_look();
         }
         self.start_node_look();
@@ -100,9 +101,9 @@ impl Draft {
     }
 
     fn start_look(&mut self) {
-        let now = self.now;
-        let has_open = self.cell.state.open_incidents().next().is_some();
-        let sight = &mut self.cell.sight;
+        let now = self.draft.now;
+        let has_open = self.draft.cell.state.open_incidents().next().is_some();
+        let sight = &mut self.draft.cell.sight;
         let is_healthy = sight.look.as_ref().is_some_and(|look| look.judgement.is_healthy());
         sight.awaited.append(&mut sight.waiting);
         let is_asked = !sight.awaited.is_empty();
@@ -117,65 +118,67 @@ impl Draft {
         });
         let tools = has_open || is_asked;
         sight.looking = Some(now);
-        self.effects.push(Effect::Look(LookWanted { is_shallow, outage, tools }));
+        self.draft.effects.push(Effect::Look(LookWanted { is_shallow, outage, tools }));
     }
 
     /// Makes a full look due now.
     pub(in crate::cell) fn look_soon(&mut self) {
-        let now = self.now;
-        (self.cell.sight.look_due, self.cell.sight.full_due) = (now, now);
-        self.cell.sight.nodes.due = now;
+        let now = self.draft.now;
+        (self.draft.cell.sight.look_due, self.draft.cell.sight.full_due) = (now, now);
+        self.draft.cell.sight.nodes.due = now;
     }
 
     /// Makes a full look due now; who asked is answered when one that is started after this is complete.
     pub(in crate::cell) fn look_for(&mut self, ticket: Ticket) {
-        self.cell.sight.waiting.push(ticket);
+        self.draft.cell.sight.waiting.push(ticket);
         self.look_soon();
         self.refuse_if_retired();
     }
 
     /// Nobody waits for a look that will not come.
     pub(in crate::cell) fn refuse_if_retired(&mut self) {
-        if !self.cell.setup.is_retired {
+        if !self.draft.cell.setup.is_retired {
             return;
         }
-        let message = format!("cluster {} is not in the inventory any more", self.cell.name());
-        let examined = self.cell.sight.examination.waiting();
-        self.cell.sight.waiting.extend(examined.into_iter().map(|(ticket, _)| ticket));
+        let message =
+            format!("cluster {} is not in the inventory any more", self.draft.cell.name());
+        let examined = self.draft.cell.sight.examination.waiting();
+        self.draft.cell.sight.waiting.extend(examined.into_iter().map(|(ticket, _)| ticket));
         self.refuse_waiting(&message);
     }
 
     fn refuse_waiting(&mut self, message: &str) {
-        let sight = &mut self.cell.sight;
+        let sight = &mut self.draft.cell.sight;
         let waiting = sight.awaited.drain(..).chain(sight.waiting.drain(..));
         for ticket in waiting {
             let refused = OrderError::Conflict { message: message.to_owned(), run: None };
-            self.effects.push(Effect::Answer(ticket, Err(refused)));
+            self.draft.effects.push(Effect::Answer(ticket, Err(refused)));
         }
     }
 
     /// When to be stepped again for looks.
     pub(in crate::cell) fn wake_for_looks(&mut self) {
-        if self.cell.setup.is_retired {
+        if self.draft.cell.setup.is_retired {
             return;
         }
-        let sight = &self.cell.sight;
+        let sight = &self.draft.cell.sight;
         let (look, reconcile) = (sight.looking.is_none(), !sight.reconciling);
         let (look_due, reconcile_due) = (sight.look_due, self.reconcile_due());
         if look {
-            self.wake_at(look_due);
+            self.draft.wake_at(look_due);
         }
         self.wake_for_nodes();
         self.wake_for_examination();
-        if reconcile && self.cell.setup.cluster.alertmanager.is_some() {
-            self.wake_at(reconcile_due);
+        if reconcile && self.draft.cell.setup.cluster.alertmanager.is_some() {
+            self.draft.wake_at(reconcile_due);
         }
     }
 
     /// Also right before an incident's wait is over: who was paged with us has silenced its alerts by then.
     fn reconcile_due(&self) -> Time {
-        let due = self.cell.sight.reconcile_due;
-        let ends = self.cell.state.open_incidents().filter_map(|one| one.standing.as_ref()?.until);
+        let due = self.draft.cell.sight.reconcile_due;
+        let ends =
+            self.draft.cell.state.open_incidents().filter_map(|one| one.standing.as_ref()?.until);
         let ahead = ends.map(|end| end.before(RECONCILE_AHEAD));
         ahead
             .filter(|at| at.after(RECONCILE_EVERY) > due.after(RECONCILE_AHEAD))
@@ -184,65 +187,66 @@ impl Draft {
 
     /// A look brought nothing: it is tried again, and meanwhile nothing new is known.
     pub(in crate::cell) fn look_failed(&mut self, why: &str) {
-        self.notes.push(Note::LookFailed(why.into()));
-        let began = self.cell.sight.looking.take().unwrap_or(self.now);
-        self.cell.sight.failed = Some(why.to_owned());
-        self.cell.sight.away.clear(); // who is back meanwhile and gone again has its time anew
-        self.refuse_waiting(&format!("{} was not looked at: {why}", self.cell.name()));
-        self.cell.sight.look_due = self.now.after(self.cell.setup.look_every);
+        self.draft.notes.push(Note::LookFailed(why.into()));
+        let began = self.draft.cell.sight.looking.take().unwrap_or(self.draft.now);
+        self.draft.cell.sight.failed = Some(why.to_owned());
+        self.draft.cell.sight.away.clear(); // who is back meanwhile and gone again has its time anew
+        self.refuse_waiting(&format!("{} was not looked at: {why}", self.draft.cell.name()));
+        self.draft.cell.sight.look_due = self.draft.now.after(self.draft.cell.setup.look_every);
         self.look_again_for_incidents(began);
-        self.open_due();
-        self.decide_all();
+        self.draft.incidents().open_due();
+        self.draft.incidents().decide_all();
     }
 
     /// Takes a look in: observed row, verdict, samples of the open incidents.
     pub(in crate::cell) fn take_look(&mut self, looked: &Looked) {
-        let now = self.now;
-        let asked = self.cell.sight.looking.take().unwrap_or(looked.began);
-        if looked.began < self.cell.sight.seen_from.max(self.cell.sight.voters_from) {
+        let now = self.draft.now;
+        let asked = self.draft.cell.sight.looking.take().unwrap_or(looked.began);
+        if looked.began < self.draft.cell.sight.seen_from.max(self.draft.cell.sight.voters_from) {
             return; // the next one is due already
         }
         let mut look = self.judge(looked.evidence.clone());
         let is_unsure = looked.is_shallow && !look.judgement.is_healthy();
-        let sight = &mut self.cell.sight;
+        let sight = &mut self.draft.cell.sight;
         sight.failed = None;
         let ended = sight.observed.as_ref().and_then(|row| Some(row.ended.as_ref()?.at));
         sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
         self.observe(&mut look);
-        look.weigh(self.cell.known()); // this look may be the one that shows the end of the writes
+        look.weigh(self.draft.cell.known()); // this look may be the one that shows the end of the writes
         if !looked.is_shallow {
             let late = self.too_late(asked, looked.began);
             self.warn(&look, read_before, late);
-            self.tend_claims(&look);
+            self.draft.effects.extend(self.draft.cell.claim_effects(&look));
             self.time_next_full(&look, asked);
         }
         self.report_foreign(&look.evidence);
-        self.end_words(&look);
-        self.cell.sight.miss(&look, now);
+        self.draft.commands().end_words(&look);
+        self.draft.cell.sight.miss(&look, now);
         // it is kept, and a copy has none of the spare room that its sentences grew with
-        self.cell.sight.look = Some(Arc::new(look.clone()));
+        self.draft.cell.sight.look = Some(Arc::new(look.clone()));
         if is_unsure {
             self.look_soon(); // something is wrong: ask every vantage before saying anything
             return;
         }
-        if self.cell.sight.look_due <= asked && self.cell.sight.waiting.is_empty() {
-            self.cell.sight.look_due = now.after(self.cell.setup.look_every);
+        if self.draft.cell.sight.look_due <= asked && self.draft.cell.sight.waiting.is_empty() {
+            self.draft.cell.sight.look_due = now.after(self.draft.cell.setup.look_every);
         }
         if !looked.is_shallow {
             self.answer_waiting();
         }
         self.append_health();
-        self.sample(asked);
-        self.check_follow_ups();
-        self.start_cleaning();
-        self.start_scheduled();
+        self.draft.incidents().sample(asked);
+        self.draft.cleaner().check_follow_ups();
+        self.draft.cleaner().start_cleaning();
+        self.draft.incidents().start_scheduled();
     }
 
     /// Where a look at an open incident waited so long for its place that no grace can come to its end.
     fn too_late(&self, asked: Time, began: Time) -> Option<Warning> {
-        let opened = self.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
+        let opened =
+            self.draft.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
         let text = "its looks wait for their turn so long that a grace may begin anew each time: too many \
                     clusters with an incident are silent. Raise quorate's hard limit of open files, and `watch.concurrent`";
         (began.since(asked.max(opened)) > self.gap(false)? / 2)
@@ -251,11 +255,12 @@ impl Draft {
 
     /// Takes in what a full look found wrong, and notes what is new or over.
     fn warn(&mut self, look: &Observation, read_before: Option<i64>, late: Option<Warning>) {
-        let setup = self.cell.setup.clone();
-        let other = self.cell.claimed_by_another(look).map(ToString::to_string);
-        let blocked = self.cell.blocked_by(look);
-        let sight = &mut self.cell.sight;
-        let mut found = warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.now);
+        let setup = self.draft.cell.setup.clone();
+        let other = self.draft.cell.claimed_by_another(look).map(ToString::to_string);
+        let blocked = self.draft.cell.blocked_by(look);
+        let sight = &mut self.draft.cell.sight;
+        let mut found =
+            warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.draft.now);
         found.extend(diverged(look, read_before, &sight.warnings));
         found.extend(late);
         found.extend(other.map(|text| Warning { about: Concern::Claimed, text }));
@@ -263,102 +268,108 @@ impl Draft {
         let before = std::mem::replace(&mut sight.warnings, found.into_iter().collect());
         let new = sight.warnings.iter().filter(|one| !before.contains(one));
         let over = before.iter().filter(|one| !sight.warnings.contains(one));
-        self.notes.extend(new.cloned().map(Note::Warned));
-        self.notes.extend(over.cloned().map(Note::Mended));
+        self.draft.notes.extend(new.cloned().map(Note::Warned));
+        self.draft.notes.extend(over.cloned().map(Note::Mended));
     }
 
     /// The next full look at a healthy cluster, unless another was asked for meanwhile.
     fn time_next_full(&mut self, look: &Observation, asked: Time) {
-        let sight = &mut self.cell.sight;
+        let sight = &mut self.draft.cell.sight;
         if sight.full_due > asked {
             return;
         }
         let row = sight.observed.as_ref().filter(|_| look.judgement.voters_current);
         let is_early = sight.eager > 0 && row.is_some_and(|row| row.has_unheard(&look.evidence));
         sight.eager -= u32::from(is_early);
-        sight.full_due = if is_early { self.now } else { self.now.after(FULL_EVERY) };
+        sight.full_due = if is_early { self.draft.now } else { self.draft.now.after(FULL_EVERY) };
     }
 
     fn answer_waiting(&mut self) {
-        for ticket in std::mem::take(&mut self.cell.sight.awaited) {
-            let text = format!("{} was looked at", self.cell.name());
-            self.effects.push(Effect::Answer(ticket, Ok(Reply { text })));
+        for ticket in std::mem::take(&mut self.draft.cell.sight.awaited) {
+            let text = format!("{} was looked at", self.draft.cell.name());
+            self.draft.effects.push(Effect::Answer(ticket, Ok(Reply { text })));
         }
     }
 
     /// Draws the verdict from readings, with what the open run quiesced.
     pub(in crate::cell) fn judge(&self, evidence: Evidence) -> Observation {
-        Observation::judge(evidence, &self.cell.quiesced(), self.cell.known(), self.now)
+        Observation::judge(
+            evidence,
+            &self.draft.cell.quiesced(),
+            self.draft.cell.known(),
+            self.draft.now,
+        )
     }
 
     /// Takes in a look of a run that has changed the members. The leader may be lost before the cell's own next look: a voter
     /// with the only data would be known as a learner, or a learner, which keeps naming a dead leader, would be believed.
     pub(in crate::cell) fn keep_new_voters(&mut self, look: &Observation) {
         let read = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
-        let is_news = read.zip(self.cell.sight.observed.as_ref()).is_some_and(|(read, row)| {
-            let roles = |set: &VoterSet| -> Vec<_> {
-                set.members.values().map(|one| (one.id, one.learner)).collect()
-            };
-            read.began >= row.at && roles(read) != roles(&row.voters)
-        });
+        let is_news =
+            read.zip(self.draft.cell.sight.observed.as_ref()).is_some_and(|(read, row)| {
+                let roles = |set: &VoterSet| -> Vec<_> {
+                    set.members.values().map(|one| (one.id, one.learner)).collect()
+                };
+                read.began >= row.at && roles(read) != roles(&row.voters)
+            });
         if is_news {
             self.observe(&mut look.clone());
-            self.cell.sight.voters_from = self.now;
+            self.draft.cell.sight.voters_from = self.draft.now;
             self.look_soon();
         }
     }
 
     /// The observed row after this look, where it changed.
     fn observe(&mut self, look: &mut Observation) {
-        let previous = self.cell.sight.observed.clone();
+        let previous = self.draft.cell.sight.observed.clone();
         let known = std::mem::take(&mut look.remembered);
         let mut row = if let Some(voters) =
             look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current)
         {
-            self.cell.sight.scraped = None;
-            let recoveries = self.cell.state.recoveries();
-            let words = &self.cell.state.attested;
-            let before = previous.as_deref().filter(|row| !row.is_given_up(words, self.now));
+            self.draft.cell.sight.scraped = None;
+            let recoveries = self.draft.cell.state.recoveries();
+            let words = &self.draft.cell.state.attested;
+            let before = previous.as_deref().filter(|row| !row.is_given_up(words, self.draft.now));
             let before = before.cloned();
-            let row = Observed::sighted(before, voters.clone(), known, self.now, recoveries);
+            let row = Observed::sighted(before, voters.clone(), known, self.draft.now, recoveries);
             let row = match previous.as_deref() {
                 Some(old) => self.after(old, row),
                 None => row,
             };
-            let spelled = row.spelled_otherwise(&self.cell.inventory().etcd.members);
-            Observed { ways: self.cell.sight.ways.clone(), spelled, ..row }
+            let spelled = row.spelled_otherwise(&self.draft.cell.inventory().etcd.members);
+            Observed { ways: self.draft.cell.sight.ways.clone(), spelled, ..row }
         } else {
             let Some(row) = previous.as_deref() else { return };
             let unled = Unled {
                 evidence: &look.evidence,
                 judgement: &look.judgement,
-                quiesced: &self.cell.quiesced(),
-                attested: &self.cell.state.attested,
+                quiesced: &self.draft.cell.quiesced(),
+                attested: &self.draft.cell.state.attested,
             };
-            let promoted = self.cell.state.open_run().map(Run::promoted).unwrap_or_default();
+            let promoted = self.draft.cell.state.open_run().map(Run::promoted).unwrap_or_default();
             row.clone().unled(unled).with_promoted(&look.evidence, &promoted)
         };
-        row.timing.is_ahead = self.cell.skew < 0;
+        row.timing.is_ahead = self.draft.cell.skew < 0;
         let is_news = previous.is_none_or(|before| row.is_news(&before));
         let row = Arc::new(row);
-        let sight = &mut self.cell.sight;
+        let sight = &mut self.draft.cell.sight;
         sight.observed = Some(row.clone());
         if is_news || sight.kept_at.is_none_or(|kept| row.at.since(kept) >= KEEP_EVERY) {
             sight.kept_at = Some(row.at);
-            self.observed = Some(row);
+            self.draft.observed = Some(row);
         }
     }
 
     /// A row with what became of the cluster and the members of the one before.
     fn after(&self, old: &Observed, row: Observed) -> Observed {
-        let (id, state) = (row.epoch.cluster_id, &self.cell.state);
+        let (id, state) = (row.epoch.cluster_id, &self.draft.cell.state);
         // one that was read after the run began is not the one whose loss was weighed
         let built =
             || state.runs.values().filter(|run| run.built == Some(id) && old.at < run.started_at);
         let is_rebuilt =
             if old.epoch.cluster_id == id { row.is_rebuilt } else { built().next().is_some() };
         let given_up = old.given_up_by(&row.voters, |name, member| {
-            let word = state.attested.get(name).filter(|word| word.is_given(self.now));
+            let word = state.attested.get(name).filter(|word| word.is_given(self.draft.now));
             built().any(|run| run.past_return.is_some())
                 || word.is_some_and(|word| word.is_about(Some(member), Some(old.epoch)))
         });
@@ -367,38 +378,38 @@ impl Draft {
 
     /// At a start: a clock that goes on from the journal has not counted the time in between, in which clients wrote.
     pub(in crate::cell) fn mark_downtime(&mut self) {
-        let Some(row) = &self.cell.sight.observed else { return };
+        let Some(row) = &self.draft.cell.sight.observed else { return };
         let has_ended = row.ended.as_ref().is_some_and(|end| end.is_final);
-        if (self.cell.skew < 0 || row.timing.is_ahead) && !has_ended {
+        if (self.draft.cell.skew < 0 || row.timing.is_ahead) && !has_ended {
             self.mark_gap();
         }
     }
 
     /// A wall clock that leaps forward may be all that shows of a virtual machine that was paused, and only later.
     pub(in crate::cell) fn take_skew(&mut self, skew: i64) {
-        if skew > std::mem::replace(&mut self.cell.skew, skew) {
+        if skew > std::mem::replace(&mut self.draft.cell.skew, skew) {
             self.mark_gap();
-            if self.cell.state.open_run().is_some() {
-                self.take_up();
+            if self.draft.cell.state.open_run().is_some() {
+                self.draft.executor().take_up();
             }
         }
     }
 
     fn mark_gap(&mut self) {
-        let Some(row) = &mut self.cell.sight.observed else { return };
-        Arc::make_mut(row).timing.gap = Some(self.now);
-        self.observed = Some(row.clone());
+        let Some(row) = &mut self.draft.cell.sight.observed else { return };
+        Arc::make_mut(row).timing.gap = Some(self.draft.now);
+        self.draft.observed = Some(row.clone());
     }
 
     /// Begins nothing more. How far the cluster was is written down, though it is no news: the next start
     /// would else know it as it was up to a minute earlier.
     pub(in crate::cell) fn stop(&mut self) {
-        self.cell.is_stopping = true;
-        let sight = &mut self.cell.sight;
+        self.draft.cell.is_stopping = true;
+        let sight = &mut self.draft.cell.sight;
         let row = sight.observed.clone().filter(|row| Some(row.at) != sight.kept_at);
         if let Some(row) = row {
             sight.kept_at = Some(row.at);
-            self.observed = Some(row);
+            self.draft.observed = Some(row);
         }
     }
 
@@ -406,8 +417,8 @@ impl Draft {
     /// that somebody restored.
     fn report_foreign(&mut self, evidence: &Evidence) {
         // A run that rebuilds the cluster gives it a new id: until it rests, its survivor looks foreign.
-        let rebuilding = self.cell.state.open_run().is_some_and(Run::is_active);
-        let observed = self.cell.sight.observed.clone().filter(|_| !rebuilding);
+        let rebuilding = self.draft.cell.state.open_run().is_some_and(Run::is_active);
+        let observed = self.draft.cell.sight.observed.clone().filter(|_| !rebuilding);
         let Some(observed) = observed else { return };
         let ours = observed.epoch.cluster_id;
         let answers = evidence.members.iter();
@@ -415,16 +426,16 @@ impl Draft {
             answers.filter_map(|(name, row)| Some((name, row.client.value()?.cluster_id)));
         let foreign = answers.filter(|(_, found)| *found != ours);
         let foreign = foreign.map(|(name, found)| (name.clone(), found)).collect();
-        let before = std::mem::replace(&mut self.cell.sight.foreign, foreign);
+        let before = std::mem::replace(&mut self.draft.cell.sight.foreign, foreign);
         // only beside a successor that leads may the old one be stopped: during an election that is told later
         let leads = evidence.voters.as_ref().is_some_and(|set| set.cluster_id == ours);
-        let Sight { foreign, told_old, .. } = &mut self.cell.sight;
+        let Sight { foreign, told_old, .. } = &mut self.draft.cell.sight;
         told_old.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
             let is_old = leads && observed.rebuilt_from() == Some(*found);
             if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
-                self.notes.push(Note::Foreign { member, found, ours, is_old });
+                self.draft.notes.push(Note::Foreign { member, found, ours, is_old });
             }
         }
     }
@@ -433,18 +444,18 @@ impl Draft {
     /// its beginning, so that two samples are never further apart than the grace allows.
     pub(in crate::cell) fn look_again_for_incidents(&mut self, began: Time) {
         if let Some(gap) = self.gap(false) {
-            let due = began.after(gap / 2).max(self.now);
-            self.cell.sight.look_due = self.cell.sight.look_due.min(due);
+            let due = began.after(gap / 2).max(self.draft.now);
+            self.draft.cell.sight.look_due = self.draft.cell.sight.look_due.min(due);
         }
     }
 
     /// How far apart the samples of the open incidents may be; `of_nodes`: of those that looks at nodes are the
     /// samples of.
     pub(super) fn gap(&self, of_nodes: bool) -> Option<Duration> {
-        let rules = &self.cell.setup.rules.responses;
-        let open = self.cell.state.open_incidents();
+        let rules = &self.draft.cell.setup.rules.responses;
+        let open = self.draft.cell.state.open_incidents();
         let open = open.filter_map(|incident| rules.get(&incident.subject.response));
-        let open = open.filter(|response| self.is_of_nodes(response.about) == of_nodes);
+        let open = open.filter(|response| self.draft.cell.is_of_nodes(response.about) == of_nodes);
         open.map(|response| response.grace.max_gap).min()
     }
 }

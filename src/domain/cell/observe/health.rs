@@ -1,8 +1,9 @@
 //! Records each change between healthy and unhealthy.
 
+use super::Observer;
 use crate::{
     base::id::NodeName,
-    cell::{Cell, Draft, fault::domain_of},
+    cell::{Cell, fault::domain_of},
     journal::{
         health::{Change, HealthChanged, Part, Verdict},
         record::Record,
@@ -11,23 +12,23 @@ use crate::{
     rules::response::About,
 };
 
-impl Draft {
+impl Observer<'_> {
     /// Takes in what a look at etcd says.
     pub(super) fn append_health(&mut self) {
-        let change = self.cell.changed(Part::Etcd, About::Etcd);
+        let change = self.draft.cell.changed(Part::Etcd, About::Etcd);
         self.write_health(change.into_iter().collect());
     }
 
     /// Takes in what a look at API servers and nodes says.
     pub(super) fn append_health_of_nodes(&mut self) {
-        let mut changes = self.cell.changed_nodes();
-        changes.extend(self.cell.changed(Part::Api, About::Api));
+        let mut changes = self.draft.cell.changed_nodes();
+        changes.extend(self.draft.cell.changed(Part::Api, About::Api));
         self.write_health(changes);
     }
 
     fn write_health(&mut self, changes: Vec<Change>) {
         if !changes.is_empty() {
-            self.write(Record::HealthChanged(HealthChanged { changes }));
+            self.draft.write(Record::HealthChanged(HealthChanged { changes }));
         }
     }
 }

@@ -5,3 +5,10 @@ mod health;
 mod hosts;
 pub(super) mod nodes;
 mod preflight;
+
+use super::Draft;
+
+/// Schedules probes and applies their results.
+pub(super) struct Observer<'d> {
+    pub(super) draft: &'d mut Draft,
+}

@@ -1,8 +1,7 @@
 //! Schedules probes of API servers and nodes, and applies their results.
 //!
-//! It is a look of its own: an API server that hangs may take as long as it likes, and no look at etcd waits
-//! for it. While the API server does not answer, all that it has of the nodes stands still, and nothing is
-//! concluded from it; for a while after it is back only leases that were seen to move speak.
+//! These probes are separate from etcd's, so a hung API server does not delay those. Node status is stale while the API
+//! server is down, and is not used. For a while afterwards, only leases that were seen to advance count.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use super::Observer;
 use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{
@@ -17,7 +17,7 @@ use crate::{
         time::Time,
     },
     cell::{
-        Cell, Draft,
+        Cell,
         effect::{Effect, NodeLookWanted},
         input::NodesLooked,
     },
@@ -90,6 +90,14 @@ impl NodeSight {
 }
 
 impl Cell {
+    /// Whether the looks at nodes, and not those at etcd, are the samples of a response about this.
+    pub(in crate::cell) fn is_of_nodes(&self, about: About) -> bool {
+        match about {
+            About::Etcd => false,
+            About::Node | About::Api | About::Network => self.inventory().kubernetes.is_some(),
+        }
+    }
+
     /// What was last seen of the API servers and nodes.
     pub fn nodes_seen(&self) -> Option<&NodesObservation> {
         self.sight.nodes.seen.as_deref()
@@ -126,20 +134,12 @@ fn answering(evidence: &Observed) -> BTreeSet<HostName> {
     members.map(|member| &member.host).chain(hosts.map(|(name, _)| name)).cloned().collect()
 }
 
-impl Draft {
-    /// Whether the looks at nodes, and not those at etcd, are the samples of a response about this.
-    pub(in crate::cell) fn is_of_nodes(&self, about: About) -> bool {
-        match about {
-            About::Etcd => false,
-            About::Node | About::Api | About::Network => self.cell.inventory().kubernetes.is_some(),
-        }
-    }
-
+impl Observer<'_> {
     /// Starts the look that is due.
     pub(super) fn start_node_look(&mut self) {
-        let (now, is_open) = (self.now, self.cell.is_urgent());
-        let sight = &mut self.cell.sight.nodes;
-        if self.cell.setup.cluster.kubernetes.is_none()
+        let (now, is_open) = (self.draft.now, self.draft.cell.is_urgent());
+        let sight = &mut self.draft.cell.sight.nodes;
+        if self.draft.cell.setup.cluster.kubernetes.is_none()
             || sight.looking.is_some()
             || sight.due > now
         {
@@ -149,25 +149,25 @@ impl Draft {
         let seen = sight.seen.as_ref();
         let was_silent = seen.is_some_and(|seen| seen.at.since(seen.began) > SILENT);
         sight.looking = Some(now);
-        let hosts = self.cell.hosts_in_question();
+        let hosts = self.draft.cell.hosts_in_question();
         let wanted = NodeLookWanted { hosts, leases: is_open || is_back, was_silent };
-        self.effects.push(Effect::LookAtNodes(wanted));
+        self.draft.effects.push(Effect::LookAtNodes(wanted));
     }
 
     /// When to be stepped again for one.
     pub(super) fn wake_for_nodes(&mut self) {
-        let sight = &self.cell.sight.nodes;
-        if self.cell.setup.cluster.kubernetes.is_some() && sight.looking.is_none() {
-            self.wake_at(sight.due);
+        let sight = &self.draft.cell.sight.nodes;
+        if self.draft.cell.setup.cluster.kubernetes.is_some() && sight.looking.is_none() {
+            self.draft.wake_at(sight.due);
         }
     }
 
     /// Takes a look in; `None`: it brought nothing.
     pub(in crate::cell) fn take_nodes(&mut self, looked: Option<&NodesLooked>) {
-        let now = self.now;
-        let asked = self.cell.sight.nodes.looking.take().unwrap_or(now);
+        let now = self.draft.now;
+        let asked = self.draft.cell.sight.nodes.looking.take().unwrap_or(now);
         let began = looked.map_or(asked, |looked| looked.began);
-        if began < self.cell.sight.seen_from {
+        if began < self.draft.cell.sight.seen_from {
             return; // it was at another entry: the next one is due already
         }
         let servers = match looked {
@@ -176,30 +176,30 @@ impl Draft {
         };
         if !servers.is_answering() {
             // whether it runs is for its host to say
-            self.cell.sight.full_due = now;
+            self.draft.cell.sight.full_due = now;
         }
         let nodes = self.judge_nodes(&servers, looked.map(|looked| &looked.nodes), began);
-        let nodes = nodes.map(|nodes| self.cell.dated(nodes));
+        let nodes = nodes.map(|nodes| self.draft.cell.dated(nodes));
         let hosts = looked.map(|looked| looked.hosts.clone()).unwrap_or_default();
         let seen =
             NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
-        let sight = &mut self.cell.sight.nodes;
+        let sight = &mut self.draft.cell.sight.nodes;
         sight.seen = Some(Arc::new(seen));
         if sight.due <= asked {
-            sight.due = now.after(self.cell.setup.look_every);
+            sight.due = now.after(self.draft.cell.setup.look_every);
         }
         self.append_health_of_nodes();
-        self.cancel_if_replaced();
-        self.open_due();
-        self.sample_those(true);
+        self.draft.executor().cancel_if_replaced();
+        self.draft.incidents().open_due();
+        self.draft.incidents().sample_those(true);
         let gap = self.gap(true);
-        let sight = &mut self.cell.sight.nodes;
+        let sight = &mut self.draft.cell.sight.nodes;
         sight.due = gap.map_or(sight.due, |gap| sight.due.min(asked.after(gap / 2).max(now)));
     }
 
     fn judge_servers(&self, looked: &NodesLooked) -> Servers {
-        let look = self.cell.look();
-        let recent = look.filter(|look| self.now.since(look.evidence.at) < HOSTS_AGE_MAX);
+        let look = self.draft.cell.look();
+        let recent = look.filter(|look| self.draft.now.since(look.evidence.at) < HOSTS_AGE_MAX);
         let reachable = recent.map(|look| answering(&look.evidence)).unwrap_or_default();
         let blind = look.and_then(|look| look.judgement.blind.as_deref());
         servers::judge(&looked.servers, blind, &reachable, &looked.hosts)
@@ -213,11 +213,11 @@ impl Draft {
         began: Time,
     ) -> Option<Judgement> {
         let read = evidence.map(|evidence| &evidence.nodes);
-        let sight = &mut self.cell.sight.nodes;
+        let sight = &mut self.draft.cell.sight.nodes;
         sight.known = read.and_then(|read| read.value()).cloned().or(sight.known.take());
-        let (now, hosts) = (self.now, self.hosts_of_nodes());
-        let frozen = self.cell.refuses_writes();
-        let sight = &mut self.cell.sight.nodes;
+        let (now, hosts) = (self.draft.now, self.hosts_of_nodes());
+        let frozen = self.draft.cell.refuses_writes();
+        let sight = &mut self.draft.cell.sight.nodes;
         let before = sight.seen.clone();
         let was_away = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
         let beats = Arc::make_mut(&mut sight.beats);
@@ -255,9 +255,9 @@ impl Draft {
 
     /// Which hosts the nodes stand on, as they were last read.
     fn hosts_of_nodes(&self) -> BTreeMap<NodeName, HostName> {
-        let Some(nodes) = &self.cell.sight.nodes.known else { return BTreeMap::new() };
-        let look = self.cell.look();
-        let hosts = self.cell.inventory().hosts.iter().map(|(name, host)| {
+        let Some(nodes) = &self.draft.cell.sight.nodes.known else { return BTreeMap::new() };
+        let look = self.draft.cell.look();
+        let hosts = self.draft.cell.inventory().hosts.iter().map(|(name, host)| {
             let seen = look.and_then(|look| look.evidence.hosts.get(name));
             (
                 name,

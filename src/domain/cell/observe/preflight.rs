@@ -2,10 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use super::Observer;
 use crate::{
     base::{id::MemberName, time::Time},
     cell::{
-        Cell, Draft, Examination,
+        Cell, Examination,
         commands::types::{OrderError, Reply, Ticket},
         effect::Effect,
     },
@@ -95,18 +96,18 @@ impl Cell {
     }
 }
 
-impl Draft {
+impl Observer<'_> {
     /// Starts the examination that is due.
     pub(super) fn start_examination(&mut self) {
-        let is_calm =
-            self.cell.sight.look.is_some() && self.cell.state.open_incidents().next().is_none();
-        let (now, at_rest) = (self.now, self.cell.at_rest(self.now));
-        let members = self.cell.look().into_iter().flat_map(|look| &look.judgement.members);
+        let is_calm = self.draft.cell.sight.look.is_some()
+            && self.draft.cell.state.open_incidents().next().is_none();
+        let (now, at_rest) = (self.draft.now, self.draft.cell.at_rest(self.draft.now));
+        let members = self.draft.cell.look().into_iter().flat_map(|look| &look.judgement.members);
         let following = members.filter(|(_, member)| member.follows == Some(true)).count();
         // An incident can stay open long after recovery. Checks that failed during the outage need not wait for it.
-        let has_recovered = self.cell.state.open_run().is_none()
-            && following >= self.cell.inventory().etcd.members.len();
-        let examination = &mut self.cell.sight.examination;
+        let has_recovered = self.draft.cell.state.open_run().is_none()
+            && following >= self.draft.cell.inventory().etcd.members.len();
+        let examination = &mut self.draft.cell.sight.examination;
         let is_calm = is_calm || (has_recovered && examination.failures > 0);
         // an outage of which no alert has come opens no incident
         let is_due = examination.due() <= now || following > examination.following;
@@ -114,34 +115,34 @@ impl Draft {
         if is_wanted && examination.under_way.is_none() {
             examination.under_way = Some(now);
             (examination.is_of_outage, examination.following) = (!is_calm, following);
-            self.effects.push(Effect::Examine(at_rest));
+            self.draft.effects.push(Effect::Examine(at_rest));
         }
     }
 
     /// When to be stepped again for one.
     pub(super) fn wake_for_examination(&mut self) {
-        let examination = &self.cell.sight.examination;
+        let examination = &self.draft.cell.sight.examination;
         if examination.under_way.is_none() && examination.last.is_some() {
             let due = examination.due();
-            if due > self.now {
-                self.wake_at(due);
+            if due > self.draft.now {
+                self.draft.wake_at(due);
             }
         }
     }
 
     /// Has one made now; who asked is answered when it is done.
     pub(in crate::cell) fn examine_for(&mut self, ticket: Ticket) {
-        self.cell.sight.examination.waiting.push((ticket, self.now));
+        self.draft.cell.sight.examination.waiting.push((ticket, self.draft.now));
         self.refuse_if_retired();
     }
 
     /// Takes one in.
     pub(in crate::cell) fn examined(&mut self, found: &[Finding]) {
-        let now = self.now;
-        let examination = &mut self.cell.sight.examination;
+        let now = self.draft.now;
+        let examination = &mut self.draft.cell.sight.examination;
         let began = examination.under_way.take().unwrap_or(now);
-        let seen_from = self.cell.sight.seen_from;
-        let examination = &mut self.cell.sight.examination;
+        let seen_from = self.draft.cell.sight.seen_from;
+        let examination = &mut self.draft.cell.sight.examination;
         if began < seen_from {
             return; // it was that of another entry: the next one is due already
         }
@@ -153,7 +154,7 @@ impl Draft {
         let (waiting, later): (Vec<_>, Vec<_>) =
             examination.waiting().into_iter().partition(|(_, since)| *since <= began);
         examination.waiting = later;
-        let name = self.cell.name();
+        let name = self.draft.cell.name();
         for (ticket, _) in waiting {
             let answer = if found.is_empty() {
                 let message = format!("{name} could not be examined: it took too long");
@@ -161,7 +162,7 @@ impl Draft {
             } else {
                 Ok(Reply { text: format!("{name} was examined") })
             };
-            self.effects.push(Effect::Answer(ticket, answer));
+            self.draft.effects.push(Effect::Answer(ticket, answer));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Predicts from the last probe which steps of a plan would run, without running anything.
 //!
-//! It claims no more than can be known before a run. What rests on the output of a step is a hole. What rests on the
-//! cluster, behind a step that may change it, is told as it is now and marked so. `undo` and `finally` are left out.
+//! A value that depends on a step's output stays a placeholder. A condition that an earlier step could change is shown
+//! as it is now, and marked. `undo` and `finally` are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@ mod summary;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use super::{Draft, Moved, cancel::gives_back};
+use super::{Executor, Moved, cancel::gives_back};
 use crate::{
     base::{
         id::{EtcdId, MemberName},
@@ -53,7 +53,7 @@ const VOID: &str = "what was approved is not what is there any more: the survivo
 /// How long a question stands where the response names no limit.
 const APPROVAL_TIMEOUT: Duration = Duration::from_mins(15);
 
-impl Draft {
+impl Executor<'_> {
     /// `approve`: passes once a person, or in mode `auto` the guards, said yes.
     pub(super) fn approve_step(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Moved {
         let show = if run.plan.destroys == Destroys::Data { &Show::ALL } else { show };
@@ -76,26 +76,8 @@ impl Draft {
         }
     }
 
-    /// Whether a step may begin that changes something of the cluster. Where the playbook asks nothing
-    /// by itself, the question comes before the first of them. `Err`: come again.
-    pub(super) fn may_change(
-        &mut self,
-        run: &Run,
-        at: &At<'_>,
-        call: &ActionCall,
-    ) -> Result<(), Moved> {
-        if !asks_before(run, at, call, self.denial(run).is_some()) {
-            return Ok(());
-        }
-        match self.consent(run, at, &Show::ALL) {
-            Consent::Given { .. } => Ok(()),
-            Consent::Asked => Err(true),
-            Consent::Later => Err(false),
-        }
-    }
-
     /// Asks who has to say yes, or takes the answer.
-    fn consent(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Consent {
+    pub(super) fn consent(&mut self, run: &Run, at: &At<'_>, show: &[Show]) -> Consent {
         let not_before = self.asked_for(run, at);
         // the yes to another question is none to this one
         let answer = run.approval.as_ref().filter(|_| has_asked(run, at));
@@ -157,19 +139,19 @@ impl Draft {
             let denial = self.denial(run).map(|(by, why)| format!("{by} said no before: {why}"));
             return Ok(backup.or(denial).map(|why| Person { why: Some(why) }));
         };
-        let response = self.cell.answered(run).map(|(response, _)| response.name.clone());
-        self.notes.extend(response.map(|response| Note::Skipped { response, reason }));
+        let response = self.draft.cell.answered(run).map(|(response, _)| response.name.clone());
+        self.draft.notes.extend(response.map(|response| Note::Skipped { response, reason }));
         Ok(Some(Person { why: Some(format!("{reason}: {}", decision.text)) }))
     }
 
     /// Who said no to this playbook during this trouble, and why, unless somebody has said yes since. That holds whatever
     /// the mode or the guards have become.
-    fn denial(&self, run: &Run) -> Option<&(String, String)> {
-        let incident = self.incident(run.incident?)?;
+    pub(super) fn denial(&self, run: &Run) -> Option<&(String, String)> {
+        let incident = self.draft.incident(run.incident?)?;
         // it may have been ordered by hand, before any alert came
-        let led = self.cell.sight.observed.as_ref().map(|row| row.at);
+        let led = self.draft.cell.sight.observed.as_ref().map(|row| row.at);
         let since = led.map_or(incident.opened_at, |at| at.min(incident.opened_at));
-        let runs = self.cell.state.runs.values().rev().filter(|other| {
+        let runs = self.draft.cell.state.runs.values().rev().filter(|other| {
             other.incident.map_or(other.started_at >= since, |id| id == incident.id)
         });
         let mut same = runs.filter(|other| other.plan.playbook == run.plan.playbook);
@@ -178,8 +160,8 @@ impl Draft {
 
     /// What the fault domain of a run has against it by now, first thing first.
     pub(super) fn against(&self, run: &Run, is_weighed: bool) -> Option<String> {
-        let guards = self.cell.aim_of(run).guards_again(&self.cell, run, is_weighed);
-        let held = guards.iter().filter_map(|guard| guard.decision(self.now));
+        let guards = self.draft.cell.aim_of(run).guards_again(&self.draft.cell, run, is_weighed);
+        let held = guards.iter().filter_map(|guard| guard.decision(self.draft.now));
         let held =
             held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
         held.reduce(|all, one| format!("{all}; {one}"))
@@ -190,7 +172,7 @@ impl Draft {
         let answered = run.approval.as_ref().map(|yes| yes.at);
         let before = run.steps.values().map(|row| row.at).max().unwrap_or(run.started_at);
         let due = answered.filter(|_| has_asked(run, at));
-        due.unwrap_or(before).max(self.cell.driving.floor)
+        due.unwrap_or(before).max(self.draft.cell.driving.floor)
     }
 
     fn question(
@@ -206,15 +188,15 @@ impl Draft {
             |chosen| chosen.notes.clone(),
         );
         warnings.extend(unmasked(run, look));
-        let tools = self.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
         warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
             versions::older_joiners(tools, &chosen.member, look.judgement.voters.iter())
         }));
-        warnings.extend(attestations::lines(&self.cell, &look.judgement, self.now));
+        warnings.extend(attestations::lines(&self.draft.cell, &look.judgement, self.draft.now));
         if Mode::from(run.mode) != Mode::Auto {
-            warnings.extend(self.cell.unseen(Some(look))); // else it is why the run asks
+            warnings.extend(self.draft.cell.unseen(Some(look))); // else it is why the run asks
         }
-        let subject = self.cell.aim_of(run).evidence(&self.cell);
+        let subject = self.draft.cell.aim_of(run).evidence(&self.draft.cell);
         let evidence = subject.iter().cloned().chain(evidence_lines(&look.judgement));
         let evidence = evidence.chain(warnings.iter().cloned()).collect();
         let kept = chosen.map(|chosen| chosen.kept.revision);
@@ -230,22 +212,34 @@ impl Draft {
             evidence,
             gist: Some(gist),
             reachable: reachable(look),
-            aside: self.cell.not_put_back(look).iter().map(|left| left.member.into()).collect(),
-            commands: command_preview::commands_left(run, &at.path, &self.cell, look, self.now),
-            until: self.now.after(self.approval_timeout(run)),
+            aside: self
+                .draft
+                .cell
+                .not_put_back(look)
+                .iter()
+                .map(|left| left.member.into())
+                .collect(),
+            commands: command_preview::commands_left(
+                run,
+                &at.path,
+                &self.draft.cell,
+                look,
+                self.draft.now,
+            ),
+            until: self.draft.now.after(self.approval_timeout(run)),
         };
         ask.showing(show)
     }
 
     fn approval_timeout(&self, run: &Run) -> Duration {
-        let answered = self.cell.answered(run);
+        let answered = self.draft.cell.answered(run);
         answered.map_or(APPROVAL_TIMEOUT, |(response, _)| response.approval.timeout)
     }
 
     /// Waits for the answer; a question that nobody answers takes the run back.
     pub(super) fn await_answer(&mut self, run: &Run, at: &At<'_>, until: Time) -> Moved {
-        if self.now < until {
-            self.wake_at(until);
+        if self.draft.now < until {
+            self.draft.wake_at(until);
             return false;
         }
         let failure = Failure::new(ErrorKind::Timeout, "nobody answered in time");
@@ -306,7 +300,7 @@ impl Draft {
     fn must_have_told(&self, run: &Run, look: &Observation) -> Result<(), Failure> {
         let asked = run.ask.as_ref().filter(|_| run.plan.destroys == Destroys::Data);
         let Some((_, ask)) = asked else { return Ok(()) };
-        let mut aside = self.cell.not_put_back(look).into_iter();
+        let mut aside = self.draft.cell.not_put_back(look).into_iter();
         let Some(left) = aside.find(|left| !ask.aside.contains(left.member)) else { return Ok(()) };
         let text = format!("{left}. The question did not tell that; the next attempt asks anew");
         Err(Failure::new(ErrorKind::RefusedByGuard, text))
@@ -338,7 +332,7 @@ impl Draft {
         chosen: Option<&Choice>,
         approved: bool,
     ) -> Decision {
-        let aim = self.cell.aim_of(run);
+        let aim = self.draft.cell.aim_of(run);
         let declares = Declares {
             destroys: run.plan.destroys,
             destroyed: run.plan.destroyed.clone(),
@@ -348,15 +342,19 @@ impl Draft {
             despite_pause: run.plan.ordered.as_ref().and_then(|by_hand| by_hand.pause.clone()),
             despite_maintenance: run.plan.despite_maintenance(),
             only_reads: false, // what only reads asks nobody
-            of_domain: aim.guards_again(&self.cell, run, approved),
+            of_domain: aim.guards_again(&self.draft.cell, run, approved),
         };
-        guards::running_decision(&self.cell, aim.domain(), look, &declares, self.now)
+        guards::running_decision(&self.draft.cell, aim.domain(), look, &declares, self.draft.now)
     }
 
     /// What going on with what was chosen loses, as far as it is known now.
     pub(super) fn loss_of(&self, chosen: Option<&Choice>) -> Option<Loss> {
         let Choice { kept, may_be_foreign, .. } = chosen?;
-        if *may_be_foreign { Some(Loss::untold(kept)) } else { self.cell.known().expect_loss(kept) }
+        if *may_be_foreign {
+            Some(Loss::untold(kept))
+        } else {
+            self.draft.cell.known().expect_loss(kept)
+        }
     }
 
     /// What an approval is bound to, as it is now.
@@ -367,14 +365,14 @@ impl Draft {
             let version =
                 version.or_else(|| readings.peer.value().map(|peer| peer.version.clone()));
             // one that is just being started says nothing yet
-            version.or_else(|| self.cell.sight.observed.as_ref()?.versions.get(name).cloned())
+            version.or_else(|| self.draft.cell.sight.observed.as_ref()?.versions.get(name).cloned())
         };
         let members = look.evidence.members.iter();
         let versions = members.filter_map(|(name, row)| Some((name.clone(), version(name, row)?)));
         let nothing = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
         digest::digest(
             &look.judgement,
-            self.cell.sight.observed.as_ref().map_or(nothing, |observed| observed.epoch),
+            self.draft.cell.sight.observed.as_ref().map_or(nothing, |observed| observed.epoch),
             chosen.map(|chosen| Survivor { id: chosen.id, revision: chosen.kept.revision }),
             Mode::from(run.mode),
             &versions.collect(),
@@ -384,7 +382,7 @@ impl Draft {
 }
 
 /// How a question stands.
-enum Consent {
+pub(super) enum Consent {
     /// The answer is yes; to this digest, and while the hosts of these members answer.
     Given { digest: String, reachable: BTreeSet<MemberName> },
     /// Something was written down: the question, or why there is none.
@@ -401,7 +399,7 @@ struct Person {
 
 /// Whether a question comes before this action: it changes something of the cluster, nobody has said
 /// yes yet, and no `approve` of the playbook was passed or is sure to come.
-fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> bool {
+pub(super) fn asks_before(run: &Run, at: &At<'_>, call: &ActionCall, was_denied: bool) -> bool {
     let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
     if !call.traits.changes.is_of_cluster() || run.past_return.is_some() || has_started {
         return false;

@@ -1,6 +1,6 @@
 //! Summarises an approval request: which members are down, and the alternatives.
 //!
-//! It leaves out only members that serve, the survivor, which has a line of its own, and words that the verdict has already.
+//! The summary omits serving members, the survivor, which has its own line, and anything that the verdict already says.
 
 use crate::{
     base::id::MemberName,

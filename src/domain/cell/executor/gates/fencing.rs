@@ -1,0 +1,224 @@
+//! Gates around fencing: when a member may be stopped, masked or moved, and what must hold afterwards.
+
+use super::{Blocked, Gates};
+use crate::{
+    base::id::MemberName,
+    cell::{
+        effect::Place,
+        executor::{
+            Executor, approval::asks_later, cancel::gives_back, in_flight::Need,
+            observation_retry::is_missed,
+        },
+        variables::missing,
+    },
+    etcd::probe::{evidence::MemberEvidence, observation::Observation, reading::Cause},
+    inventory::Member,
+    rules::{
+        action::{Call, ErrorKind, Failure},
+        playbook::{model::Arg, parse::FenceGuard},
+    },
+    run::{state::Run, todo::At},
+};
+
+impl Gates<'_, '_> {
+    /// After an interruption, checks that a member may still be fenced, or that its start may be repeated.
+    pub(super) fn check_fence(&mut self) -> Result<(), Blocked> {
+        let Self { run, at, action, .. } = *self;
+        let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
+        let is_asked = action.traits.fences || (action.traits.releases && was_begun);
+        if !is_asked || !(was_begun || self.executor.draft.cell.driving.is_taken_up) {
+            return Ok(());
+        }
+        let fresh = self.executor.fresh();
+        // the cell's own looks would find that, too, but none has to come in before this step
+        let mut is_seen = true;
+        if action.traits.fences && gives_back(run) {
+            let look = self.executor.look_since(run, fresh).ok_or(Blocked::Waiting)?;
+            is_seen = look.is_some();
+            if look.is_some_and(|look| self.executor.give_back(run.id, &look)) {
+                return Err(Blocked::Changed);
+            }
+        }
+        if let Some(when) = at.step.when.as_ref().filter(|_| was_begun) {
+            let why = match self
+                .executor
+                .truth(run, Some(at), when, fresh, &[])
+                .ok_or(Blocked::Waiting)?
+            {
+                Ok(true) => None,
+                Ok(false) => Some("holds no more".to_owned()),
+                Err(error) => {
+                    Some(format!("cannot be evaluated ({} is not known)", missing(&error)))
+                }
+            };
+            if let Some(why) = why {
+                let text = format!(
+                    "it was begun and is not done again, for its `when` {why}: {}. Look at the cluster: people \
+                     may have done the rest",
+                    when.source()
+                );
+                self.executor.fail_unstarted(
+                    run,
+                    at,
+                    Failure::new(ErrorKind::RefusedByGuard, text),
+                );
+                return Err(Blocked::Changed);
+            }
+        }
+        self.executor.draft.cell.driving.is_taken_up &= !(is_seen && action.traits.fences);
+        Ok(())
+    }
+
+    /// Refuses to fence a member before the approval just because its client port does not answer quorate (Q227).
+    pub(super) fn check_weak_guard(&mut self, call: &Call) -> Result<(), Blocked> {
+        let Self { run, at, action, .. } = *self;
+        if !action.traits.fences || run.approval.is_some() || run.passed_digest().is_some() {
+            return Ok(());
+        }
+        let (Some(when), Some(Arg::Template(member)), Some(name)) =
+            (&at.step.when, action.args.get("member"), call.text("member"))
+        else {
+            return Ok(());
+        };
+        if FenceGuard::of(when.source(), member.source()) != FenceGuard::NotServing {
+            return Ok(());
+        }
+        let look = self.executor.look_since(run, self.executor.fresh()).ok_or(Blocked::Waiting)?;
+        let state = look.as_ref().and_then(|look| look.judgement.members.get(name));
+        if state.is_some_and(|state| state.quiet == Some(true) || state.alive == Some(false)) {
+            return Ok(());
+        }
+        let message = format!(
+            "{name} does not answer quorate but may still serve other clients, so it is not stopped before the \
+             approval. Restore quorate's access to its client port, or update the playbook (see warning Q227)"
+        );
+        self.forget_call();
+        self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, message));
+        Err(Blocked::Changed)
+    }
+
+    /// Requires the host of every fenced member to answer. Operators may have built a cluster on one that does not, and
+    /// an attestation of the member does not rule that out.
+    pub(super) fn check_fenced_hosts(&mut self) -> Result<(), Blocked> {
+        let Self { run, at, .. } = *self;
+        if !at.step.irreversible || !gives_back(run) {
+            return Ok(());
+        }
+        let fresh = self.executor.fresh();
+        let Some(look) = self.executor.look_since(run, fresh).ok_or(Blocked::Waiting)? else {
+            return Ok(());
+        };
+        let Some(why) = self.executor.unheard_fence(run, &look) else { return Ok(()) };
+        self.executor.cancel(run.id, &why);
+        Err(Blocked::Changed)
+    }
+}
+
+impl Executor<'_> {
+    /// The readings of the member that a call is about to stop, mask or move; nothing where the run quiesced it
+    /// already.
+    pub(super) fn quiesced_by(
+        &mut self,
+        run: &Run,
+        at: &At<'_>,
+        call: &Call,
+    ) -> Result<Option<(MemberName, Box<MemberEvidence>)>, Blocked> {
+        let member = call.text("member").map(MemberName::from);
+        let need = Need::Readings(at.path.clone());
+        let is_open = |member: &MemberName| {
+            !run.quiesced.contains_key(member)
+                || self.draft.cell.driving.missed.contains_key(&need)
+                || self.may_be_spared(run, at, member)
+        };
+        let Some(member) = member.filter(is_open) else {
+            return Ok(None);
+        };
+        let shows = |look: &Observation| {
+            // another member's data in its place is an answer, and the playbook's to tell
+            let cause = look.evidence.members.get(&member).and_then(|one| one.data.cause());
+            cause == Some(Cause::Unearned)
+                || !look.judgement.members.get(&member).is_some_and(is_missed)
+        };
+        let is_good = |executor: &Self, look: &Observation| {
+            shows(look)
+                && (look.judgement.is_majority_alive()
+                    || executor.doom(run, at, &member, look).is_none())
+        };
+        let look = self.look_until(run, &need, self.fresh(), is_good).ok_or(Blocked::Waiting)?;
+        if let Some(look) = &look
+            && let Some(failure) = self.doom(run, at, &member, look)
+        {
+            self.draft.cell.driving.under_way.remove(&Place::Step(at.path.clone()));
+            if !self.give_back(run.id, look) {
+                self.fail_unstarted(run, at, failure);
+            }
+            return Err(Blocked::Changed);
+        }
+        let will_do = |look: &Observation| {
+            let is_same = |digest| self.has_digest(run, look, digest);
+            shows(look) || (!look.judgement.is_unknown() && run.passed_digest().is_none_or(is_same))
+        };
+        if gives_back(run) && !look.as_deref().is_some_and(will_do) {
+            let seen = look.as_ref().map_or("no look comes in", |look| &look.judgement.reason);
+            let why = format!(
+                "{member} was not taken down, for too little is seen of it: {seen}. See that its host or its API server answers; `quorate clusters {}` has every reading",
+                self.draft.cell.name()
+            );
+            self.cancel(run.id, &why);
+            return Err(Blocked::Changed);
+        }
+        let missed = self.draft.cell.driving.missed.get_mut(&need);
+        if missed.and_then(|missed| missed.next.take()).is_some() {
+            // what was asked before this step is as old as the wait was long
+            self.take_up();
+            return Err(Blocked::Changed);
+        }
+        let readings = look.and_then(|look| look.evidence.members.get(&member).cloned());
+        Ok(readings.map(|readings| (member, Box::new(readings))))
+    }
+
+    /// Why the point of no return would be refused, where a member that lives is to be taken down for it. Started again
+    /// without a quorum, that one would serve nobody.
+    fn doom(
+        &self,
+        run: &Run,
+        at: &At<'_>,
+        member: &MemberName,
+        look: &Observation,
+    ) -> Option<Failure> {
+        let lives = look.judgement.members.get(member)?.alive == Some(true);
+        let is_decided = run.passed_digest().is_some() && !asks_later(run, &at.path);
+        if !(gives_back(run) && lives && is_decided) {
+            return None;
+        }
+        match self.unheard_fence(run, look) {
+            Some(why) => Some(Failure::new(ErrorKind::RefusedByGuard, why)),
+            None => self.recheck(run, Some(look)).err(),
+        }
+    }
+
+    /// Whether a member that is masked still serves, and by the last look would be stopped for nothing.
+    fn may_be_spared(&self, run: &Run, at: &At<'_>, member: &MemberName) -> bool {
+        let look = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
+        look.is_some_and(|look| {
+            let serves =
+                look.evidence.members.get(member).is_some_and(|one| one.client.value().is_some());
+            serves && self.doom(run, at, member, look).is_some()
+        })
+    }
+
+    /// What is said of a host that does not answer, where the run has fenced a member.
+    pub(super) fn unheard_fence(&self, run: &Run, look: &Observation) -> Option<String> {
+        let is_unseen = |member: &&Member| {
+            look.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
+        };
+        let fenced = run.quiesced.keys().map(MemberName::as_str);
+        let mut fenced = fenced.filter_map(|name| self.draft.cell.inventory().member(name));
+        let Member { name, host, .. } = fenced.find(is_unseen)?;
+        Some(format!(
+            "{host} does not answer any more since {name} was fenced there, and people may have built a cluster on it. \
+             Bring it back, or let quorate in again where it is denied (`quorate doctor` tells). If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
+             {name}; the next one goes on without it"
+        ))
+    }
+}

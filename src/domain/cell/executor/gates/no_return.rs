@@ -1,0 +1,92 @@
+//! Gates at the point of no return.
+
+use super::{Blocked, Gates};
+use crate::{
+    base::{id::MemberName, time::Time},
+    cell::executor::{AGE_MAX, Executor},
+    etcd::probe::{evidence::DataState, observation::Observation},
+    rules::action::{ErrorKind, Failure},
+    run::state::Run,
+};
+
+impl Gates<'_, '_> {
+    /// Probes the cluster once more before the point of no return, no earlier than `since`. Returns the time by which
+    /// the call must start, because a slow commit must not let that probe grow old.
+    pub(super) fn check_final_probe(&mut self, since: Time) -> Result<Option<Time>, Blocked> {
+        let Self { run, at, .. } = *self;
+        // A retry of that step can only go forward.
+        if !at.step.irreversible || run.past_return.as_ref() == Some(&at.path) {
+            return Ok(None);
+        }
+        let look = self.executor.last_look(since).ok_or(Blocked::Waiting)?;
+        if let Err(failure) = self.executor.recheck(run, look.as_deref()) {
+            self.forget_call();
+            self.executor.fail_unstarted(run, at, failure);
+            return Err(Blocked::Changed);
+        }
+        Ok(self.executor.draft.cell.driving.look.as_ref().map(|seen| seen.began.after(AGE_MAX)))
+    }
+
+    /// Refuses to repeat the start of a rebuilt cluster if operators may have built another.
+    pub(super) fn check_no_second_cluster(&mut self) -> Result<(), Blocked> {
+        let Self { run, at, .. } = *self;
+        let is_again = run.past_return.as_ref() == Some(&at.path) && run.built.is_some();
+        let row = run.steps.get(&at.path).filter(|_| is_again);
+        let Some((since, own)) =
+            row.and_then(|row| Some((row.started_at, Executor::chosen(run)?.member)))
+        else {
+            return Ok(());
+        };
+        let why =
+            match self.executor.look_since(run, self.executor.fresh()).ok_or(Blocked::Waiting)? {
+                None => Some("no look at the cluster came in".to_owned()),
+                Some(look) => {
+                    let mut others = look.evidence.members.keys().filter(|name| **name != own);
+                    others.find_map(|other| self.executor.rival(run, &look, other, since))
+                }
+            };
+        let Some(why) = why else { return Ok(()) };
+        let why = format!(
+            "{why}. People may have built a cluster, so no second one is started. If theirs is to stay, abandon this run, and \
+             unless {own} serves in it keep {own} from starting, also at a boot; else stop theirs, move its data aside and resume"
+        );
+        self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
+        Err(Blocked::Changed)
+    }
+}
+
+impl Executor<'_> {
+    /// Why this member may be of another cluster than the one that was first started at that time.
+    fn rival(
+        &self,
+        run: &Run,
+        look: &Observation,
+        name: &MemberName,
+        since: Time,
+    ) -> Option<String> {
+        let readings = look.evidence.members.get(name)?;
+        // nobody has joined yet, so whom it follows is not ours, whatever the ids
+        if readings.client.value().is_some_and(|status| status.leader.is_some()) {
+            return Some(format!(
+                "{name} has a leader in a cluster that this run did not add it to"
+            ));
+        }
+        // a look does not open the volume of a pod
+        if !run.quiesced.contains_key(name)
+            || self.draft.cell.inventory().etcd.stateful_set().is_some()
+        {
+            return None;
+        }
+        if readings.data.is_anothers()
+            || readings.data.value().is_some_and(|data| data.state == DataState::Present)
+        {
+            return Some(format!("{name} has data again since it was fenced"));
+        }
+        let word = self.draft.cell.state.attested.get(name);
+        let is_given_up = word.is_some_and(|word| word.is_given(self.draft.now) && word.at > since);
+        let host = &readings.host;
+        (!look.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
+            format!("{host} does not answer since {name} was fenced there: bring it back, or power it off and `quorate attest` {name}")
+        })
+    }
+}

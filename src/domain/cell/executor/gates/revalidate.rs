@@ -1,0 +1,133 @@
+//! Gates that repeat earlier checks after a restart, a stall or an approval.
+
+use std::time::Duration;
+
+use super::{Blocked, Gates};
+use crate::{
+    base::time::Time,
+    cell::{
+        effect::Place,
+        executor::{AGE_MAX, cancel::gives_back},
+    },
+    rules::{
+        action::{Changes, ErrorKind, Failure},
+        expr::Value,
+        playbook::model::{Step, StepKind},
+    },
+    run::{
+        state::{Stage, StepRun},
+        todo::At,
+    },
+};
+
+/// How old the last readings of the hosts may be on which a run that was taken up destroys data: in more time people
+/// build a cluster there.
+const READ_MAX: Duration = Duration::from_secs(30);
+const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away or its store was slow: the next attempt reads them anew";
+
+/// How often a step is begun anew for the age of its look: what is read before it may take that long each time.
+const ANEW_MAX: u8 = 3;
+
+impl Gates<'_, '_> {
+    /// After an interruption, repeats the `expect` steps since the last change. Earlier ones may no longer hold because
+    /// of the run's own work. This applies before the first change and before a fence.
+    pub(super) fn check_expectations(&mut self) -> Result<(), Blocked> {
+        let Self { run, at, action, .. } = *self;
+        let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster());
+        // where the playbook has no question of its own, all that it expects has come before ours
+        let was_asked = || {
+            run.approval.is_some()
+                && run.passed_digest().is_none()
+                && !run.has_changed(Changes::is_of_cluster)
+                && !self.executor.draft.cell.aim_of(run).about.is_of_kubernetes()
+        };
+        if !changes(at.step) || !(self.executor.draft.cell.driving.is_taken_up || was_asked()) {
+            return Ok(());
+        }
+        let rows =
+            || run.steps.iter().filter_map(|(path, row)| Some((path, row, run.plan.step(path)?)));
+        let begun = rows()
+            .filter(|(_, row, step)| row.started && row.stage != Stage::Disproved && changes(step));
+        let last = begun.map(|(_, row, _)| row.order).max();
+        let done = rows().filter(|(_, row, step)| row.output().is_some() && changes(step));
+        let last_done = done.map(|(_, row, _)| row.order).max();
+        let is_old = |(_, row, step): (_, &StepRun, &Step)| {
+            let has_read = matches!(step.kind, StepKind::Action(_)) && row.output().is_some();
+            has_read
+                && Some(row.order) > last_done
+                && self.executor.draft.now.since(row.at) > READ_MAX
+        };
+        if at.step.irreversible && gives_back(run) && rows().any(is_old) {
+            self.executor.cancel(run.id, TOO_OLD);
+            return Err(Blocked::Changed);
+        }
+        if last.is_some() && !action.traits.fences {
+            return Ok(());
+        }
+        let fresh = run
+            .approval
+            .iter()
+            .map(|yes| yes.at)
+            .fold(self.executor.fresh(), Time::max)
+            .min(self.executor.draft.now);
+        for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
+            let (StepKind::Expect { that, message }, Stage::Done { .. }) = (&step.kind, &row.stage)
+            else {
+                continue;
+            };
+            let expected = At { path: path.clone(), step };
+            let truth = self
+                .executor
+                .truth(run, Some(&expected), that, fresh, &[])
+                .ok_or(Blocked::Waiting)?;
+            if truth == Ok(true) {
+                continue;
+            }
+            let said = self.executor.text(run, &expected, message).ok_or(Blocked::Waiting)?.ok();
+            let said = said.as_ref().and_then(Value::as_str).filter(|_| truth == Ok(false));
+            let why = format!(
+                "what step {path} had found is not so any more, or not known. \
+                 Look at the cluster: people may have done the rest{}",
+                said.map(|said| format!(". {said}")).unwrap_or_default()
+            );
+            if run.past_return.is_none() {
+                self.executor.cancel(run.id, &why);
+            } else {
+                self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
+            }
+            return Err(Blocked::Changed);
+        }
+        Ok(())
+    }
+
+    /// Treats a stall of quorate or its disk as an interruption, so that no member is fenced on an old probe. Returns
+    /// the time by which the call must start.
+    pub(super) fn check_freshness(&mut self) -> Result<Option<Time>, Blocked> {
+        let Self { run, at, action, .. } = *self;
+        if !action.traits.changes.is_of_cluster()
+            || at.step.irreversible
+            || self.executor.draft.cell.aim_of(run).about.is_of_kubernetes()
+        {
+            return Ok(None);
+        }
+        let driving = &mut self.executor.draft.cell.driving;
+        let is_waiting = driving.looking.is_some() && driving.begun_anew.contains_key(&at.path);
+        let times = driving.begun_anew.entry(at.path.clone()).or_default();
+        let is_old =
+            action.traits.fences && self.executor.draft.now.since(driving.seen_until) > AGE_MAX;
+        if is_old && !is_waiting && *times < ANEW_MAX {
+            *times += 1;
+            driving.seen_until = self.executor.draft.now;
+            self.executor.take_up();
+            return Err(Blocked::Changed);
+        }
+        let look = driving.look.as_ref().and_then(|seen| seen.look.clone());
+        if action.traits.fences
+            && gives_back(run)
+            && look.is_some_and(|look| self.executor.give_back(run.id, &look))
+        {
+            return Err(Blocked::Changed);
+        }
+        Ok(Some(self.executor.begin_within(&Place::Step(at.path.clone()))))
+    }
+}
