@@ -1,24 +1,21 @@
-//! The pure core: no async, clock, environment, files, network, `HashMap` or randomness.
+//! quorate's decision logic, as pure functions: no async code, clock, environment, files, network or randomness.
 //!
-//! Everything here takes `now` as an argument and cannot fail from outside. What a decision rests
-//! on comes in as a value; what it leads to goes out as a value.
+//! The time and all observations come in as arguments. Records and effects go out as values.
 //!
-//! # Rooms
-//!
-//! | room | what it holds |
+//! | Module | Contents |
 //! |---|---|
-//! | [`base`] | ids and time: what every room uses |
-//! | [`alert`] | labels and matchers; repeats, duplicates, resolves |
-//! | [`inventory`] | one entry per cluster, validated |
-//! | [`maintenance`] | when people work on a cluster |
-//! | [`rules`] | what people write: YAML, expressions, actions' declarations, responses, playbooks |
-//! | [`incident`] | correlation, grace, decision, ledger |
-//! | [`etcd`] | the fault domain etcd: evidence, verdict, loss, and what an approval is bound to |
-//! | [`api_server`], [`node`] | the fault domains of Kubernetes: evidence and verdict |
-//! | [`host`] | services of a host that are no members of etcd, and what keeps one from its work |
-//! | [`run`] | the plan, its events, their fold, what comes next |
-//! | [`journal`] | the closed list of records, and the fold of one cluster's stream |
-//! | [`cell`] | one cluster's whole changing state, behind one pure step |
+//! | [`base`] | Ids and time |
+//! | [`alert`] | Alerts, labels and matchers |
+//! | [`inventory`] | The validated configuration of each cluster |
+//! | [`maintenance`] | Maintenance windows |
+//! | [`rules`] | Responses, playbooks, scenarios and their expression language |
+//! | [`incident`] | Correlation, grace periods, backoff and decisions |
+//! | [`etcd`] | Probe results, verdicts and data loss for etcd |
+//! | [`api_server`], [`node`] | Probe results and verdicts for Kubernetes |
+//! | [`host`] | Host services other than etcd |
+//! | [`run`] | A run's plan, records and state, and its next steps |
+//! | [`journal`] | Record formats, and the state that a cluster's records produce |
+//! | [`cell`] | One cluster's state machine, which uses all of the above |
 #![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
 
 pub mod alert;

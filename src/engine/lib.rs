@@ -1,17 +1,12 @@
-//! The engine: the shell around the cells.
+//! The engine runs the [cells](quorate_domain::cell), which make every decision.
 //!
-//! Everything that is decided is decided by a cell ([`quorate_domain::cell`]), purely. The shell gives
-//! each cell its inputs in order, commits the records that come out, takes the next cell over once
-//! they are durable, publishes it for readers, and performs its effects as tasks of its own. It is
-//! the only place that spawns work.
+//! It gives each cell its inputs in order and commits the resulting records. Once they are durable it publishes the
+//! cell's new state and performs its effects as tasks.
 //!
-//! # Design
-//!
-//! One task owns all cells, so a cell needs no lock; it never waits for a disk or a system, so no
-//! cluster waits for another. One commit is under way per cell; what comes in meanwhile waits in the
-//! cell's inbox and is stepped as one. A commit that does not become durable leaves the cell as it
-//! was, and its inputs are given again. Readers get what was last published and never reach the
-//! loop. Alerts have a task of their own ([`alerts`]), which hands them over once they are durable.
+//! One task owns all cells, so they need no locks, and it never waits for a disk or a target. Each cell has at most one
+//! pending commit. Inputs that arrive meanwhile are stepped together. If a commit fails, the cell stays as it was and
+//! gets its inputs again. Readers use the published state and never reach this task. [`alerts`] has its own task, which
+//! passes alerts on once they are durable.
 
 pub mod alerts;
 pub mod clock;

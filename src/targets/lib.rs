@@ -1,7 +1,7 @@
-//! The systems we read and repair, behind one trait: nothing above this layer knows a protocol.
+//! Probes and actions for the systems that quorate repairs, behind the [`Target`] trait.
 //!
-//! Reading ([`Target::assess`]) and acting ([`Target::act`]) are apart: a look never changes
-//! anything, an action never decides anything. The catalogue of actions is a value.
+//! A probe ([`Target::assess`]) never changes anything, and an action ([`Target::act`]) never decides anything.
+//! `etcd`, `host` and `kubernetes` each hold one system's probes, with its playbook actions in an `actions` folder.
 
 pub(crate) mod actions;
 pub mod agent;

@@ -1,6 +1,6 @@
 //! Measures repairs over SSH against a manual script, and quorate with thousands of nodes.
 //!
-//! `benches/run hosts nodes` runs them with the release build, and holds the figures against their goals.
+//! `benches/run hosts nodes` runs these with the release build and compares the results with their targets.
 
 use std::{
     env,

@@ -1,7 +1,6 @@
-//! quorate on real components: etcd, Prometheus and Alertmanager as real processes on loopback.
+//! Tests of quorate on real components, such as etcd, Prometheus, Alertmanager and Kubernetes.
 //!
-//! Does not install anything (`tests/run` does). `harness` starts and ends the processes; `parts`
-//! holds the facts about them that everything else relies on.
+//! `tests/run` installs the components, and `harness` starts and stops them.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 #![expect(clippy::print_stderr, reason = "what a failed test kept on disk has to be found")]
 #![expect(clippy::float_cmp, reason = "what counters hold are whole numbers")]

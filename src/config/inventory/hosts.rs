@@ -1,7 +1,7 @@
 //! Reads a cluster's `hosts` and their transports.
 //!
-//! ssh joins the words of a remote command, and a shell there expands them. So every word that goes that way
-//! consists of characters that no shell looks at, and all of them come from the configuration.
+//! SSH passes a remote command through a shell. Its arguments therefore come only from the configuration, and contain
+//! no shell metacharacters.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

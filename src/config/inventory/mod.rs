@@ -1,13 +1,10 @@
 //! Reads `clusters`: inline entries, or files and folders that hold them.
 //!
-//! A file holds one entry, or several under `clusters:`; a folder stands for its `*.yaml` and
-//! `*.yml` files in the order of their names, without what lies in folders below it. Relative paths
-//! in a file begin at that file's own folder.
+//! A file holds one entry, or several under `clusters`. A folder stands for its `*.yaml` and `*.yml` files in name
+//! order, without subfolders. Relative paths start at the file's own folder.
 //!
-//! # Design
-//!
-//! One file is read, taken apart and dropped before the next, on each processor: an inventory of ten thousand
-//! clusters never stands in memory as YAML. The bounds on one file (bytes, values, depth) hold for each.
+//! Each thread parses and drops one file at a time, so a large inventory is never in memory as YAML. The size and depth
+//! limits apply to each file.
 
 mod cluster;
 mod endpoint;

@@ -1,7 +1,7 @@
 //! Checks addresses and certificates against this machine.
 //!
-//! Names are resolved for `check` only ([`Names`]). What slips through here is found by looks, which
-//! believe a host only once it has shown the member that serves.
+//! Only `check` resolves names ([`Names`]). Probes catch the remaining mistakes, because they trust a host only after
+//! it has shown the serving member.
 
 use std::{
     collections::BTreeMap,

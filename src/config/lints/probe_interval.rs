@@ -1,7 +1,7 @@
 //! Checks that probes can be as frequent as the responses require.
 //!
-//! A look at a cluster with a silent member takes the whole of `watch.timeout`. Where a response allows its
-//! samples to be no further apart than that, each of them begins its grace anew, and nothing is ever confirmed.
+//! Probing an unresponsive member takes the whole of `watch.timeout`. If a response's `max_gap` is no longer than that,
+//! every sample restarts the grace period and nothing is ever confirmed.
 
 use std::time::Duration;
 

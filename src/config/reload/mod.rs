@@ -1,6 +1,6 @@
 //! Reloads the configuration atomically and reports what changed.
 //!
-//! It puts nothing in force. The same code reads it as at the start and as `check` does.
+//! This module only reads, with the same code as startup and `check`. The caller applies the result.
 
 pub(super) mod sources;
 

@@ -1,6 +1,6 @@
 //! Detects changes to the configuration's files by their content.
 //!
-//! Files that are only named (tokens, certificates) are not among them; who uses one reads it again.
+//! Token and certificate files are not included. Their users read them again.
 
 use std::{
     collections::BTreeMap,

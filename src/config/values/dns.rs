@@ -1,7 +1,7 @@
 //! Resolves host names, for callers that can wait for DNS.
 //!
-//! Only `check` may. What is read to be served or reloaded asks nobody: a resolver that is down would
-//! hold it up for seconds a name. A name that leads nowhere says nothing.
+//! Only `check` waits. Startup and reload resolve nothing, because a failed resolver would cost seconds for each name.
+//! A name that does not resolve is ignored.
 
 use std::{
     collections::BTreeMap,

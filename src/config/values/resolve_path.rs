@@ -1,7 +1,7 @@
 //! Resolves the symbolic links in a member's directories without blocking on a hung disk.
 //!
-//! It is asked while the configuration is read, before anything is served or put in force, and for a
-//! disk that hangs that would be never. Of what does not answer the path itself is compared.
+//! This runs while the configuration is loaded, so a hung disk must not block it. A path that does not answer is
+//! compared as written.
 
 use std::{
     collections::{BTreeMap, HashMap},

@@ -1,5 +1,4 @@
-//! The fault domain etcd: what is read of a cluster's members, what it says of their quorum, what a
-//! rebuild would lose, and what a person's approval of one is bound to.
+//! What quorate knows about an etcd cluster: probe results, the verdict on its quorum, and the rules of a recovery.
 
 pub mod health;
 pub mod probe;

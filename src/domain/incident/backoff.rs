@@ -1,7 +1,6 @@
 //! The attempt history of each subject and response, from which backoff and cooldown are computed.
 //!
-//! Attempts, cooldown and backoff are read from here, so a restart or a new incident forgets
-//! nothing. It decides nothing; `decision` does.
+//! The history is never reset, so a restart or a new incident does not shorten a backoff. `decision` applies it.
 
 use std::{collections::BTreeMap, time::Duration};
 

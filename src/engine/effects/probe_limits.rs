@@ -1,13 +1,8 @@
 //! Limits concurrent probes, with separate limits for active probes and those that wait for an unresponsive target.
 //!
-//! # Design
-//!
-//! A look needs a processor while its systems answer, and nothing but its connections while it waits
-//! for one that is silent. Under one bound for both, the silent clusters of a large inventory fill all
-//! places, and the healthy ones are looked at as seldom as they are. So a look that takes long gives
-//! its place back for one among those that wait, and what was silent the last time begins there.
-//! Where no place to wait is free, as after a cut that silenced thousands at once, it is given up, and
-//! begins anew when one is: it would keep a place from who works, or memory that nobody bounded.
+//! With a single limit, unresponsive clusters would take every slot and starve the healthy ones. A slow probe therefore
+//! trades its active slot for a waiting slot, and a probe of a cluster that was unresponsive last time starts in one.
+//! If no waiting slot is free, as after a large network fault, the probe is dropped and starts again when one is.
 
 use std::{future::pending, panic::resume_unwind, sync::Arc, time::Duration};
 

@@ -1,8 +1,7 @@
 //! Writes snapshots of long streams, which shorten the replay.
 //!
-//! They are made from what was last durable, off the loop and one at a time; the cluster goes on
-//! meanwhile. Where one fails nothing is lost: it is tried again at the next sweep. The one thing to
-//! know: a snapshot drops nothing, the entries before it stay for who asks about what is over.
+//! Snapshots are made from the last durable state, one at a time and outside the main loop. A failed one is retried at
+//! the next sweep. A snapshot deletes no entries, so finished runs can still be read.
 
 use std::sync::Arc;
 

@@ -1,18 +1,12 @@
 //! Commits to the store on behalf of the cells and the alert intake.
 //!
-//! It keeps no state of its callers and retries nothing. The one thing to know: a [`Commit`] is also a
-//! guard. Its owner drops it after the answer, once its own memory is in order again: rolled back, or
-//! taken over.
+//! Nothing is retried here. A [`Commit`] is also a guard: its owner drops it after adopting or rolling back its own
+//! in-memory state.
 //!
-//! # Design
-//!
-//! After a failure every commit that was made before the store is healed fails as well: it may build
-//! on what did not become durable. So the store must be healed once, and only when nobody holds
-//! memory that is ahead of the disk. Were each caller to heal for itself, a thousand webhooks under
-//! way would make a thousand of one failure.
-//!
-//! No task of its own: whoever drops the last guard heals, or commits first after the pause, or asks
-//! whether the store is well.
+//! After a failure, every commit fails until the store is healed, because it may build on what was lost. The store is
+//! healed once, when no caller's memory is ahead of the disk. If each caller healed it, one failure would repeat for
+//! every pending webhook. Healing has no task of its own: it happens when the last guard is dropped, at the first
+//! commit after the pause, or on a health check.
 
 use std::{
     future::Future,

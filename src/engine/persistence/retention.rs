@@ -1,7 +1,7 @@
 //! Deletes the journal entries of incidents and runs whose retention has ended.
 //!
-//! What cannot be dropped now is dropped later, also by the next process: no snapshot is taken before
-//! all is gone that it would no longer tell of, and a start finds what has lost its beginning.
+//! A failed deletion is retried later, also after a restart. No snapshot is taken until the entries that it omits are
+//! deleted, and startup finds entries whose beginning is already gone.
 
 use std::mem;
 

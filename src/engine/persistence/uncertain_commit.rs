@@ -1,7 +1,6 @@
 //! Reads the store back to learn the outcome of a commit that gave no answer.
 //!
-//! Its own cell waits for that, as for any commit; the loop and all other cells go on. While it lasts
-//! the store is not healed, so nothing else becomes durable: that, too, is refused at once.
+//! Only the affected cell waits. The store is not healed in the meantime, so other commits are refused at once.
 
 use std::{sync::Arc, time::Duration};
 

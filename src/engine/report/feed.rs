@@ -1,9 +1,7 @@
 //! Publishes committed changes to subscribers, in order.
 //!
-//! It holds names and ids, no bodies: a follower who wants more reads the object. The one thing to
-//! know: nothing waits for a follower. Each keeps its own place; who falls behind what is kept, or
-//! comes with a place that is not kept any more, is told to read everything anew
-//! ([`Next::Resync`]).
+//! Events carry names and ids, not objects. Nothing waits for a subscriber. One that falls behind the buffer gets
+//! [`Next::Resync`] and must read everything again.
 
 use std::{
     collections::VecDeque,

@@ -1,6 +1,6 @@
 //! Logs and counts records after they are committed.
 //!
-//! Nothing is told before it is durable, so an order that was answered 503 is never logged as done.
+//! A command that was answered with 503 is therefore never logged as done.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Builds the notices about a repair that are attached to its node or cluster.
 //!
-//! It is told once it is durable, by a task of its own with a limit: no run waits for it, and none fails by it.
+//! A notice is sent after its record is durable, by a separate task with a timeout. It cannot delay or fail a run.
 
 use std::{sync::Arc, time::Duration};
 

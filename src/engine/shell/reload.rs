@@ -1,8 +1,7 @@
 //! Applies new settings to the cells, the alert intake and the published state.
 //!
-//! It was checked as a whole before. What can still go wrong is that the journal of a cluster that is
-//! new cannot be read; all such are read before anything is changed, and by who asks, not by the
-//! loop: no cluster waits for it.
+//! The settings are already validated, but a new cluster's journal may still be unreadable. The caller reads those
+//! journals before anything changes, so the main loop does not wait.
 
 use std::{collections::BTreeSet, sync::Arc};
 

@@ -1,7 +1,7 @@
 //! Shuts down in order: starts nothing new, waits for running actions, then closes the store.
 //!
-//! Every wait in it has a bound, whatever the disk does: what is not durable by then is asked for, or
-//! in doubt, after the restart.
+//! Every wait has a timeout, even if the disk hangs. Work that is not durable by then is repeated or treated as in
+//! doubt after the restart.
 
 use std::{pin::pin, time::Duration};
 

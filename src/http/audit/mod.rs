@@ -1,7 +1,7 @@
 //! The audit log: one JSON line for each command, with its caller and its result.
 //!
-//! The journal has what was done. This has what was asked for, too, and what was refused. It is opened for each line,
-//! so it may be moved away at any time. No order waits long for it, and none fails by it.
+//! Unlike the journal, it includes refused commands. The file is opened for each line, so it can be rotated at any
+//! time. A write cannot fail a command or delay it for long.
 
 pub(crate) mod middleware;
 pub(crate) mod refusal_log;

@@ -1,6 +1,6 @@
 //! Logs refused requests at a limited rate, because anyone who can reach the port can cause them.
 //!
-//! The metrics count every one; the log shows that there are some, and why.
+//! The metrics count every refusal.
 
 use std::{
     collections::BTreeMap,

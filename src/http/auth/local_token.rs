@@ -1,16 +1,11 @@
 //! The local token, which commands need when no tokens are configured.
 //!
-//! On loopback everybody on the machine may read. Orders give up data, so they need a token that
-//! only the server's own user and root can read: the server makes it at its first start, beside its
-//! journal, and keeps it.
+//! On loopback, every local user can read. Commands can destroy data, so they need a token that only the server's user
+//! and root can read. The server creates it beside its journal at the first start.
 //!
-//! # Design
-//!
-//! The command line is told by the refusal itself where the token is: no folder has to be agreed on,
-//! and whoever may not read the file learns nothing from its path. Before it sends the token, it
-//! wants proof that the other side knows it: any user may listen on the port while quorate does not
-//! run. The proof is made of a number the command line chose and of the server's own port, so that
-//! another server's proof is good for nothing.
+//! A refusal tells the CLI the token's path. Any user can listen on the port while quorate is down, so the CLI first
+//! demands proof that the server knows the token. The proof covers the CLI's nonce and the server's port, so it cannot
+//! be relayed from another server.
 
 use std::{
     fs::{self, OpenOptions, Permissions},

@@ -1,8 +1,7 @@
 //! Checks a request's origin, credentials and concurrency limit before its body is read.
 //!
-//! It decides nothing about what is asked for. The one thing to know: the order. Who may not come in
-//! takes no place, and nothing of a body is read before both are settled; only of a refused order that
-//! the log tells of are the first bytes read, for its reason.
+//! The order matters: an unauthenticated request takes no slot, and no body is read until both checks pass. The
+//! exception is a refused command, whose first bytes are read to log its reason.
 
 use std::sync::Arc;
 

@@ -1,10 +1,11 @@
 //! Authentication and authorisation: bearer tokens from files, and three roles.
 //!
-//! With no token configured and on loopback everybody on the machine may read, and who has the
-//! [`LocalToken`] is an approver named `local`. Browsers are on the machine too. What changes
-//! something must be JSON, which a page of another origin may not send without being asked, and must
-//! not name another origin; where only the place a request comes from lets it in, it must name a
-//! loopback host, which a page cannot, even if its own name resolves to here.
+//! On loopback without configured tokens, anyone can read, and the holder of the [`LocalToken`] is an approver named
+//! `local`.
+//!
+//! Local browsers are a risk too. A request that changes something must be JSON, which another origin cannot send
+//! without a preflight, and must not name another origin. A request admitted only because it is local must name a
+//! loopback host, which defeats DNS rebinding.
 
 pub mod local_token;
 pub(crate) mod middleware;

@@ -1,7 +1,7 @@
 //! Reads secrets from files, and refuses files that are not regular.
 //!
-//! A secret is never kept as such, only its digest: two of them compare in constant time whatever
-//! their lengths, and none can be logged. A file may hold two, a line each, while one takes the other's place.
+//! Only a secret's digest is kept, so comparisons take constant time and the secret cannot be logged. During a
+//! rotation, a file can hold two secrets on separate lines.
 
 use std::{
     fmt,

@@ -1,9 +1,8 @@
 //! The routes for approve, deny, resume, abandon, acknowledge, attest and pause.
 //!
-//! Here it is decided who may, and that a reason is given; whether it can be done decides the
-//! engine.
+//! These handlers check the caller's role and require a reason. The engine decides whether the command is possible.
 //!
-//! | order | least role |
+//! | Command | Minimum role |
 //! |---|---|
 //! | approve | what the response's `approval.role` says, else approver |
 //! | attest | approver: it settles that data may be given up |

@@ -1,7 +1,7 @@
 //! The read-only routes: lists and single objects.
 //!
-//! Newest first, save for clusters (by name) and alerts (an order that stays). A page is made of
-//! what was last published of each cluster, and holds up nobody: neither the loop nor the intake.
+//! Lists are newest first, except for clusters (by name) and alerts (in a stable order). They use the last published
+//! state, and block neither the engine nor the intake.
 
 use std::sync::Arc;
 

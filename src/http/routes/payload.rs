@@ -1,8 +1,7 @@
 //! Parses a webhook body into valid alerts and errors, in one pass.
 //!
-//! Texts are borrowed from the body; labels are copied once, into their final form. Unknown fields
-//! are passed over. A value of an unexpected type spoils its own alert and nothing else: only text that
-//! is no JSON is refused whole. A second pass is for JSON whose values no type of ours can hold.
+//! Unknown fields are ignored. A value of the wrong type invalidates only its own alert, and only invalid JSON refuses
+//! the whole body. A second pass handles valid JSON whose values do not fit Rust's types.
 
 mod raw;
 mod readable;

@@ -1,7 +1,7 @@
 //! `POST /-/reload` reloads the configuration and the rules, as SIGHUP does.
 //!
-//! It reads nothing itself: who composed the program does, one reload after the other, and answers
-//! with lines for people. The least role is operator.
+//! It needs the operator role. The root package performs the reloads, one at a time, and supplies the text of the
+//! reply.
 
 use std::sync::Arc;
 

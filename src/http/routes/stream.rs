@@ -1,8 +1,7 @@
 //! `GET /api/v1/stream` sends committed changes as server-sent events.
 //!
-//! An event says what changed, not what it is now: the object is read anew. The one thing to know:
-//! a reader that is new, fell behind or was away too long gets `resync`, and reads everything anew;
-//! else it goes on behind the `Last-Event-ID` that it had, without gap.
+//! An event names what changed, and the client reads the object again. A client that is new or too far behind gets
+//! `resync`. Otherwise the stream continues after its `Last-Event-ID` without a gap.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

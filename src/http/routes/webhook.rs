@@ -1,8 +1,8 @@
 //! The alert webhook. It answers only after the alerts are durable.
 //!
-//! It reads the alerts' own status, never the group's. Good alerts of a body are kept although
-//! others are not. What is refused with a 4xx comes back every `group_interval`, so refusing is
-//! cheap: the secret (by the gate) and the announced size are looked at before the body.
+//! Each alert's own status counts, not the group's. Valid alerts are kept even if others in the body are invalid.
+//! Alertmanager repeats a refused request every `group_interval`, so credentials and the declared size are checked
+//! before the body is read.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Limits the total memory of webhook bodies in flight.
 //!
-//! It counts what was set aside, not what clients announce: a body costs when its bytes come. The
-//! bodies of the API need no such count, they are small and their number is bounded.
+//! Bytes count when they arrive, not when a client declares them. API bodies are small and limited in number, so they
+//! need no budget.
 
 use std::sync::{
     Arc,

@@ -1,7 +1,6 @@
 //! Tracks what each connection is doing, and closes those that stall or exceed the limit.
 //!
-//! Reads no bytes and knows no HTTP. The one thing to know: only a connection without a request
-//! under way can be cut for another one; a request that was taken is answered.
+//! Only a connection without an active request can be closed to make room. An accepted request is always answered.
 
 use std::{
     fmt,

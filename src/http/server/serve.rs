@@ -1,16 +1,9 @@
 //! Accepts a limited number of connections, with a timeout on every wait for a client.
 //!
-//! It knows no routes. HTTP/1.1 only: one request at a time on each connection, so that bounds on
-//! connections are bounds on requests.
+//! Only HTTP/1.1 is served, so a limit on connections also limits requests. axum's own server would speak HTTP/2,
+//! because the etcd client enables that feature of `hyper-util`. This module therefore uses hyper directly.
 //!
-//! # Design
-//!
-//! axum's own server speaks HTTP/2 as soon as any crate of the tree switches that on in
-//! `hyper-util` (features are united; the etcd client does), and a stream there has none of the
-//! bounds of a connection. So connections are served by hyper's HTTP/1 directly.
-//!
-//! A wait for a client always ends: for a header and for the taking of an answer by [`Connections`], for
-//! a body by [`Timed`]. How long the work between them may take its handler says.
+//! [`Connections`] times out headers and responses, and [`Timed`] times out bodies. Each handler limits its own work.
 
 use std::{
     convert::Infallible,

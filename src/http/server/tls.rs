@@ -1,7 +1,7 @@
 //! TLS for the listener. Changed files are read again, so a renewed certificate needs no reload.
 //!
-//! A client may show a certificate, and one that does not is let in: probes, scrapes and people have none. Who needs
-//! one is decided by path.
+//! A client certificate is optional in the handshake, because probes, scrapes and operators have none. Each route
+//! decides whether it needs one.
 
 use std::{
     io,

@@ -1,8 +1,7 @@
 //! The `Action` trait: an action's declaration and its implementation.
 //!
-//! Whatever else knows of actions (`check`, plans, approvals, the reference page, the modelled world)
-//! is made from the [`Registry`]; nothing matches an action by its name. What must be known about one
-//! stands in its row.
+//! `check`, plans, approvals, the reference and the model all derive from the `Registry`. No code matches an action by
+//! name, so anything that it needs to know belongs in the declaration.
 
 use std::{collections::BTreeMap, fmt::Debug, path::PathBuf, sync::Arc};
 

@@ -1,8 +1,6 @@
 //! Lists every action that a playbook can use.
 //!
-//! It is made from the registry: an action comes into being by one file with its row and what it does,
-//! and one line in its family's list. What a row says about resuming and holding is what the engine
-//! does: it knows no action by name.
+//! It is built from the registry. The engine resumes and guards an action only by its declaration.
 
 use std::sync::LazyLock;
 

@@ -1,8 +1,7 @@
 //! Gives an effect a deadline, and waits until all of its work has ended.
 //!
-//! An effect that is cut off must not go on behind the back of whoever cut it off: the next step, or
-//! an undo, would meet it. [`whole`] returns only when every child is reaped and every thread of the
-//! effect is back; where that cannot be had, its failure says that something still runs.
+//! A cancelled effect must not keep running beside the next step or an undo. [`whole`] returns only after every child
+//! is reaped and every thread has finished. If that is impossible, its failure says that work is still running.
 
 use std::{
     collections::BTreeMap,

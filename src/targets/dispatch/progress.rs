@@ -1,6 +1,6 @@
 //! Reports the progress of a long copy, in bytes.
 //!
-//! For people only, who must tell a slow disk from one that hangs: nothing is decided by it, and no limit moves.
+//! This lets operators tell a slow disk from a hung one. No decision or timeout depends on it.
 
 use std::{
     convert::Infallible,

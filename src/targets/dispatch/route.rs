@@ -1,7 +1,7 @@
 //! Routes a call to the member's host, locally or through its agent. Other calls run in this process.
 //!
-//! A connection that ends while a host acts says nothing about what came of it. Then reality is asked, over
-//! a new one, and nothing is done twice by chance.
+//! If the connection breaks during an action, its outcome is unknown. The host is then probed over a new connection, so
+//! that nothing is repeated by accident.
 
 use std::{
     path::PathBuf,

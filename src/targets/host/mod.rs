@@ -1,8 +1,7 @@
-//! A member's host through the local transport: commands, processes, files.
+//! Operations on a member's host: services, processes and files. They run in the server or in the host's agent.
 //!
-//! Nothing here knows etcd's API or a verdict. Every function that moves or starts something
-//! checks its own precondition; none deletes the data that a member has ([`storage::cleanup`] removes what it had), and
-//! SIGKILL gets only a member that hangs, once a repair was approved that does not need it. Services beside members are in [`node`].
+//! Every function that moves or starts something checks its own precondition. None deletes a member's current data.
+//! SIGKILL is sent only to a member that hangs, after the approval of a repair that does not need it.
 
 pub(crate) mod actions;
 mod connections;

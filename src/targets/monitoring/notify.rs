@@ -1,6 +1,6 @@
 //! Sends notifications to Alertmanager, a chat webhook or `PagerDuty`.
 //!
-//! It sends one notification once, and keeps nothing. A chat's URL is a secret, so no error repeats one.
+//! Each call makes one attempt and keeps no state. A chat URL is a secret, so errors never include it.
 
 use std::{path::PathBuf, time::Duration};
 

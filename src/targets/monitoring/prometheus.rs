@@ -1,10 +1,10 @@
 //! Reads the members' `up` series and their highest revision from Prometheus.
 //!
-//! A sample counts only while it is fresher than three scrape intervals; the interval is read off
-//! the samples themselves. A missing series is no evidence. Neither are several series with one `instance`, which may
-//! belong to different clusters, nor a partial response.
+//! A sample counts only if it is newer than three scrape intervals, which are measured from the samples. A missing
+//! series is no evidence. Neither are several series with one `instance`, which may belong to different clusters, nor a
+//! partial response.
 //!
-//! Samples bear the time of Prometheus, which may be another one than ours: it is asked for its own.
+//! Ages are computed with Prometheus's clock, which may differ from quorate's.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

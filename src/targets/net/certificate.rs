@@ -1,7 +1,6 @@
 //! Reads the validity period of a certificate file.
 //!
-//! Nothing is checked here: whom to believe is for TLS to say. This is for telling people which file to
-//! renew, and when.
+//! Nothing is verified here. The dates only tell operators which file to renew, and when.
 
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 

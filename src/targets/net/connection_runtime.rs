@@ -1,7 +1,7 @@
 //! The runtime for connections that outlive the probe that opened them.
 //!
-//! A task stays on the threads that it was spawned on. On those of routine looks, the calls of a later repair would
-//! wait behind every look of the inventory.
+//! A task stays on the runtime that spawned it. On the runtime of routine probes, a repair's calls would queue behind
+//! the whole inventory.
 
 use tokio::runtime::Handle;
 

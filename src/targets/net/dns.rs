@@ -1,8 +1,7 @@
 //! Resolves host names for probes.
 //!
-//! Nothing ends a question to the system's resolver. Where that is silent, each look would leave a dozen threads behind,
-//! until none is left to read a file for clusters that need no names. So a name is asked for once at a time, on a thread
-//! of its own. No answer is kept.
+//! A call to the system resolver cannot be cancelled. If it hangs, each probe would leak threads until other clusters
+//! starve. Each name therefore has at most one lookup at a time, on its own thread. Answers are not cached.
 
 use std::{
     collections::BTreeMap,

@@ -1,8 +1,7 @@
 //! Checks when quorate's certificates and those of the members expire.
 //!
-//! They are read now and then, for warnings before they end. Nothing is verified here: peers may have an
-//! authority of their own, and one that has expired is to be told as well. So nothing but the dates is
-//! taken from a port, and nothing is asked there.
+//! Certificates are not verified, because peers may use their own authority and an expired one must still be reported.
+//! Only the dates are read from a port, and no request is sent.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,7 +1,7 @@
 //! Read-only HTTP requests to peer ports, metrics listeners, Prometheus and Alertmanager.
 //!
-//! No proxy of the environment is used: a question to a member must take the member's route. Only what calls people
-//! goes [`outward`].
+//! Proxy variables are ignored, because a probe must take the member's own route. Only notifications use a proxy,
+//! through `outward`.
 
 use std::{
     error::Error,

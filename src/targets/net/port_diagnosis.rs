@@ -1,10 +1,9 @@
 //! Finds out why a port gave no answer, and suggests a fix.
 //!
-//! A refusal is an answer: somebody is there. Under TLS 1.3 a client's handshake succeeds before the
-//! server has looked at its certificate; the refusal comes after it, and is lost wherever the client
-//! already wrote its question: what is left of it is a broken pipe or a closed connection. So a
-//! connection that broke is followed by one that asks for nothing and listens. Silence and closed ports
-//! are not knocked at again. A question that could not even be sent is told from one without an answer.
+//! A refusal proves that something is listening. With TLS 1.3, the handshake succeeds before the server checks the
+//! client's certificate, and the refusal is lost if the client has already sent its request. A broken connection is
+//! therefore followed by one that only listens. Timeouts and closed ports are not retried. A request that could not be
+//! sent is reported differently from one without an answer.
 
 use std::{future::Future, io, sync::Arc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! Caches clients that are built from TLS files, until those files change.
 //!
-//! They are read off the event loop, and what was made of them serves for as long as they say the same.
-//! Files whose disk hangs are taken as they were read last: that disk says nothing about a member.
+//! The files are read outside the event loop. If their disk hangs, the last contents are used, because that fault says
+//! nothing about a member.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
 //! Deleting any key of a shipped file is either harmless or reported at the right line.
 //!
-//! The key and its value become spaces, so that all else stays on its line. Only that file is read again.
+//! The key and its value are replaced by spaces, so line numbers do not change. Only that file is loaded again.
 
 use std::{fs, ops::Range, path::Path, thread};
 

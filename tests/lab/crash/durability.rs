@@ -1,7 +1,6 @@
 //! Acknowledged alerts and commands survive any exit.
 //!
-//! The store is watched from outside: by SIGKILL, by a trace of system calls, by a full disk. How it
-//! writes is no business of these tests.
+//! The store is tested from outside: with SIGKILL, a system call trace and a full disk.
 
 use std::{
     collections::BTreeSet,

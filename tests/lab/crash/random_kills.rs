@@ -1,8 +1,7 @@
 //! quorate is killed repeatedly at random times during a repair and its rollback.
 //!
-//! `crash` kills around the steps that are known to matter; here a seed picks the instants, and every
-//! command takes its time before and after its effect, so that many kills fall into one. A client
-//! writes all along: what the cluster took is there in the end, or the loss record names it.
+//! A seed picks the times. Commands are slowed down so that many kills interrupt one. A client writes throughout, and
+//! each acknowledged write must survive or be covered by the loss record.
 
 use std::{collections::BTreeSet, fs, thread, time::Duration};
 

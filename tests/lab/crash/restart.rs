@@ -1,7 +1,7 @@
 //! quorate continues its work after a shutdown.
 //!
-//! Kills between a step and its record are in `crash`. Here: the ordered stop, what is kept for ever,
-//! and a grace that no restart and no clock shortens.
+//! These tests cover orderly shutdown, retained history, and grace periods across restarts and clock changes.
+//! `step_boundaries` covers kills.
 
 use std::{
     fs,

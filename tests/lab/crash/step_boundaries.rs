@@ -1,8 +1,7 @@
 //! quorate is killed just before and just after a step takes effect.
 //!
-//! Commands are met by a wrapper that ends its caller before or after the real one, once; changes of
-//! membership have no command and are met on a slow line to the survivor, where an answer is still
-//! under way when the change is there. After each kill quorate starts again and goes on.
+//! A wrapper kills quorate once, before or after a real command. Membership changes have no command, so a slow link to
+//! the survivor delays their answer until after the kill. quorate then restarts and continues.
 
 use std::{
     fs,

@@ -1,6 +1,6 @@
 //! The control plane's etcd loses its majority while a node is broken.
 //!
-//! `deploy/demo/run --kubernetes` shows this, so it tells what happens.
+//! `deploy/demo/run --kubernetes` runs this test, so it prints its progress.
 
 use std::{collections::BTreeSet, fs, time::Instant};
 

@@ -1,6 +1,6 @@
 //! Health checks of Cluster API and medik8s, as part of the test in `controllers`.
 //!
-//! Their controllers do not run: the test writes the status that those would. That of Cluster API does in `breaker`.
+//! The test writes the status that their controllers would. `health_check_limits` runs Cluster API's real controller.
 
 use std::thread;
 

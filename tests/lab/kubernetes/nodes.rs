@@ -138,7 +138,7 @@ fn by_context(kubernetes: &Kubernetes) -> Value {
 }
 
 /// A kubelet may write on its node and on its lease whatever the API server takes. That none of it reaches a shell
-/// is shown where there is one, in `figures`.
+/// is shown where there is one, in `benchmarks`.
 /// Rows: C15, C(l), E9.
 #[test]
 #[ignore = "tier: full"]

@@ -1,7 +1,7 @@
 //! Node playbooks run with only the permissions that `quorate rbac` prints.
 //!
-//! `node-restart-kubelet` needs machines, and has its turn in `figures`. `api-server-restart` has no verb of its own
-//! that it could lack, and runs with its role in `planes`.
+//! `node-restart-kubelet` needs machines, and is covered in `benchmarks`. `api-server-restart` needs no permission of
+//! its own, and runs with its role in `api_servers`.
 
 use std::{fs, process::Command};
 

@@ -1,6 +1,6 @@
 //! A machine joins as a node and an etcd member, or its failed join is rolled back.
 //!
-//! The cluster has one voter before: every mistake in the order of things costs its quorum.
+//! The cluster starts with one voter, so any mistake in the order of steps costs its quorum.
 
 use serde_json::{Value, json};
 

@@ -1,7 +1,6 @@
 //! An alert's path through Prometheus and Alertmanager into quorate.
 //!
-//! What may go wrong on that way: refused webhooks, a restarted Alertmanager, a webhook that never
-//! came, silences, tokens, repeats. What quorate does with what arrives is shown elsewhere.
+//! The tests cover refused and missing webhooks, an Alertmanager restart, silences, tokens and repeats.
 
 use std::{collections::BTreeSet, fs, path::PathBuf};
 

@@ -1,7 +1,7 @@
 //! Recorded loss bounds contain the writes that clients really lost.
 //!
-//! Every test that rebuilds a cluster ends in [`assert_losses_are_true`]; here are those in which a
-//! record is most easily wrong.
+//! Every rebuild test ends with [`assert_losses_are_true`]. These are the cases in which a record is most likely to be
+//! wrong.
 
 use std::time::Duration;
 

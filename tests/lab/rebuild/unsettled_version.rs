@@ -1,7 +1,7 @@
 //! A restored member that accepts writes before it has set its cluster version.
 //!
-//! etcd does that in a few of a hundred starts on a busy machine, for 4 s. Here a line before its peer port has it say so
-//! each time.
+//! On a busy machine, etcd does this for 4 s in a few percent of starts. A proxy on its peer port reproduces it every
+//! time.
 
 use std::{
     fs,

@@ -1,7 +1,7 @@
 //! The alarms that etcd raises about its own store.
 //!
-//! Every member that answers tells all alarms of its cluster, each with whom it is about. While one
-//! stands clients cannot work: NOSPACE refuses every write, CORRUPT everything. Both travel in snapshots.
+//! Every member reports all alarms of its cluster. NOSPACE blocks writes and CORRUPT blocks all requests. Snapshots
+//! preserve both.
 
 use std::collections::BTreeSet;
 

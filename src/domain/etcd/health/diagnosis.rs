@@ -1,8 +1,8 @@
 //! Explains why running members have no leader, from their hosts' reports.
 //!
-//! Words for people and nothing else: no decision rests on them. The one thing to know: a leader needs one
-//! member that hears a majority, and for two members one open direction is enough, since each dials the
-//! other and both talk on either connection. What leaves such a member is told, and is not called the cause.
+//! No decision depends on the diagnosis. An election needs one member that reaches a majority. One open direction
+//! between two members is enough, because both use either connection. A fault that leaves such a member is reported,
+//! but not as the cause.
 
 use std::{
     cmp::Reverse,

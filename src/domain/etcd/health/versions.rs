@@ -1,8 +1,7 @@
 //! Checks that the data and the tools belong to the same minor version of etcd.
 //!
-//! A start of another minor changes a data directory for good, so no copy of it is started and
-//! nothing is restored before this is known. A member that says nothing counts with the version it
-//! was last seen with, as long as its data is there: it is that data a copy would be made of.
+//! Another minor version changes a data directory irreversibly, so this check comes before any scratch start or
+//! restore. An unresponsive member that still has its data counts with its last known version.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

@@ -1,7 +1,7 @@
 //! Warns of problems in a cluster or its configuration that do not change the verdict.
 //!
-//! A warning says what to do, and never leads to an action of quorate's. It is told once when a full look
-//! finds it, is shown for as long as it lasts, and ends by itself, once a look finds it mended.
+//! A warning gives advice and never causes an action. It is logged once when a full probe finds it, and shown until a
+//! probe finds it fixed.
 
 use std::collections::BTreeSet;
 

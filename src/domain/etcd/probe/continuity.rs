@@ -1,7 +1,7 @@
 //! Detects a cluster that answers at the known addresses but has a different history.
 //!
-//! It shows itself by a revision that went back. That passes: its clients write on. So it is remembered by its
-//! members, since a member that starts alone on an empty directory may even have the old cluster's id.
+//! The sign is a revision that went backwards, which disappears as clients write. Such a cluster is therefore
+//! remembered by its members. Its id is not enough: a member started alone on an empty directory can get the old one.
 
 use std::collections::BTreeSet;
 

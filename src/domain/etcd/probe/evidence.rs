@@ -1,8 +1,7 @@
 //! The readings behind a verdict, and the last observation of the healthy cluster.
 //!
-//! Nothing here judges. [`Evidence`] is one look at one cluster; [`Observed`] is the one
-//! overwritten row per cluster that outlives the outage: the last linearizable voter set, the
-//! proof that it was ever healthy, the last revision seen.
+//! [`Evidence`] is one probe of a cluster. [`Observed`] is stored once per cluster and survives an outage. It holds the
+//! last linearizable voter set and revision, and proves that the cluster was once healthy.
 
 use std::{collections::BTreeMap, sync::Arc};
 

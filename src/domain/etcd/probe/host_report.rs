@@ -1,6 +1,6 @@
 //! What a member's host reports about the member and its connections to its peers.
 //!
-//! Readings only: what they come to is told by `diagnosis`.
+//! `health::diagnosis` interprets these readings.
 
 use std::collections::BTreeMap;
 

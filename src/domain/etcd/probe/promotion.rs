@@ -1,7 +1,7 @@
 //! Detects learners that became voters since the last member list.
 //!
-//! One that ends right then may take the quorum with it, so that no list is read any more. But an id never becomes a
-//! learner again.
+//! A newly promoted member that exits can take the quorum with it, before the list is read again. A member id never
+//! becomes a learner again.
 
 use std::sync::Arc;
 

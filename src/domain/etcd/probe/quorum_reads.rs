@@ -1,8 +1,7 @@
 //! Remembers the voters and revisions from linearizable reads.
 //!
-//! A read that began at `t` and found revision `r` says that all that was acknowledged before `t` is
-//! in `r`. So whoever holds `r` lacks nothing from before `t`: that is what the window of a loss
-//! rests on. Says nothing of a loss itself (`loss`), nor of the end of the writes (`ended`).
+//! A read that began at time `t` and returned revision `r` proves that `r` contains every write acknowledged before
+//! `t`. `recovery::loss` uses this for the start of the loss window.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

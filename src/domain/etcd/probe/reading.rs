@@ -1,7 +1,6 @@
 //! A probe's answer: a value, a definite no, or unknown with a cause.
 //!
-//! A reading is a value or *unknown* with a cause. Unknown is never "healthy" and never "down":
-//! what it may lead to is decided where readings are combined (`verdict`), not here.
+//! Unknown never means healthy or down. `verdict` combines the readings and decides what follows.
 
 use std::borrow::Cow;
 

@@ -1,6 +1,6 @@
 //! Remembers which sources saw each member while it served, and where its data was.
 //!
-//! Only what is kept, and how later looks are folded in. What follows from it, `earned` says.
+//! This is the stored state. `source_trust` draws the conclusions from it.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,9 +1,7 @@
 //! Trusts a source's report that a member is gone only if that source saw the member while it served.
 //!
-//! Whoever looks in the wrong place sees nothing there, which is no death. So a vantage's *no* counts
-//! only where it said *yes* of that member while the member served; one that said *no* then is known
-//! to look elsewhere. Nothing here judges the member itself (`verdict` does). The one thing to know:
-//! a yes needs no earning, but it must be about this member and no other.
+//! A misconfigured source finds nothing, which does not prove a loss. A source that reported a serving member as gone
+//! is known to be misconfigured. A positive report needs no history, but must identify the right member.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,8 +1,7 @@
 //! The claim that a run stores beside the members' data while it repairs their cluster.
 //!
-//! It is for quorates that share no store with this one: they find it where they would begin to work,
-//! and leave the cluster to whoever marked it first. A mark without a sign of life for an hour
-//! binds nobody: a quorate that is gone for good must not hold a cluster for ever.
+//! Servers with other stores find the claim and leave the cluster to its owner. It expires after an hour without
+//! renewal, so a lost server cannot hold a cluster for ever.
 
 use std::{fmt, time::Duration};
 

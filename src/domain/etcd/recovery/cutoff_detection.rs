@@ -1,16 +1,12 @@
 //! Finds the first reading that shows that no majority could write.
 //!
-//! A voter could not write if it is dead by a positive statement, if a person says that it is gone,
-//! or if it says itself that it has no leader. Silence is none of these: clients may write on where
-//! we cannot look. Nor is a lost memory: members that run on emptied or restored data take writes,
-//! whatever they count for. One voter without a leader only tells that *it* is in no majority, so it counts as
-//! one vote that was not given, and no more.
+//! A voter cannot write if it is positively dead, is attested as gone, or reports that it has no leader. An
+//! unresponsive voter may still accept writes, and so may one that runs on empty or restored data. A voter without a
+//! leader counts only for its own vote.
 //!
-//! Between two looks a majority may come back, write, and be gone again. So an end moves on with each look
-//! until so many voters have lost their data that no majority can come back. Data may only have been away
-//! all the same: a survivor that has seen another leader elected shows that there was a majority since.
-//!
-//! Does not say what may have been written until then (`loss`).
+//! A majority can return, write and fail again between two probes. The cutoff therefore advances with each probe until
+//! too many voters have lost their data for a majority to return. A survivor that has seen a later election proves that
+//! one did return.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! The digest that binds an approval to the state that was approved.
 //!
-//! Only what would change a person's mind is in it: who votes, whose data is kept, who is dead and
-//! why for good, how it is done. Ages, latencies, terms and loss estimates are not: they move while
-//! nothing happens, and the loss has a bound of its own.
+//! The digest covers what could change an approver's mind: the voters, the survivor, the lost members with their
+//! reasons, and the method. It omits ages, latencies, terms and loss estimates, which change by themselves. The loss
+//! has its own limit.
 
 use std::{collections::BTreeMap, fmt::Write};
 

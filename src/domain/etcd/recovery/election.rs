@@ -1,9 +1,9 @@
 //! Decides which members can be started without a leader, so that the election loses no writes.
 //!
-//! Raft elects a member that has all that was acknowledged, as long as no voter has forgotten anything. One that was
-//! rolled back has, and nothing shows it: a write may then stand in a single log. But no member votes for a shorter log
-//! than its own. So whoever lacks what another one may have is started only while all those together are fewer than a
-//! quorum; the rest follows once there is a leader.
+//! Raft elects a member with every acknowledged write only if no voter has lost data. A voter restored to an older
+//! state breaks this invisibly, and a write may then exist in only one log. No member votes for a shorter log than its
+//! own, so members that may lack entries are started only while they are fewer than a quorum. The rest start once there
+//! is a leader.
 
 use std::{
     cmp::Reverse,

@@ -1,12 +1,9 @@
 //! Bounds the data loss of a recovery, in revisions and in time. A bound can be unknown.
 //!
-//! The window needs two things: a read whose revision the survivor holds (`reads`), and the end of
-//! the writes (`ended`). The upper bound in revisions needs more: somebody who stands for how much
-//! clients can write, or the logs of so many voters that every acknowledged write is in one of them.
-//! No measured rate is a bound, and that the survivor led proves nothing: the others may have gone on
-//! without it.
-//!
-//! Does not choose a survivor or ask anybody.
+//! The time window runs from the last quorum read that the survivor contains to the write cutoff. An upper bound in
+//! revisions needs either a configured maximum write rate, or enough voters' logs to contain every acknowledged write.
+//! A measured rate is not a bound. Nor does it help that the survivor was the leader, because the others may have
+//! continued without it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

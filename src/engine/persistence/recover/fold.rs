@@ -1,7 +1,6 @@
 //! The journal as a start reads it: each stream from its snapshot on.
 //!
-//! A snapshot is a short cut only. One that cannot be read is told, and the entries that it stands
-//! for are folded instead: they are all there, and the next snapshot replaces it.
+//! An unreadable snapshot is logged, and its entries are replayed instead. The next snapshot replaces it.
 
 use std::{collections::BTreeMap, sync::Arc};
 

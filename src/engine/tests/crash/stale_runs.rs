@@ -1,6 +1,6 @@
 //! Runs that are behind their cluster, after a store restore or a manual repair.
 //!
-//! Once such a run stopped and emptied one healthy voter after the other.
+//! Such a run must not stop or wipe a healthy voter.
 
 use std::time::Duration;
 

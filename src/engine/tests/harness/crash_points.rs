@@ -1,7 +1,7 @@
 //! Halts the engine after a chosen journal commit, as a kill would.
 //!
-//! From then on nothing becomes durable and no effect begins; the test then drops the engine and
-//! starts another one on what is left.
+//! After that commit nothing becomes durable and no effect starts. The test then starts another engine on the same
+//! store.
 
 use std::{
     fmt,

@@ -1,8 +1,8 @@
 //! Properties of every playbook on the model. It succeeds; a failure rolls back or parks, and an operator can finish
 //! it; a kill or an uncertain commit changes neither.
 //!
-//! A law is checked over lives ([`Case`], [`Hurt`]); a life has one run, and people in it who say yes,
-//! who mend what is broken, and who let a parked run go on.
+//! Each property is checked over simulations ([`Case`], [`Hurt`]) of one run, with operators who approve, fix faults
+//! and resume.
 
 mod cases;
 mod commits;

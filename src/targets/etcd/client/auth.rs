@@ -1,11 +1,10 @@
 //! Authenticates as an etcd user and caches its tokens.
 //!
-//! A login goes through raft: without a leader it times out, right password or not. So what a member
-//! gave while there was one is kept and used at every look, since etcd counts a token's life (300 s)
-//! from its last use on that very member; its restart ends it. Tokens live in memory only and leave
-//! this module in the header of a call alone: no journal, log or `Debug` has one.
+//! A login goes through Raft, so it times out without a leader. Tokens are therefore kept and used at every probe: etcd
+//! expires one 300 s after its last use on that member, or when the member restarts. They stay in memory, and never
+//! appear in the journal, logs or `Debug` output.
 //!
-//! A user that is known by the common name of our certificate needs nothing of this.
+//! A user who authenticates by certificate needs no token.
 
 use std::{
     collections::BTreeMap,

@@ -1,7 +1,7 @@
 //! Opens TLS connections to a member's API.
 //!
-//! The client library would parse our certificate and its key anew for each of them, and keep room for 256
-//! sessions that nobody resumes: 130 kB for every member that does not answer yet.
+//! The client library would parse the certificate and key for each connection, and allocate a cache of 256 unused
+//! sessions. That costs 130 kB for each unresponsive member.
 
 use std::{io, sync::Arc, time::Duration};
 

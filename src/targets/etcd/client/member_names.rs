@@ -1,9 +1,8 @@
 //! Matches the entries of etcd's member list to the inventory.
 //!
-//! Who answers on a member's own port under an id is that member, whatever its peer URL is spelled
-//! like. For one that does not answer the peer URLs tell, made equal first: case, brackets, a slash at
-//! the end, the scheme's own port, and at last the addresses that its name resolves to. That the
-//! inventory spells it otherwise is told elsewhere (`domain::etcd::warnings`).
+//! The id that answers on a member's own port identifies it. An unresponsive member is matched by peer URL, ignoring
+//! case, brackets, a trailing slash and the default port, and finally by resolved address.
+//! `quorate_domain::etcd::health::warnings` reports differences in spelling.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,7 @@
 //! Connects to one member's API and classifies its errors.
 //!
-//! A connection is made for one question or one action and then dropped, so that renewed certificates
-//! and passwords count. `connect` of the client library is
-//! lazy: nothing was reached until a call answered. Every call here has a limit.
+//! Each request or action uses a new connection, so renewed certificates and passwords take effect. The library
+//! connects lazily: only an answer proves that the member was reached. Every call has a timeout.
 
 pub(crate) mod auth;
 mod channel;

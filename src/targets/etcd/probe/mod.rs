@@ -1,8 +1,7 @@
 //! Probes every member through every source, in parallel.
 //!
-//! Nothing here judges and nothing changes anything. A vantage that does not answer is a reading
-//! with a cause; the look as a whole never fails and no silent member delays it by more than the
-//! probe timeout (twice, where a member that names a leader then does not answer a read).
+//! A source that does not answer gives an unknown reading, so the probe as a whole never fails. An unresponsive member
+//! delays it by at most the probe timeout, or twice that if it names a leader and then does not answer a read.
 
 mod control_targets;
 pub(crate) mod http_endpoints;

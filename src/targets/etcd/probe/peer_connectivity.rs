@@ -1,9 +1,8 @@
 //! Checks a member's connections to its peers from its own host.
 //!
-//! They are made as the member makes them, to the others' peer URLs, with its certificate and with the
-//! authorities that it believes; nothing is said on them but a question for the version. Nothing of the host
-//! is changed: the writes that are timed go into a file that has no name and ends with them. The keys of a
-//! member are read where it reads them, and never leave its host.
+//! The check connects as the member would, with its certificate and authorities, and asks only for the version. The
+//! member's keys never leave the host. Disk writes are timed in an unnamed temporary file, so nothing on the host
+//! changes.
 
 use std::{
     collections::BTreeMap,

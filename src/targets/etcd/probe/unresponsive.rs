@@ -1,7 +1,6 @@
 //! Remembers the members and hosts that timed out in the last full probe.
 //!
-//! A run looks dozens of times, and each look would wait for the same silence to its limit. So it is waited for once:
-//! only a full look finds one, and any look that hears something ends it.
+//! A run probes dozens of times, and would otherwise wait out the same timeout each time. Any answer clears the entry.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,7 @@
 //! Stores backups as `<backups.dir>/kept/<cluster>/<member>/<run>.db`, each with a description beside it.
 //!
-//! Only a file with such a note is one of ours. The note is written first and removed last, so none is ever left
-//! that nobody would remove.
+//! Only a file with a description counts as a backup. The description is written first and removed last, so no file is
+//! orphaned.
 
 use std::{
     fs::{self, File},

@@ -1,13 +1,11 @@
 //! Ranks the survivors that a recovery can start from.
 //!
-//! It decides over what `etcd.snapshot` and `etcd.scratch_start` read; it asks nobody. The one
-//! thing to know: candidates must share one history before any of them is better than another,
-//! and what ranks is what a recovery keeps: the revision, never an ordinal, a term or the
-//! uncommitted tail. Whose data cannot be read or compared is passed over and told; only two that
-//! can be, and differ, are refused.
+//! The input is the output of `etcd.snapshot` and `etcd.scratch_start`. Candidates must share one history. They are
+//! ranked by revision, which is what a recovery keeps, and never by ordinal, term or uncommitted entries. A candidate
+//! that cannot be read or compared is skipped and reported. Two that differ cause a refusal.
 //!
-//! The caller may add an argument `observed` to the call: `voters` (names of the last linearizable
-//! voter set), `cluster_id` (of the current epoch), `peers` (URLs per member), `replaced` and `unshown` (names).
+//! The caller can add an `observed` argument with `voters` (the last linearizable voter set), `cluster_id`, `peers`
+//! (URLs by member), `replaced` and `unshown`.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
 //! Runs `etcdutl`: the version check, `snapshot status` and `snapshot restore`.
 //!
-//! It only ever reads finished snapshots: on a live database `status` blocks for ever. Every call
-//! has a limit.
+//! Only finished snapshots are read, because `status` blocks for ever on a live database. Every call has a timeout.
 
 use std::{
     collections::BTreeMap,

@@ -1,9 +1,8 @@
 //! Decides which snapshots stay on a member's host.
 //!
-//! Each attempt at a repair takes new ones. Were all of them kept, a cluster that nobody answers for would
-//! fill its disks, and then no attempt would find room. So an old one goes once newer ones of the same
-//! cluster hold more; one that stands beside a copy of the member's data belongs to a repair that began to
-//! change something, and stays.
+//! Each repair attempt takes new snapshots, which would eventually fill the disk. An old one is removed once newer ones
+//! of the same cluster contain more. One that lies beside a copy of the member's data stays, because its repair began
+//! to make changes.
 
 use std::{fs, path::Path};
 

@@ -1,9 +1,8 @@
 //! Starts an isolated copy of a member's data in order to read it.
 //!
-//! It has a network of its own, in which there is nobody: its data names the other members, which
-//! would take it for the one it was copied from. It is asked over a socket in its own folder.
-//! The process is found again by its own arguments: nothing has to be remembered over a restart.
-//! It is ours alone and holds a throw-away copy, so it may be ended by force; a member never is.
+//! The copy has its own network namespace, because its peers would take it for the original. It is read through a
+//! socket in its folder. Its process is found by its arguments, so nothing needs to survive a restart. Unlike a member,
+//! it can safely be killed.
 
 use std::{
     fs::File,

@@ -1,7 +1,7 @@
 //! TLS access to a scratch copy, for a user who authenticates by certificate.
 //!
-//! A plain socket shows no certificate. So such a copy speaks TLS on its socket, with our own certificate
-//! at both ends: it lets in whoever shows that one, and we take nobody else for the copy.
+//! A plain socket carries no certificate, so the copy speaks TLS on its socket. Both ends use quorate's certificate and
+//! accept only that one.
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 

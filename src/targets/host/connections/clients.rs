@@ -1,7 +1,7 @@
 //! Lists the clients of a member's client port, without connecting to it.
 //!
-//! After a recovery some of them know more than the store does. An address alone sends nobody anywhere,
-//! so a client on the member's host is named by its process.
+//! After a recovery, some clients have seen writes that the store lacks. A client on the member's own host is
+//! identified by its process.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

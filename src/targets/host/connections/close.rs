@@ -1,13 +1,9 @@
 //! Closes the connections that keep a member from exiting.
 //!
-//! Measured on etcd 3.5: told to end, it first waits for everybody who has connected and not yet said
-//! what for. That takes two minutes with one that stops in its greeting, and never ends with one that
-//! sends nothing. Its log is not closed until then, so that SIGKILL would lose the mark of what was
-//! acknowledged last. So we hang up for it: the kernel lends us the member's own end of the
-//! connection, and the member ends by itself at once.
-//!
-//! The same holds for what it asks others: it waits without end for the version of a peer whose machine
-//! takes the connection and hangs.
+//! On shutdown, etcd 3.5 waits for every client that has connected but not yet sent a request: two minutes for one that
+//! stalls in its handshake, and for ever for one that sends nothing. It also waits for ever for a hung peer's version.
+//! The WAL stays open meanwhile, so SIGKILL could lose the last commit mark. quorate instead borrows the member's end
+//! of each connection from the kernel and closes it, and the member exits at once.
 
 use std::{
     convert::Infallible,

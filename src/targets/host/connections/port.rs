@@ -1,9 +1,8 @@
 //! Reads a member's sockets, and whether its client port accepts connections.
 //!
-//! It opens no connection. Linux shows for each listening socket how many connections wait there to
-//! be taken: etcd that was restarted without quorum listens and takes none, a member that serves
-//! empties that queue at once. So a cut, a relay or a certificate between us and the port, which all
-//! look like silence from outside, cannot be mistaken for a member that serves nobody.
+//! No connection is opened. Linux shows the accept queue of each listening socket: etcd restarted without a quorum
+//! listens but accepts nothing, while a serving member empties the queue at once. This distinguishes a member that
+//! serves nobody from a firewall, proxy or certificate problem.
 
 use std::{
     collections::BTreeMap,

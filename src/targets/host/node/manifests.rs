@@ -1,8 +1,7 @@
 //! Finds the kubelet's static pod folder.
 //!
-//! The kubelet takes every file of that folder whose name does not begin with a dot for a manifest, copies and
-//! backups too. So a manifest that is out of use stands beside the folder, never in it, and gets there by a
-//! rename: there is never half a manifest, nor two.
+//! The kubelet treats every file in that folder as a manifest unless its name starts with a dot, including backups. A
+//! disabled manifest is therefore kept beside the folder, and is moved by an atomic rename.
 
 use std::{
     fs,

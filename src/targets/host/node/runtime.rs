@@ -1,6 +1,6 @@
 //! Queries the container runtime through CRI (`runtime.v1`), without `crictl`.
 //!
-//! It only ever shortens a wait. Where it does not answer, nothing fails and nothing counts as proven.
+//! An answer can only shorten a wait. Without one, nothing fails and nothing counts as proven.
 
 use std::{collections::BTreeMap, fmt::Debug, path::Path, time::Duration};
 

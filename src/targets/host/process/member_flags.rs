@@ -1,8 +1,7 @@
 //! Reads the cluster and TLS flags of a running member.
 //!
-//! etcd is started once with `--force-new-cluster` to leave its peers behind. Where that stays, in a
-//! unit, an environment or a file, the next start does it again: it throws out members that joined
-//! since. Only what the process itself was given is read; it is never changed here.
+//! If `--force-new-cluster` stays in a unit, environment or file, the next start removes every member that has joined
+//! since. This module reads what the process was given and changes nothing.
 
 use std::{
     collections::BTreeMap,

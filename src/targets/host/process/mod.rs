@@ -1,8 +1,8 @@
 //! Finds processes in `/proc`. The submodules start and supervise child processes.
 //!
-//! A zombie is no process: it holds neither files nor ports. One of whose threads still waits for a
-//! disk is: its last write may yet reach it. Signals go to a process whose arguments were just read, or
-//! that is known by its start: a pid is given again.
+//! A zombie does not count, because it holds no files or ports. A process with a thread still waiting for a disk does
+//! count, because its last write may yet land. Pids are reused, so a signal goes only to a process just identified by
+//! its arguments or start time.
 
 pub(crate) mod child;
 pub(crate) mod command;

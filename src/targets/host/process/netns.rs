@@ -1,7 +1,6 @@
 //! Isolates a child in a network namespace, so that a copy of a member cannot contact the real peers.
 //!
-//! It is a network namespace without even loopback; what runs there is asked over a socket in its
-//! own folder, which is a matter of files.
+//! The namespace has no loopback interface. The child is reached through a Unix socket in its folder.
 
 use std::{fs, path::PathBuf, time::Duration};
 

@@ -1,6 +1,6 @@
 //! Records which processes were told to stop, so that one that is still exiting is not taken for a running member.
 //!
-//! A pid is given again; with the ticks since boot of its start it names one process.
+//! Pids are reused, so each is stored with its start time.
 
 use std::{fs, io::ErrorKind::NotFound};
 

@@ -1,6 +1,6 @@
 //! Stores a run's claim as `.quorate/claim` in the data directory, where every quorate server finds it.
 //!
-//! Only where data is, or was put aside by a run: a directory whose volume is not mounted gets none.
+//! A claim is written only where data exists or a run moved it aside, so never below an unmounted volume.
 
 use std::{
     fs::{self, File, Metadata},

@@ -1,10 +1,11 @@
 //! Removes the files that a run keeps for one member. Playbooks cannot call this.
 //!
-//! Whether that may go is decided elsewhere. Here it is made sure that nothing else does: the folders are worked out
-//! again from run and member, all of them are gone through before the first file goes, and whatever a run would not
-//! have left there (a link, a mount, a file in use, a member's own data) refuses all.
+//! The cell decides whether they may be removed. This module derives the folders again from the run and the member, and
+//! inspects all of them before it deletes anything. A link, a mount, an open file or a member's own data refuses the
+//! whole request.
 //!
-//! So do copies that are not there: their volume may not be mounted. That of the data is, for the member's own is seen.
+//! Missing copies also cause a refusal, because their volume may be unmounted. The data volume is known to be mounted,
+//! as the member's own data is visible.
 
 use std::{
     fs::{self, File, Metadata, TryLockError},

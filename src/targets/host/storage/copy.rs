@@ -1,7 +1,7 @@
 //! Copies a directory tree and verifies the copy.
 //!
-//! The copy is made beside its final name, every file is synced and read back, and only a copy
-//! that equals its source gets the name. What fails removes its own partial copy, nothing else.
+//! The copy is made under a temporary name, synced and read back. It gets its final name only if it equals the source.
+//! A failure removes only the partial copy.
 
 use std::{
     fs::{self, File},

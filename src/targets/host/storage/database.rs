@@ -1,10 +1,9 @@
 //! Reads how far a stopped member's database goes, without changing it.
 //!
-//! Its database lags behind its log by what was not flushed: it says what is there at least, and each
-//! entry that the log has beyond adds one revision at most. Those numbers are for people to read: what a
-//! recovery keeps is read by a process of etcd (`etcd::scratch`).
+//! The database lags behind the WAL, so it gives a lower bound, and each further WAL entry adds at most one revision.
+//! These numbers are only displayed. A recovery reads the data through etcd itself (`etcd::snapshot::scratch`).
 //!
-//! The database is bbolt's: pages in a tree, the newer one of two heads says where it begins.
+//! The format is bbolt's: a tree of pages whose root is named by the newer of two meta pages.
 
 use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
 

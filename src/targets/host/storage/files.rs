@@ -1,6 +1,6 @@
 //! File operations: durable writes, renames, sizes, free space and the contents of a data directory.
 //!
-//! Whatever returns `Ok` here is on disk: files and the directories that name them are synced.
+//! When a function returns `Ok`, the files and their directories have been synced.
 
 use std::{
     collections::BTreeMap,

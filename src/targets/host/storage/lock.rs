@@ -1,7 +1,7 @@
 //! The lock that a change to a member holds, together with the processes that it starts.
 //!
-//! It is a file that only has to exist; the kernel forgets who held it when they have ended. It stands
-//! with the backups, not with the data: a wiped disk takes no lock away.
+//! The kernel releases this file lock when its holders exit. The file is stored with the backups, so wiping the data
+//! disk does not remove it.
 
 use std::{
     fs::{File, TryLockError},

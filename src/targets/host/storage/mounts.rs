@@ -1,9 +1,7 @@
 //! Checks that a member's data can be renamed, before a run changes anything.
 //!
-//! A repair only ever renames data. What is a mount point, or lies on another device than the
-//! directory it would go to, cannot be renamed; found in the middle of a run that costs the whole
-//! attempt. Only a positive finding refuses: what is not there, or cannot be looked at, is for the
-//! look at the data to tell.
+//! A repair moves data only by renaming it, which fails for a mount point or across devices. Only a definite finding
+//! refuses the repair. The data probe reports a missing or unreadable directory.
 
 use std::{
     fs,

@@ -1,10 +1,10 @@
 //! Derives the paths of a member's data and of a run's copies from the run id and the member.
 //!
-//! `old`, `new` and `failed` stand in `<data_dir>/.quorate/<run>/<place>`, so that moving data is
-//! a rename; `scratch`, `backup` and snapshots in `<backups.dir>/<run>/<member>`.
+//! `old`, `new` and `failed` are in `<data_dir>/.quorate/<run>/<place>`, so that moving data is a rename. `scratch`,
+//! `backup` and snapshots are in `<backups.dir>/<run>/<member>`.
 //!
-//! A separate WAL goes to `.quorate/<run>/<place>` *beside* its directory, not inside it: etcd
-//! removes a WAL directory with all that is in it before it creates a new one.
+//! A separate WAL moves to `.quorate/<run>/<place>` *beside* its directory, because etcd deletes a WAL directory's
+//! contents before it creates a new one.
 
 use std::path::{Path, PathBuf};
 

@@ -1,8 +1,7 @@
 //! Identifies the file system that holds a path.
 //!
-//! Device numbers change at each boot, and a directory that is not there tells nothing: what counts is
-//! what is mounted above it. It does not mount, and it does not judge what follows from a file system
-//! that is not there (`domain::etcd::earned` does).
+//! Device numbers change at each boot, and a missing directory proves nothing, so the mount above the path is used.
+//! `quorate_domain::etcd::probe::source_trust` decides what a missing file system means.
 
 use std::{
     ffi::OsString,

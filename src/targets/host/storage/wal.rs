@@ -1,8 +1,8 @@
 //! Fingerprints a member's WAL, to detect later writes.
 //!
-//! A member acknowledges nothing before it stands in its log, so a log that did not change since a
-//! moment proves that the member served nobody since. The content is read, not the times: etcd syncs
-//! its log without its times, and a host that lost power shows the old time beside the new entries.
+//! A member writes to its WAL before it acknowledges anything, so an unchanged WAL proves that it accepted no writes.
+//! The content is compared, because etcd does not sync modification times and a power cut can leave an old time on new
+//! entries.
 
 use std::{fs::File, io::Read as _, path::Path, sync::atomic::AtomicBool};
 

@@ -1,8 +1,8 @@
 //! Reads the index and term of the last WAL entry.
 //!
-//! Every leader begins with an entry of its own term, and no term has two leaders. So a log whose last
-//! entry is still the same was written to by nobody since, and two logs with the same last entry are
-//! equal up to there. A start without a leader adds no entry, though it may write to the file.
+//! Each leader starts with an entry of its own term, and a term has at most one leader. An unchanged last entry
+//! therefore proves that nothing was written, and two logs with the same last entry are equal up to it. A start without
+//! a leader adds no entry, although it may write to the file.
 
 use std::{
     fs::File,

@@ -1,7 +1,7 @@
 //! Debian machines with systemd and sshd, each on its own disk.
 //!
-//! All share one read-only system (`deploy/lib/host-root.sh`) and keep what differs; a power cut
-//! leaves the disk. Needs a test that runs among `Hosts`.
+//! The machines share one read-only system (`deploy/lib/host-root.sh`) and store only their changes, which survive a
+//! power cut. The test must run among `Hosts`.
 
 use std::{
     fs,

@@ -1,8 +1,7 @@
 //! Hosts as network namespaces. `h1` is 10.99.0.1, and the test itself is 10.99.0.100.
 //!
-//! Nothing is routed to the machine's own network, so the test has to run inside: it starts itself
-//! again in the control namespace. Needs root. Tests that run at once have the same addresses, each
-//! set in namespaces of its own.
+//! Nothing is routed to the real network, so the test restarts itself inside the control namespace. This needs root.
+//! Concurrent tests use the same addresses in separate namespaces.
 
 use std::{
     env,

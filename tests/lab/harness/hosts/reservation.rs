@@ -1,6 +1,7 @@
 //! Reserves a number for each test, which keeps its names apart from those of concurrent tests.
 //!
-//! A lock ends with its process. Who finds a number free first ends what a killed test left under it.
+//! A reservation ends with its process. The next owner first removes anything that a killed test left under that
+//! number.
 
 use std::{
     fs::{self, File},

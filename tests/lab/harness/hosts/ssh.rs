@@ -1,7 +1,7 @@
 //! Runs commands on the machines over SSH, with pinned host keys.
 //!
-//! Its configuration file is for whoever else wants to get there: names `h1` and on, the user
-//! `quorate`, who may `sudo -n`; `root` is let in with the same key.
+//! The generated SSH configuration names the hosts `h1`, `h2` and so on. One key admits `root` and the user `quorate`,
+//! who can run `sudo -n`.
 
 use std::{
     fmt::Write as _,

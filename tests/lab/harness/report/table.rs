@@ -1,8 +1,7 @@
 //! The summary table: each failure, quorate's decision and the data lost.
 //!
-//! A test that drives quorate against real etcd writes its row by itself, whether it passes or not,
-//! once the last of its cluster and its quorate is gone. `tests/run` names a folder and prints what
-//! lies in it: a file for each test, so that tests may run at once. Without one a row is printed.
+//! A test with quorate and real etcd writes its row when both have been dropped, whether it passed or not. Each test
+//! has its own file in a folder that `tests/run` names and prints. Without that folder, the row is printed directly.
 
 use std::{
     env,

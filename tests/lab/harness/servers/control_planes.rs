@@ -1,7 +1,7 @@
 //! API servers on separate machines, run by systemd or a kubelet.
 //!
-//! All keep what they have in the etcd beside them, and show one certificate. A kubelet and its containers are
-//! real (`units/node`), or played where it has to leave a pod down (`units/kubelet`).
+//! The API servers share one etcd cluster and one certificate. The kubelet is real (`units/node`), or simulated where
+//! it must leave a pod down (`units/kubelet`).
 
 use std::{fmt::Write as _, fs, path::Path};
 

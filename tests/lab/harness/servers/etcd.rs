@@ -1,8 +1,7 @@
 //! A real etcd cluster whose members can be started, stopped, killed and wiped.
 //!
-//! Every start and stop goes through `deploy/demo/etcd-service`, the script that quorate's
-//! `command` service manager gets too: what one starts the other can stop. On `Machines` it is
-//! systemd that both ask.
+//! The tests and quorate both start and stop members with `deploy/demo/etcd-service`, so each can stop what the other
+//! started. On `Machines`, both use systemd.
 
 use std::{
     collections::BTreeSet,

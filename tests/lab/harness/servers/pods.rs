@@ -1,6 +1,6 @@
 //! An etcd `StatefulSet` on one machine, with real controllers, kubelet, containerd and volumes.
 //!
-//! Its pods have the machine's network and programs. What provisions volumes is the test.
+//! The pods use the machine's network and programs. The test provisions their volumes.
 
 use std::{cell::Cell, fs, path::Path};
 

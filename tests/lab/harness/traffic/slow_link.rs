@@ -1,7 +1,7 @@
 //! A proxy that delays traffic between quorate and one member.
 //!
-//! On a slow line there is time between "it was sent", "it took effect" and "the answer is here": a
-//! test can end quorate in between. What is under way when a side is gone is never delivered.
+//! The delay lets a test kill quorate between a request, its effect and its answer. Data in transit is dropped when
+//! either side closes.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},

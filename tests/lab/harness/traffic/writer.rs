@@ -1,7 +1,6 @@
 //! A client that writes continuously and remembers what was acknowledged.
 //!
-//! It asks every member, also those that somebody else would call dead: who takes a write is
-//! writable, whatever quorate thinks of it.
+//! It writes to every member, including those that quorate considers dead.
 
 use std::{
     sync::{

@@ -1,7 +1,7 @@
 //! `host.service.kill` kills a member that hangs and cannot be stopped.
 //!
-//! SIGKILL can lose an entry that was acknowledged a moment ago. So it is for a member that a repair does
-//! without, and it gets none while the process goes on by itself.
+//! SIGKILL can lose a recently acknowledged entry. It is used only on a member that the repair does not need, and never
+//! on one that is still making progress.
 
 use std::time::{Duration, Instant};
 

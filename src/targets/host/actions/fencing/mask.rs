@@ -1,8 +1,7 @@
 //! `host.service.mask` and `host.service.unmask` block and allow starts of a member.
 //!
-//! A mask that a person had put before is none of ours: it stays when ours is taken back. With commands
-//! of the inventory only one of them can tell whether one was there. Where a run has to take away one that
-//! is not ours to write again, as with systemd, it notes that, and masking puts that one back.
+//! A mask that an operator set earlier stays when quorate removes its own. With custom commands, only `is_masked` can
+//! detect one. If a run has to remove such a mask, as with systemd, it records that and restores the mask later.
 
 use crate::{
     dispatch::action::{Action, Doing, On, member, optional},

@@ -1,8 +1,8 @@
 //! `host.service.stop` stops a member.
 //!
-//! It ends in proof that the process is gone, whatever the stop command said; nothing here sends SIGKILL,
-//! also where clients keep the member from ending (`host::hang_up`).
-//! One that hangs gets no signal at all: it would stay pending for whenever the process goes on.
+//! The action succeeds only when the process is gone, whatever the stop command reports. It never sends SIGKILL;
+//! `connections::close` handles clients that block the exit. A hung process gets no signal, because the signal would
+//! stay pending until it resumes.
 
 use std::time::{Duration, Instant};
 

@@ -1,15 +1,12 @@
 //! Starts a child process that is always reaped, ends when nobody waits for it, and stays bound to quorate.
 //!
-//! # Design
+//! A child left by a killed quorate must not run beside the resumed run, so `supervisor` is started in its place. With
+//! [`Bond::Ours`] the child dies with quorate. With [`Bond::Command`] it finishes, because a half-started service is
+//! worse, and the supervisor holds the lock until then. The effect's lock is the child's standard input, so it is held
+//! exactly as long as the child lives.
 //!
-//! What SIGKILL of quorate leaves behind must not go on beside a resumed run. Two bonds see to that,
-//! both made by our own program, which is started in the child's place (`supervisor`): [`Bond::Ours`] dies
-//! with us; [`Bond::Command`] goes on to its end, for half a start of a service is worse than a whole
-//! one, but somebody of ours stays to hold the lock until then. The lock of the effect is the
-//! child's standard input, so that it is held exactly as long as the child lives.
-//!
-//! The kernel ends a bound child when the *thread* that started it ends, not the process. Each child
-//! therefore has a thread of its own, which starts it, waits for it and reaps it.
+//! The kernel ends a bound child when the *thread* that started it ends. Each child therefore has its own thread, which
+//! starts, awaits and reaps it.
 
 use std::{
     fs::File,

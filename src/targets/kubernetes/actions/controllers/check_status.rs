@@ -1,6 +1,6 @@
 //! Waits until no health check that covers a node can start a remediation.
 //!
-//! Each kind is read in a file of its own. A check that does not say that it keeps away counts as one that does not.
+//! A check counts as active unless its status says otherwise. `machine_check` and `node_check` read the two kinds.
 
 use std::{collections::BTreeMap, time::Duration};
 

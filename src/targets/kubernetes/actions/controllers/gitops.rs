@@ -1,8 +1,8 @@
 //! `kubernetes.pause_gitops` and `kubernetes.resume_gitops` keep Argo CD and Flux from reverting a run's changes.
 //!
-//! The workload itself says who deploys it. One who is named there and cannot be found is not paused, and keeps
-//! the run away. Argo CD before 3 names itself only by a label that every Helm chart sets, too: that counts where an
-//! application of this name lists the workload as its own.
+//! The workload's metadata names its deployer. If that deployer cannot be found, the run is refused. Argo CD before
+//! version 3 uses a label that Helm charts also set, so the label counts only if an application of that name lists the
+//! workload.
 
 use serde_json::Value as Json;
 

@@ -1,8 +1,8 @@
 //! `kubernetes.pause_health_checks` and `kubernetes.resume_health_checks` keep nodes from being replaced during a
 //! cluster-wide repair.
 //!
-//! A check holds back while too many nodes are ill. They come back one after the other, and as soon as few enough are
-//! left it would replace those.
+//! A health check holds back while too many nodes are unhealthy. As they recover one by one, it would replace the last
+//! few.
 
 use futures::future::try_join;
 

@@ -1,9 +1,9 @@
 //! Reads and pauses Cluster API's `MachineHealthCheck`s.
 //!
-//! Each is paused as a whole, and says when it has seen that. What it found until then is still acted on.
+//! Each check is paused as a whole, and confirms the pause in its status. Its earlier findings are still acted on.
 //!
-//! The annotation `skip-remediation` would keep it from one machine only, and is not used: a check does not count such
-//! a machine, so one that holds back because too many are unhealthy would go on to replace the others.
+//! The `skip-remediation` annotation is not used. A check does not count a skipped machine, so one that was holding
+//! back could go on to replace the others.
 
 use serde_json::Value as Json;
 

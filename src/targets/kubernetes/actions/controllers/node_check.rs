@@ -1,7 +1,7 @@
 //! Reads and pauses the `NodeHealthCheck`s of medik8s.
 //!
-//! The node's lease keeps them from that one node, and ends by itself. Only where there is none to take is a check
-//! asked to pause, for that holds it from all its nodes. Neither stops what it has begun.
+//! The node lease is preferred, because it affects one node and expires by itself. A check is paused only if no lease
+//! can be taken. Neither method stops a remediation that has begun.
 
 use serde_json::{Value as Json, json};
 

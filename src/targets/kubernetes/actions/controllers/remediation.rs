@@ -1,10 +1,9 @@
 //! `kubernetes.pause_healers` and `kubernetes.resume_healers` keep other controllers from repairing a node during a
 //! run.
 //!
-//! Each healer is asked in its own way, and each answer is read before the run goes on. Who works on the node
-//! already, who cannot be paused, and who cannot be asked keeps the run from it. Two of the pauses end by
-//! themselves; the others are marks that stay until they are taken back, and so are only taken by a step that
-//! takes them back whatever happens.
+//! The run continues only after each controller has confirmed. One that is already working on the node, cannot be
+//! paused or cannot be queried refuses the run. Two of the pauses expire by themselves. The others are set only by a
+//! step whose finalizer removes them.
 
 use futures::future::try_join4;
 use jiff::Timestamp;

@@ -1,10 +1,10 @@
 //! `kubernetes.drain` evicts a node's pods within their disruption budgets.
 //!
-//! Nothing is evicted before every pod was asked about. A budget that refuses is waited for until the step's
-//! time is over, and is then named. Pods whose kubelet nobody hears from never go; they are told, and not forced:
-//! who forces them while their machine runs has two of each.
+//! Every pod is checked before any is evicted. A blocking budget is awaited until the step times out, and is then
+//! named. Pods of an unresponsive kubelet never terminate. They are reported but not force-deleted, because they may
+//! still be running.
 //!
-//! All tries of a step are one drain: its time counts from the first, and so does whether the node was cordoned.
+//! Retries continue the same drain: its timeout and the node's earlier cordon state count from the first try.
 
 pub(super) mod check;
 mod pods;

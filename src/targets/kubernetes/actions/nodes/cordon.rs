@@ -1,7 +1,7 @@
 //! `kubernetes.cordon` and `kubernetes.uncordon` stop and resume scheduling on a node.
 //!
-//! Whether a node takes pods has no owner in Kubernetes. So a cordon of ours says in the same change whose it
-//! is, and only that one is taken back: a person's stays, whatever a repair does.
+//! Kubernetes does not record who cordoned a node. quorate marks its own cordon in the same update, and never removes
+//! an operator's.
 
 use serde_json::{Value as Json, json};
 

@@ -1,7 +1,7 @@
 //! `kubernetes.delete` deletes a Node or its Cluster API machine.
 //!
-//! Whoever deletes the machine has it replaced, where something there makes machines; whoever deletes the node
-//! gives its pods free, also those that still run. Another one under the same name is never deleted.
+//! Deleting a machine has it replaced, if a controller manages it. Deleting a Node releases its pods, even those that
+//! still run. A new object with the same name is never deleted.
 
 use serde_json::Value as Json;
 

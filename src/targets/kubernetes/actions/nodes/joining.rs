@@ -1,7 +1,7 @@
 //! `kubernetes.node` and `kubernetes.forget_node` find and delete the Node of a joining host.
 //!
-//! When a join is planned there is no such node, so no uid pins it. What does is the machine: a node that another one
-//! has registered under that name is never deleted.
+//! The Node does not exist when a join is planned, so it is identified by its machine instead of its uid. A Node that
+//! another machine registered under the same name is never deleted.
 
 use std::time::Duration;
 

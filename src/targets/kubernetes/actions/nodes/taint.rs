@@ -1,7 +1,7 @@
 //! `kubernetes.taint` and `kubernetes.untaint`.
 //!
-//! Taints are one list, of which nobody owns a part. It is changed as a whole, and only as it was read; beside
-//! it an annotation says which of them are ours, and only those are taken off.
+//! Taints are a single list without owners. It is replaced only at the version that was read. An annotation records
+//! which taints quorate added, and only those are removed.
 
 use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
 

@@ -1,8 +1,8 @@
 //! `kubernetes.diff` shows what a pinned manifest would change. `kubernetes.apply` makes exactly that change.
 //!
-//! The server itself says what would come of it, by a dry run. That diff is an argument of the apply, so it stands
-//! among the commands that a person approves. Each object is tried once more, and written only at the version on
-//! which it was tried. Less than was shown may be left to do: that is how a second try finds the work of the first.
+//! The diff comes from a server-side dry run. It is an argument of the apply, so the approver sees it. Each object gets
+//! another dry run and is written only at that version. Fewer changes than approved are accepted, so that a retry can
+//! finish the first try's work.
 
 use serde_json::Value as Json;
 

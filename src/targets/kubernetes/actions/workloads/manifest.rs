@@ -1,7 +1,7 @@
 //! Reads a local manifest that is pinned by its SHA-256, and compares objects.
 //!
-//! It holds what a node's network is made of, daemon sets and their config maps, and nothing else: who may write
-//! roles may do anything. One with more is refused whole, since half of another version is worse than none.
+//! Only `DaemonSet`s and their `ConfigMap`s are allowed, because permission to write roles would grant everything. A
+//! manifest with other kinds is refused as a whole, since a partial upgrade is worse than none.
 
 use std::{collections::BTreeSet, fs::File, io::Read as _, path::PathBuf};
 

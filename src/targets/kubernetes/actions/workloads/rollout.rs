@@ -1,7 +1,6 @@
 //! `kubernetes.rollout_restart` restarts a workload. `kubernetes.network` finds the workloads of the pod network.
 //!
-//! What is there is restarted as it is. Nothing is fetched and no manifest applied: another version of a network
-//! than the one that stands can cut off more nodes than were lost.
+//! Workloads are restarted unchanged. Applying another version of the network could cut off more nodes than were lost.
 
 use serde_json::{Value as Json, json};
 
