@@ -142,7 +142,7 @@ pub mod domain {
         pub use quorate_domain::incident::*;
 
         #[doc(hidden)]
-        pub use quorate_domain::incident::backoff as ledger;
+        pub use quorate_domain::incident::{backoff as ledger, guard_report as each};
 
         /// See [`quorate_domain::incident::correlation`].
         pub mod correlation {

@@ -14,7 +14,7 @@ use super::{
     contexts::Context,
     lists,
     out::{Out, clean, complain},
-    story,
+    output,
 };
 use quorate_domain::incident::reason::Reason;
 use quorate_http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView};
@@ -58,7 +58,7 @@ fn is_watched(verb: &Verb) -> bool {
 fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
     match verb {
         Verb::Clusters(one) => {
-            show(asker, "clusters", one, out, lists::clusters, story::cluster::text)
+            show(asker, "clusters", one, out, lists::clusters, output::cluster::text)
         }
         Verb::Alerts(One { id: Some(id), shown, .. }) => {
             let alert = asker.get(&["alerts", id], &[])?;
@@ -68,15 +68,15 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
             list::<AlertView>(asker, "alerts", page, shown, out, lists::alerts)
         }
         Verb::Incidents(one) => {
-            show(asker, "incidents", one, out, lists::incidents, story::incident::text)
+            show(asker, "incidents", one, out, lists::incidents, output::incident::text)
         }
         Verb::Runs { one: One { id: Some(run), .. }, clean: true, reason, .. } => {
             order(asker, &["runs", &whole(asker, run)?, "clean"], &json!({ "reason": reason }), out)
         }
         Verb::Runs { one, full, .. } => {
-            show(asker, "runs", one, out, lists::runs, |run| story::run::text(run, *full))
+            show(asker, "runs", one, out, lists::runs, |run| output::run::text(run, *full))
         }
-        Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, story::loss::text),
+        Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, output::loss::text),
         Verb::Why { id, shown, .. } => why(asker, id, shown, out),
         Verb::Plan(plan) => self::plan(asker, plan, out),
         Verb::Doctor { cluster, shown } => doctor(asker, cluster.clone(), shown, out),
@@ -167,12 +167,12 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         let Some(first) = first.and_then(|one| one["id"].as_str()) else {
             let is_unattended = cluster["verdict"] == "lost" && cluster["run"].is_null();
             let advice = if is_unattended { NO_INCIDENT } else { "" };
-            return print(cluster, shown, out, |view| story::cluster::text(&view) + advice)
+            return print(cluster, shown, out, |view| output::cluster::text(&view) + advice)
                 .map(drop);
         };
         first.clone_into(&mut id);
     }
-    print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| story::why::text(&view))
+    print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| output::why::text(&view))
         .map(drop)
 }
 
@@ -302,7 +302,7 @@ fn doctor(
     let is_well = all.try_fold(true, |is_well, cluster| {
         let json = asker.get(&["doctor", &cluster], &[])?;
         let ok = json["ok"] == json!(true);
-        print::<DoctorView>(json, shown, out, |view| story::doctor::text(&view))?;
+        print::<DoctorView>(json, shown, out, |view| output::doctor::text(&view))?;
         Ok(is_well && ok)
     })?;
     if is_well { Ok(()) } else { Err(Failed::No(String::new())) }
@@ -353,5 +353,5 @@ fn plan(asker: &Asker, plan: &Plan, out: &mut Out) -> Result<(), Failed> {
         body["explain"] = json!(true);
     }
     let json = asker.post(&["plans"], &body)?;
-    print::<PlanView>(json, &plan.shown, out, |view| story::plan::text(&view)).map(drop)
+    print::<PlanView>(json, &plan.shown, out, |view| output::plan::text(&view)).map(drop)
 }

@@ -21,12 +21,12 @@ mod explain;
 mod lists;
 mod local;
 mod out;
+mod output;
 mod rbac;
 pub mod render;
 mod rules;
 mod schema;
 mod store;
-mod story;
 mod trial;
 
 use std::{env, process::ExitCode};

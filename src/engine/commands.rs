@@ -12,7 +12,7 @@ use quorate_domain::{
         guards::preview::{Guarded, guarded},
     },
     etcd::probe::observation::Observation,
-    incident::{decision::Decision, each::Asked},
+    incident::{decision::Decision, guard_report::Asked},
     rules::{expr::Value, playbook::model::Playbook},
     run::plan::Plan,
 };

@@ -16,11 +16,11 @@ use std::{
 
 use super::{
     delivery::Delivery,
+    fingerprint_index::FingerprintIndex,
     incoming::{Arrival, Incoming},
     known::Alert,
     labels::{Labels, fingerprint},
     owner::OwnerId,
-    prints::Prints,
     room::{Bounds, Counts, Full, Share},
 };
 use crate::base::time::Time;
@@ -30,7 +30,7 @@ use crate::base::time::Time;
 pub struct Alerts {
     /// By number: those of one delivery mostly lie together, and a new one goes to the end.
     rows: BTreeMap<i64, Arc<Alert>>,
-    prints: Prints,
+    prints: FingerprintIndex,
     owned: BTreeMap<OwnerId, BTreeSet<i64>>,
     /// With an owner, and without.
     shares: [Share; 2],

@@ -6,13 +6,13 @@
 
 mod alerts;
 mod delivery;
+mod fingerprint_index;
 mod incoming;
 mod known;
 pub mod labels;
 mod owner;
 mod packed;
 mod pattern;
-mod prints;
 mod room;
 mod row;
 #[cfg(test)]

@@ -7,8 +7,8 @@ use super::{
     backoff::Ledger,
     basis::{Answer, Basis},
     decision::{Action, Facts, GraceFacts, Reason, decide},
-    each::clear,
     grace::Progress,
+    guard_report::clear,
 };
 use crate::{
     alert::labels::Labels,

@@ -9,9 +9,9 @@ use std::{
 };
 
 use super::{
+    commit_queue::Entry,
     handed::{Gathered, Handed},
     limits::PIECE,
-    line::Entry,
     merge::Merge,
     orders::Given,
     table::AlertTable,

@@ -4,10 +4,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
+    cluster_index::ClusterIndex,
+    commit_queue::{Entry, Undo},
     handed::{Gathered, Handed},
     limits::{HANDED_MAX, PIECE},
-    line::{Entry, Undo},
-    roll::Roll,
     table::AlertTable,
 };
 use quorate_domain::{
@@ -39,7 +39,7 @@ pub(super) struct Tally {
 pub(super) struct Merge<'t> {
     pub(super) tally: Tally,
     table: &'t AlertTable,
-    roll: Arc<Roll>,
+    roll: Arc<ClusterIndex>,
     delivery: Delivery,
     undo: Vec<Undo>,
     rows: Vec<AlertRow>,

@@ -2,7 +2,7 @@
 //!
 //! It opens nothing, decides nothing and knows no response. The one thing to know: memory runs ahead
 //! of the disk between a commit's call and its answer, so that one sync serves many deliveries. What
-//! stands in [`line`] between the two is answered, handed over or rolled back in that order, never
+//! stands in [`commit_queue`] between the two is answered, handed over or rolled back in that order, never
 //! otherwise.
 //!
 //! # Design
@@ -20,16 +20,16 @@
 //! and never fails, so the cells may give orders to who waits for them. It is done piece by piece
 //! between deliveries.
 
+mod cluster_index;
+mod commit_queue;
 mod handed;
 mod handle;
 mod jobs;
 pub mod limits;
-mod line;
 mod merge;
 mod orders;
 mod recover;
 mod request;
-mod roll;
 mod route;
 pub mod table;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _, TryStreamExt as _};
 
-use super::{limits::Limits, roll::Roll, table::AlertTable};
+use super::{cluster_index::ClusterIndex, limits::Limits, table::AlertTable};
 use crate::chain;
 use quorate_domain::{
     alert::{Alert, Alerts},
@@ -26,7 +26,7 @@ pub(super) async fn table(
     limits: Limits,
     now: Time,
 ) -> Result<AlertTable, StoreError> {
-    let roll = Arc::new(Roll::new(Arc::clone(owners)));
+    let roll = Arc::new(ClusterIndex::new(Arc::clone(owners)));
     let decode = |rows: Result<Vec<AlertRow>, StoreError>| {
         let roll = Arc::clone(&roll);
         async move {
@@ -40,7 +40,7 @@ pub(super) async fn table(
 }
 
 /// One that cannot be read is named and left out: its sender repeats it.
-fn decode(rows: Vec<AlertRow>, roll: &Roll, now: Time) -> Vec<Arc<Alert>> {
+fn decode(rows: Vec<AlertRow>, roll: &ClusterIndex, now: Time) -> Vec<Arc<Alert>> {
     let decoded = rows.into_iter().filter_map(|row| {
         let alert = Alert::from_row(row.id, &row.body?, now);
         let failed = |error| tracing::warn!(row.id, error = %chain(&error), "alert left out");

@@ -12,7 +12,7 @@ use std::{
     },
 };
 
-use super::{limits::PIECE, roll::Roll};
+use super::{cluster_index::ClusterIndex, limits::PIECE};
 use quorate_domain::{
     alert::{Alert, Alerts, Counts, OwnerId, labels::Labels},
     base::{id::ClusterName, time::Time},
@@ -28,7 +28,7 @@ pub struct AlertTable {
 #[derive(Debug)]
 struct Shared {
     alerts: RwLock<Alerts>,
-    roll: RwLock<Arc<Roll>>,
+    roll: RwLock<Arc<ClusterIndex>>,
     /// When the last delivery came; `NEVER` before the first.
     last_at: AtomicI64,
 }
@@ -67,7 +67,7 @@ pub struct Page {
 }
 
 impl AlertTable {
-    pub(super) fn new(alerts: Alerts, roll: Arc<Roll>) -> Self {
+    pub(super) fn new(alerts: Alerts, roll: Arc<ClusterIndex>) -> Self {
         let (alerts, roll) = (RwLock::new(alerts), RwLock::new(roll));
         let last_at = AtomicI64::new(NEVER);
         Self { shared: Arc::new(Shared { alerts, roll, last_at }) }
@@ -154,12 +154,12 @@ impl AlertTable {
         self.shared.last_at.store(now.0, Ordering::Relaxed);
     }
 
-    pub(super) fn roll(&self) -> Arc<Roll> {
+    pub(super) fn roll(&self) -> Arc<ClusterIndex> {
         // it is replaced as a whole, so a panic elsewhere leaves it sound
         Arc::clone(&self.shared.roll.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn replace_roll(&self, roll: Roll) {
+    pub(super) fn replace_roll(&self, roll: ClusterIndex) {
         *self.shared.roll.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(roll);
     }
 

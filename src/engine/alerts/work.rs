@@ -9,10 +9,10 @@ use tokio::sync::mpsc::{self, error::SendError};
 use tokio_util::sync::CancellationToken;
 
 use super::{
+    commit_queue::{Answer, CommitQueue, Entry},
     handed::Handed,
     jobs::Jobs,
     limits::{BACKLOG_MAX, LINE_MAX, Limits},
-    line::{Answer, Entry, Line},
     merge::{Merge, Tally},
     orders::Orders,
     request::{ObserveError, Receipt, Request},
@@ -59,7 +59,7 @@ pub(super) struct Intake {
     requests: mpsc::Receiver<Request>,
     orders: Arc<Orders>,
     jobs: Jobs,
-    line: Line,
+    line: CommitQueue,
     /// What is durable and waits for room in the cells' queue.
     backlog: VecDeque<Handed>,
     /// Rows of which it is not known what the disk has: they are written again with the next commit.
@@ -85,7 +85,7 @@ impl Intake {
             requests,
             orders,
             jobs,
-            line: Line::default(),
+            line: CommitQueue::default(),
             backlog: VecDeque::new(),
             uncertain: BTreeSet::new(),
             hand_out_again: false,

@@ -9,7 +9,7 @@ use super::{ClusterView, DecisionView, LossBounds};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     cell::executor::approval::dry_run::{self, Foreseen},
-    incident::{decision::Action, each::Asked},
+    incident::{decision::Action, guard_report::Asked},
     rules::playbook::model::Destroys,
 };
 use quorate_engine::{commands::Preview, state::State};

@@ -7,7 +7,7 @@ use crate::{
     incident::{
         backoff::Ledger,
         decision::{Decision, decide, no_guards},
-        each::{self, Asked},
+        guard_report::{self, Asked},
     },
     inventory::Mode,
     run::plan::Plan,
@@ -39,10 +39,10 @@ pub fn guarded(cell: &Cell, plan: &Plan, now: Time) -> Guarded {
     if let Some(response) = aim.response {
         let mut ledger = cell.state.ledgers.get(&aim.subject).cloned().unwrap_or_default();
         ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.ill_since(cell));
-        beside = each::pace(&ledger, &response.guards, now);
+        beside = guard_report::pace(&ledger, &response.guards, now);
     }
     let unasked = declared(cell, &declares(false), cell.look());
     let weighed = unasked.iter().filter(|guard| !facts.declared.contains(guard));
     beside.extend(weighed.map(|guard| Asked::declared(guard, now)));
-    Guarded { decision: decide(&facts), guards: each::standing(&facts), beside }
+    Guarded { decision: decide(&facts), guards: guard_report::standing(&facts), beside }
 }

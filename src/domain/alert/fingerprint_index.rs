@@ -1,4 +1,4 @@
-//! The numbers of alerts, by their fingerprints.
+//! Finds an alert's number by its fingerprint.
 //!
 //! The one hash table of `domain`: it is never walked, so nothing depends on its order. Fingerprints are scattered, and
 //! among a million a tree took over a microsecond for each. The price: each time their number has doubled, one delivery
@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 
 /// Which rows have which fingerprint.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Prints {
+pub(super) struct FingerprintIndex {
     #[expect(clippy::disallowed_types, reason = "it is never walked")]
     first: std::collections::HashMap<u64, i64>,
     /// Those that came while another one had their place in `first`.
     further: BTreeSet<(u64, i64)>,
 }
 
-impl Prints {
+impl FingerprintIndex {
     pub(super) fn reserve(&mut self, more: usize) {
         self.first.reserve(more);
     }
@@ -49,7 +49,7 @@ mod tests {
         fn rows_that_share_a_fingerprint_come_and_go_apart(
             turns in prop::collection::vec((0..2_u64, 0..4_i64), 0..40),
         ) {
-            let (mut prints, mut held) = (Prints::default(), BTreeSet::new());
+            let (mut prints, mut held) = (FingerprintIndex::default(), BTreeSet::new());
             for (print, id) in turns {
                 if held.remove(&(print, id)) {
                     prints.remove(print, id);

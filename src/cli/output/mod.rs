@@ -1,4 +1,4 @@
-//! Single things told to people: what is, why, and what to do next.
+//! Formats one incident, run or cluster for the terminal: its state, the cause and the next action.
 //!
 //! Every text of a server goes through [`clean`]: labels come from anywhere.
 

@@ -1,4 +1,4 @@
-//! What each guard says by itself, for people: a decision names only the first that holds.
+//! Reports what each guard says by itself. A decision names only the first guard that applies.
 //!
 //! No guard is written twice for that. Each is put to [`decide`] among facts that hold nothing else back.
 

@@ -1,4 +1,4 @@
-//! What stands between memory and disk: deliveries in the order of their commits.
+//! Queues deliveries in the order of their commits, until they are durable.
 //!
 //! An entry without a commit of its own rides behind those before it.
 
@@ -72,9 +72,9 @@ impl Entry {
 
 /// The entries, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Line(VecDeque<Entry>);
+pub(super) struct CommitQueue(VecDeque<Entry>);
 
-impl Line {
+impl CommitQueue {
     pub(super) fn push(&mut self, entry: Entry) {
         self.0.push_back(entry);
     }

@@ -1,4 +1,4 @@
-//! The clusters by number: what alerts are filed under.
+//! Numbers the clusters, so that alerts can be filed by number.
 //!
 //! A number stays with its name over reloads, so that only alerts whose owner changed are filed anew.
 
@@ -12,7 +12,7 @@ use quorate_domain::{
 
 /// Who owns alerts, and under which number.
 #[derive(Clone, Debug)]
-pub(super) struct Roll {
+pub(super) struct ClusterIndex {
     pub(super) owners: Arc<Owners>,
     /// By the owners' places.
     numbers: Vec<OwnerId>,
@@ -21,7 +21,7 @@ pub(super) struct Roll {
     names: Vec<ClusterName>,
 }
 
-impl Roll {
+impl ClusterIndex {
     pub(super) fn new(owners: Arc<Owners>) -> Self {
         let empty =
             Self { owners, numbers: Vec::new(), by_name: BTreeMap::new(), names: Vec::new() };
