@@ -2,7 +2,7 @@
 //!
 //! It opens nothing, decides nothing and knows no response. The one thing to know: memory runs ahead
 //! of the disk between a commit's call and its answer, so that one sync serves many deliveries. What
-//! stands in [`commit_queue`] between the two is answered, handed over or rolled back in that order, never
+//! stands in `commit_queue` between the two is answered, handed over or rolled back in that order, never
 //! otherwise.
 //!
 //! # Design
