@@ -28,6 +28,14 @@ fn is_looked_at(cluster: &Value) -> bool {
     cluster["verdict"] == "healthy"
 }
 
+/// A server whose incidents stay open on a healthy cluster, however long a reload takes.
+async fn with_long_grace() -> TestApp {
+    let app = TestApp::from_files().await;
+    app.edit("rules/responses/etcd-quorum-lost.yaml", "grace: {for: 1s", "grace: {for: 10m");
+    assert_eq!(app.reload().await.code, 200);
+    app
+}
+
 async fn opened(app: &TestApp, cluster: &str) -> String {
     let labels = json!({"alertname": "etcdInsufficientMembers", "cluster": cluster});
     assert_eq!(app.alerts(&json!([alert(&labels)])).await.code, 200);
@@ -51,7 +59,7 @@ async fn a_cluster_whose_file_is_added_is_looked_at_without_a_restart() {
 
 #[tokio::test]
 async fn a_cluster_that_is_removed_closes_its_incident_and_says_why_and_works_again_once_back() {
-    let app = TestApp::from_files().await;
+    let app = with_long_grace().await;
     fs::write(app.path("clusters.d/c2.yaml"), cluster_file("c2")).unwrap();
     taken(&app.reload().await, &["cluster c2 added"]);
     app.eventually("/api/v1/clusters/c2", is_looked_at).await;
@@ -112,7 +120,7 @@ async fn a_file_that_made_a_reload_fail_is_looked_at_until_it_is_mended() {
 
 #[tokio::test]
 async fn a_response_that_is_removed_closes_its_incident() {
-    let app = TestApp::from_files().await;
+    let app = with_long_grace().await;
     app.eventually("/api/v1/clusters/c1", is_looked_at).await;
     assert_eq!(app.alerts(&json!([quorum_alert()])).await.code, 200);
     let list = app.eventually("/api/v1/incidents", |list| list["items"][0]["id"].is_string()).await;
