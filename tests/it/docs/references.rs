@@ -21,7 +21,7 @@ async fn the_reference_is_what_the_program_says_and_each_entry_can_be_asked_for(
         "run `quorate explain >docs/reference/rules.md`"
     );
     for (id, part) in [
-        ("q217", "takes it back"),
+        ("q217", "without an `undo`"),
         ("loss_budget", "approve"),
         ("etcd.restore", "`snapshot`"),
         ("spec.grace.samples", "2 to 1000"),
