@@ -238,13 +238,7 @@ fn argv(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
     let items = list(node, sink)?;
     let words: Option<Vec<String>> =
         items.iter().map(|item| text(item, sink).map(str::to_owned)).collect();
-    let words = words?;
-    if words.first().is_none_or(|program| !program.starts_with('/')) {
-        let message = "a command begins with the absolute path of a program";
-        sink.add(&codes::BAD_PATH, &node.span, message);
-        return None;
-    }
-    Some(words)
+    crate::config::values::field::absolute_command(words?, node, sink)
 }
 
 /// A host for each member of a stateful set: the pod that a run puts on its volume.

@@ -135,11 +135,5 @@ fn commands(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<Commands> 
 fn argv(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<Vec<String>> {
     let items = list(node, sink)?;
     let words: Option<Vec<String>> = items.iter().map(|item| filled(item, member, sink)).collect();
-    let words = words?;
-    if words.first().is_none_or(|program| !program.starts_with('/')) {
-        let message = "a command begins with the absolute path of a program";
-        sink.add(&codes::BAD_PATH, &node.span, message);
-        return None;
-    }
-    Some(words)
+    crate::config::values::field::absolute_command(words?, node, sink)
 }

@@ -232,6 +232,20 @@ pub(in crate::config) fn only<'n>(
     found
 }
 
+/// Accepts a command only if its program is an absolute path.
+pub(in crate::config) fn absolute_command(
+    argv: Vec<String>,
+    node: &Node,
+    sink: &mut Sink<'_>,
+) -> Option<Vec<String>> {
+    if argv.first().is_none_or(|program| !program.starts_with('/')) {
+        let message = "a command begins with the absolute path of a program";
+        sink.add(&codes::BAD_PATH, &node.span, message);
+        return None;
+    }
+    Some(argv)
+}
+
 #[cfg(test)]
 mod tests {
     use super::lower_case;
