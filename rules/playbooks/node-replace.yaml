@@ -12,8 +12,8 @@ spec:
   params:
     node: {type: node, required: true}
     allow: {type: list, default: [emptydir]}
-    off: {type: string}             # "power off by ipmitool, 14:02": who saw that the machine is off, and how
-    hook: {type: string}            # https://…, asked by POST
+    off: {type: string}             # how the power-off was confirmed, such as "ipmitool, 14:02"
+    hook: {type: string}            # URL that gets a POST request to replace the machine
     token_file: {type: string, default: /dev/null}    # the value of the header `authorization`
     despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
   timeout: 2h
@@ -39,11 +39,11 @@ spec:
       expect:
         that: 'size(steps.pods.output.at_risk) == 0 || steps.ask.output.by_person'
         message: "Approval needed, so nothing was evicted. ${steps.pods.output.warning} Use mode `propose`, or set `allow`."
-    - name: still_needed        # the question may have stood for hours
+    - name: still_needed        # the approval may have taken hours
       expect:
         that: '!nodes[params.node].ready'
         message: "${params.node} came back meanwhile, or nobody can tell. Nothing was done to it."
-    - name: healers             # refused where another one is at work on the node, or cannot be kept from it
+    - name: healers             # refused if another controller is repairing the node or cannot be paused
       kubernetes.pause_healers: {node: "${params.node}", despite: "${params.despite}"}
       finally: [{kubernetes.resume_healers: {node: "${params.node}"}}]
     - name: cordon
@@ -57,10 +57,10 @@ spec:
         approved: "${steps.pods.output.at_risk}"
       timeout: 30m
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
-    - name: is_off              # a person may have switched off another one
+    - name: is_off              # the operator may have powered off the wrong machine
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       expect:
-        # whatever answers there: its host, if only to refuse, a member of etcd, an API server
+        # any answer counts: from the host (even a refusal), an etcd member or an API server
         that: >-
           !has(nodes[params.node].host) || !(hosts[nodes[params.node].host].reachable
             || etcd.members.exists(m, etcd.members[m].host == nodes[params.node].host && etcd.members[m].serving)
@@ -81,12 +81,12 @@ spec:
             key: node.kubernetes.io/out-of-service
             value: nodeshutdown
             effect: NoExecute
-    - name: still               # it may have come back while its pods left
+    - name: still               # the node may have recovered during the drain
       expect:
         that: '!nodes[params.node].ready'
         message: "${params.node} is back, or nobody can tell. Its machine was not touched."
 
-    # Whoever is asked may start the same machine again: with this taint its volumes would be torn from under it.
+    # The hook may restart the same machine. Remove the taint first, or its volumes would be detached while in use.
     - name: volumes_gone
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off) && has(params.hook)'
       wait: {until: '!nodes[params.node].ready', for: 2m, timeout: 5m, poll: 5s}

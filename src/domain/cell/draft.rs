@@ -31,7 +31,7 @@ pub(super) struct Draft {
     pub(super) notes: Vec<Note>,
     pub(super) observed: Option<Arc<Observed>>,
     pub(super) forgotten: (Vec<IncidentId>, Vec<RunId>),
-    /// When something asked to be looked at again.
+    /// The earliest time at which a component asked for another step.
     wakes: Option<Time>,
 }
 
@@ -105,7 +105,7 @@ impl Draft {
         }
     }
 
-    /// Adds a record, and folds it in.
+    /// Adds a record and applies it to the cell's state.
     pub(super) fn write(&mut self, record: Record) {
         let legal = self.cell.state.apply(&record, self.now);
         legal.expect("a cell only writes down what can happen");
@@ -114,7 +114,7 @@ impl Draft {
 
     /// Asks to be stepped again at this time at the latest.
     pub(super) fn wake_at(&mut self, at: Time) {
-        // never at once: whoever asks for that has not made its own progress
+        // Never immediately: a caller that made no progress would spin.
         let at = at.max(self.now.after(Duration::from_millis(1)));
         self.wakes = Some(self.wakes.map_or(at, |before| before.min(at)));
     }

@@ -98,8 +98,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Fixes a playbook for a cluster, whose nodes are as they were last seen. The errors are for people: one
-    /// per wrong parameter, or why the playbook is unsafe to run.
+    /// Resolves a playbook for a cluster and its last known nodes. Returns one message for each invalid parameter, or
+    /// the reason why the playbook is unsafe to run.
     pub fn new(
         playbook: &Playbook,
         given: BTreeMap<String, Value>,

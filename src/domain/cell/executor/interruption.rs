@@ -73,7 +73,7 @@ impl Executor<'_> {
         self.record(id, RunEvent::StepFailed { step, failure, last: true });
     }
 
-    /// A removal that finds its member alive ends the word on it: no look sees one that the inventory does not name.
+    /// Ends a member's attestation when its removal finds it alive. Probes cannot see a member outside the inventory.
     fn end_word_on_spared(&mut self, run: RunId, step: &Path, why: &str) {
         let Some((traits, call)) = self.stored_call(run, &Place::Step(step.clone())) else {
             return;
@@ -120,7 +120,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Goes on as after a restart: all that was about to begin, in any iteration, is asked about anew.
+    /// Continues as after a restart: every step that was about to start passes its gates again.
     pub(in crate::cell) fn take_up(&mut self) {
         self.forget_readings();
         let driving = &mut self.draft.cell.driving;

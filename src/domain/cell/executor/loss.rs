@@ -24,8 +24,8 @@ use crate::{
 };
 
 impl Cell {
-    /// Whether the cluster that a run built answers although the run never started it: people have passed its point
-    /// of no return. One that kept the old ids is told from the old one by the data that stands in the member's place.
+    /// Whether an operator has started the cluster that a run restored. If that cluster kept the old ids, it is
+    /// recognised by the restored data being in the member's directory.
     pub(in crate::cell) fn is_built_in_use(&self, run: &Run) -> bool {
         let Some((chosen, look)) = Executor::chosen(run).zip(self.look()) else {
             return false;

@@ -163,7 +163,7 @@ impl Executor<'_> {
         }
     }
 
-    /// What people have to know of a run that parks while the member that it has restored does not serve.
+    /// The warning for a run that parks while its restored member is not serving.
     fn may_come_up(&self, run: &Run) -> Option<String> {
         run.past_return.as_ref().and(run.built)?;
         let own = Self::chosen(run)?.member;

@@ -19,18 +19,18 @@ use crate::{
     run::{state::Run, todo::At},
 };
 
-/// How long looks may miss a member: longer than a container that keeps crashing is in doubt.
+/// How long probes may miss a member. This exceeds the time for which a crash-looping container is in doubt.
 const MISSED_MAX: Duration = Duration::from_secs(20);
 
-/// Whether a look tells too little of a voter: not whether it lives, or of a dead one neither that it has its data nor
-/// that it is gone for good.
+/// Whether a probe is inconclusive about a voter: its liveness is unknown, or it is dead and neither has its data nor
+/// is permanently lost.
 pub(super) fn is_missed(state: &MemberState) -> bool {
     let has_fate = state.data == Some(DataState::Present) || state.permanence.is_some();
     state.voter && !state.quiesced && state.alive.is_none_or(|alive| !alive && !has_fate)
 }
 
 impl Executor<'_> {
-    /// The look for a question, or for taking the yes to this digest; `None`: come again.
+    /// The probe for requesting an approval, or for accepting the approval of this digest. `None` while waiting.
     pub(super) fn look_for_consent(
         &mut self,
         run: &Run,

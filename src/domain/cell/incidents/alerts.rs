@@ -76,8 +76,8 @@ impl IncidentHandler<'_> {
         }
     }
 
-    /// Opens what is to be open and is not: what fires and was never answered by an incident, and
-    /// what fires on and is contradicted by the last look.
+    /// Opens incidents for firing alerts that never had one, and for those that still fire although the last probe
+    /// contradicts how their incident ended.
     pub(in crate::cell) fn open_due(&mut self) {
         let is_closed = |subject: &&Subject| self.draft.cell.state.incident_of(subject).is_none();
         let subjects: Vec<Subject> =
@@ -88,7 +88,7 @@ impl IncidentHandler<'_> {
         self.open_seen();
     }
 
-    /// Opens what responses look out for by themselves, where the last look confirms it.
+    /// Opens incidents for responses that need no alert, if the last probe confirms them.
     fn open_seen(&mut self) {
         let rules = self.draft.cell.setup.rules.clone();
         let polled = rules.responses.values().filter(|response| response.opens_by_poll);
@@ -136,7 +136,7 @@ impl IncidentHandler<'_> {
             return;
         }
         if self.is_crowded(subject) {
-            // counted once for each arrival, not for each look
+            // Counted once for each alert delivery, not for each probe.
             if arrived.is_some() {
                 self.refuse_incident(subject);
             }

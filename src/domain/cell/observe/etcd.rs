@@ -190,7 +190,7 @@ impl Observer<'_> {
         self.draft.notes.push(Note::LookFailed(why.into()));
         let began = self.draft.cell.sight.looking.take().unwrap_or(self.draft.now);
         self.draft.cell.sight.failed = Some(why.to_owned());
-        self.draft.cell.sight.away.clear(); // who is back meanwhile and gone again has its time anew
+        self.draft.cell.sight.away.clear(); // A member may recover unseen, so its downtime restarts.
         self.refuse_waiting(&format!("{} was not looked at: {why}", self.draft.cell.name()));
         self.draft.cell.sight.look_due = self.draft.now.after(self.draft.cell.setup.look_every);
         self.look_again_for_incidents(began);
@@ -214,7 +214,7 @@ impl Observer<'_> {
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
         self.observe(&mut look);
-        look.weigh(self.draft.cell.known()); // this look may be the one that shows the end of the writes
+        look.weigh(self.draft.cell.known()); // This probe may show the write cutoff.
         if !looked.is_shallow {
             let late = self.too_late(asked, looked.began);
             self.warn(&look, read_before, late);

@@ -90,7 +90,7 @@ impl NodeSight {
 }
 
 impl Cell {
-    /// Whether the looks at nodes, and not those at etcd, are the samples of a response about this.
+    /// Whether a response about this kind of subject is sampled by node probes instead of etcd probes.
     pub(in crate::cell) fn is_of_nodes(&self, about: About) -> bool {
         match about {
             About::Etcd => false,

@@ -30,7 +30,7 @@ impl Gates<'_, '_> {
             return Ok(());
         }
         let fresh = self.executor.fresh();
-        // the cell's own looks would find that, too, but none has to come in before this step
+        // A routine probe would find this too, but may not arrive before this step.
         let mut is_seen = true;
         if action.traits.fences && gives_back(run) {
             let look = self.executor.look_since(run, fresh).ok_or(Blocked::Waiting)?;
@@ -115,8 +115,7 @@ impl Gates<'_, '_> {
 }
 
 impl Executor<'_> {
-    /// The readings of the member that a call is about to stop, mask or move; nothing where the run quiesced it
-    /// already.
+    /// The last readings of the member that a call is about to stop, mask or move, unless the run already has them.
     pub(super) fn quiesced_by(
         &mut self,
         run: &Run,
@@ -134,7 +133,7 @@ impl Executor<'_> {
             return Ok(None);
         };
         let shows = |look: &Observation| {
-            // another member's data in its place is an answer, and the playbook's to tell
+            // Another member's data in its place is a valid reading. The playbook reports it.
             let cause = look.evidence.members.get(&member).and_then(|one| one.data.cause());
             cause == Some(Cause::Unearned)
                 || !look.judgement.members.get(&member).is_some_and(is_missed)
@@ -159,7 +158,8 @@ impl Executor<'_> {
             shows(look) || (!look.judgement.is_unknown() && run.passed_digest().is_none_or(is_same))
         };
         if gives_back(run) && !look.as_deref().is_some_and(will_do) {
-            let seen = look.as_ref().map_or("no look comes in", |look| &look.judgement.reason);
+            let seen =
+                look.as_ref().map_or("no probe result arrived", |look| &look.judgement.reason);
             let why = format!(
                 "{member} was not taken down, for too little is seen of it: {seen}. See that its host or its API server answers; `quorate clusters {}` has every reading",
                 self.draft.cell.name()
@@ -169,7 +169,7 @@ impl Executor<'_> {
         }
         let missed = self.draft.cell.driving.missed.get_mut(&need);
         if missed.and_then(|missed| missed.next.take()).is_some() {
-            // what was asked before this step is as old as the wait was long
+            // The earlier gates are stale after the wait, so repeat them.
             self.take_up();
             return Err(Blocked::Changed);
         }
@@ -177,8 +177,8 @@ impl Executor<'_> {
         Ok(readings.map(|readings| (member, Box::new(readings))))
     }
 
-    /// Why the point of no return would be refused, where a member that lives is to be taken down for it. Started again
-    /// without a quorum, that one would serve nobody.
+    /// Why the point of no return would be refused, checked before a running member is stopped. Restarted without a
+    /// quorum, that member could no longer serve clients.
     fn doom(
         &self,
         run: &Run,
@@ -197,7 +197,7 @@ impl Executor<'_> {
         }
     }
 
-    /// Whether a member that is masked still serves, and by the last look would be stopped for nothing.
+    /// Whether a masked member still serves, and the last probe shows that stopping it would be pointless.
     fn may_be_spared(&self, run: &Run, at: &At<'_>, member: &MemberName) -> bool {
         let look = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_deref());
         look.is_some_and(|look| {
@@ -207,7 +207,7 @@ impl Executor<'_> {
         })
     }
 
-    /// What is said of a host that does not answer, where the run has fenced a member.
+    /// The refusal message if the host of a fenced member does not answer.
     pub(super) fn unheard_fence(&self, run: &Run, look: &Observation) -> Option<String> {
         let is_unseen = |member: &&Member| {
             look.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)

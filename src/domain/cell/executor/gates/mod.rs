@@ -93,8 +93,11 @@ impl Gates<'_, '_> {
             && !self.executor.draft.cell.aim_of(run).has_rung(&run.plan, Mode::Auto)
             && (run.mode.into(), self.executor.draft.cell.inventory().mode)
                 == (Mode::Auto, Mode::Propose);
-        let asks =
-            || is_to_ask.then(|| "the mode is `propose` by now: the next run asks".to_owned());
+        let asks = || {
+            is_to_ask.then(|| {
+                "the mode changed to `propose`, so the next run needs an approval".to_owned()
+            })
+        };
         let begins = action.traits.changes.is_of_cluster()
             && !run.has_changed(Changes::is_of_cluster)
             && !run.plan.is_routine();

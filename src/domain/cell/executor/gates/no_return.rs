@@ -39,7 +39,7 @@ impl Gates<'_, '_> {
         };
         let why =
             match self.executor.look_since(run, self.executor.fresh()).ok_or(Blocked::Waiting)? {
-                None => Some("no look at the cluster came in".to_owned()),
+                None => Some("the cluster could not be probed".to_owned()),
                 Some(look) => {
                     let mut others = look.evidence.members.keys().filter(|name| **name != own);
                     others.find_map(|other| self.executor.rival(run, &look, other, since))
@@ -56,7 +56,7 @@ impl Gates<'_, '_> {
 }
 
 impl Executor<'_> {
-    /// Why this member may be of another cluster than the one that was first started at that time.
+    /// Why this member may belong to a cluster other than the one that the run started at `since`.
     fn rival(
         &self,
         run: &Run,
@@ -65,13 +65,13 @@ impl Executor<'_> {
         since: Time,
     ) -> Option<String> {
         let readings = look.evidence.members.get(name)?;
-        // nobody has joined yet, so whom it follows is not ours, whatever the ids
+        // No member has joined yet, so any leader belongs to another cluster, whatever its id.
         if readings.client.value().is_some_and(|status| status.leader.is_some()) {
             return Some(format!(
                 "{name} has a leader in a cluster that this run did not add it to"
             ));
         }
-        // a look does not open the volume of a pod
+        // A probe cannot read a pod's volume.
         if !run.quiesced.contains_key(name)
             || self.draft.cell.inventory().etcd.stateful_set().is_some()
         {

@@ -20,12 +20,12 @@ use crate::{
     },
 };
 
-/// How old the last readings of the hosts may be on which a run that was taken up destroys data: in more time people
-/// build a cluster there.
+/// The maximum age of host readings when a resumed run passes its point of no return. Given more time, operators may
+/// have built a cluster on those hosts.
 const READ_MAX: Duration = Duration::from_secs(30);
-const TOO_OLD: &str = "the hosts were read for the point of no return before quorate was away or its store was slow: the next attempt reads them anew";
+const TOO_OLD: &str = "the host checks are out of date because quorate was down or its store was slow. The next attempt repeats them";
 
-/// How often a step is begun anew for the age of its look: what is read before it may take that long each time.
+/// How often a step restarts because its probe is too old. Reading its target may take that long every time.
 const ANEW_MAX: u8 = 3;
 
 impl Gates<'_, '_> {
@@ -34,7 +34,7 @@ impl Gates<'_, '_> {
     pub(super) fn check_expectations(&mut self) -> Result<(), Blocked> {
         let Self { run, at, action, .. } = *self;
         let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster());
-        // where the playbook has no question of its own, all that it expects has come before ours
+        // Without an `approve` step, every `expect` ran before the engine's own approval request.
         let was_asked = || {
             run.approval.is_some()
                 && run.passed_digest().is_none()
