@@ -89,7 +89,7 @@ main_steps() {
         def title: ((.path | capture("\\[(?<name>[^]]+)").name) // .args.member) as $member | {
             "save.snapshot": "Saved a snapshot of \($member).",
             "choose": "Chose \(.output.member? // "") as the survivor, at revision \(.output.revision? // "").",
-            "fence.fence_holds": "Fenced \($member), so that it cannot restart with the old cluster state.",
+            "fence.fence_data": "Fenced \($member), so that it cannot restart with the old cluster state.",
             "copy": "Stopped \($member) and backed up its data directory.",
             "restore": "Restored the snapshot into a new data directory.",
             "start": "Started \($member) as a new one-member cluster. This is the point of no return.",

@@ -1,23 +1,22 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# The revision of etcd went back, or was not raised past what was lost: whoever watches it hears nothing until it has
-# caught up, and goes on believing in what is gone. Called by etcd-force-new-cluster; by hand after a restore of your own.
-#
-# All API servers first, one after the other; then the controllers and schedulers, which watch those. One that cannot be
-# restarted keeps no other from it, and is named.
+# Restarts the control plane after the etcd revision has gone backwards. Until then, watches receive no events and caches
+# keep lost objects. etcd-force-new-cluster calls this playbook. Run it yourself after a manual restore.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: control-plane-restart
-  description: Restart the API servers, controllers and schedulers, so that none keeps what it had cached.
+  description: Restart the API servers, controller managers and schedulers to clear their caches.
 spec:
   destroys: nothing
   timeout: 1h
   steps:
+    # API servers go first, because the controllers and schedulers watch them.
     - name: services
       foreach:
         in: '["api_server", "controller_manager", "scheduler"]'
         as: service
         do:
+          # A host that fails does not keep the others from being restarted.
           - name: planes
             on_error: continue
             foreach:
@@ -26,7 +25,8 @@ spec:
               do:
                 - name: look
                   host.service.diagnose: {host: "${h}", service: "${service}"}
-                - name: unit            # one that is down has no cache
+                # A service that is down has no cache.
+                - name: unit
                   when: 'steps.look.output.running && !steps.look.output.pod'
                   host.service.restart: {host: "${h}", service: "${service}"}
                 - name: out
@@ -38,7 +38,11 @@ spec:
                   host.static_pod.move_in: {host: "${h}", service: "${service}"}
                 - name: ready
                   when: 'service == "api_server" && steps.look.output.running'
-                  wait: {until: 'api.servers.exists(s, s.host == h && has(s.ready) && s.ready)', timeout: 4m, poll: 1s}
+                  wait:
+                    until: 'api.servers.exists(s, s.host == h && has(s.ready) && s.ready)'
+                    timeout: 4m
+                    poll: 1s
+                    message: "The API server on ${h} did not become ready. Check its log."
           - name: left
             when: 'size(steps.planes.failed) > 0'
             record:

@@ -1,35 +1,30 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# The majority of the voters is gone for good, and the cluster has to keep its id and its revisions: a client or a
-# tool depends on them. Mode force; run by hand:
+# Rebuilds etcd while keeping its cluster ID and revisions, for clients that depend on them. Prefer etcd-rebuild-hosts,
+# which makes old members recognisable and raises the revision above any that clients have seen.
 #
 #   quorate run etcd-force-new-cluster --cluster NAME --reason …
 #
-# All other times take etcd-rebuild-hosts. It gives the cluster an id of its own, by which members of the old one are
-# told apart, and raises the revision above all that clients ever saw. Here neither is so.
-#
-# It is that playbook with one step done otherwise: not a snapshot is restored, but a copy of the survivor's own data
-# is started with `--force-new-cluster`, in a network of its own, ended, started again without the flag, and put in
-# place. The member itself never has the flag: there is none to be left behind, whatever is killed when.
-#
-# Refused before anything is stopped: where etcd is known to harm what it makes that way (before 3.5.22 and 3.6.1;
-# `etcd.allow: [force_new_cluster_below_fix]` accepts it), where it is not of the minor that wrote the data, and where
-# members on silent hosts could be a quorum when they come back.
+# Only an isolated copy of the survivor's data is started with --force-new-cluster, so the flag cannot be left behind.
+# The run is refused if unreachable members could return as a quorum, if another minor version wrote the data, or before
+# etcd 3.5.22 and 3.6.1 unless `etcd.allow` has force_new_cluster_below_fix.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-force-new-cluster
-  description: Make a cluster of the best survivor's own data, with its old id and revisions, after the majority is gone for good.
+  description: Rebuild etcd from the best survivor's data, keeping the cluster ID and revisions.
 spec:
-  destroys: data            # guards: permanence, no_survivor, loss_budget, loss_open, daily_limit, own_store
+  destroys: data
   params:
-    max_lag: {type: int, default: 100, min: 0}             # revisions a learner may lack when it is promoted
+    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
   timeout: 1h
   steps:
     - name: rebuild
       call:
         playbook: etcd-rebuild-hosts
         with: {force: true, max_lag: "${params.max_lag}"}
-    - name: control_plane     # by the inventory first: then the question does not list what will not be done
+
+    # The inventory is tested first, so that the approval request omits this step where it cannot apply.
+    - name: control_plane
       when: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane) && has(api.servers)'
       call: {playbook: control-plane-restart, with: {}}
     - name: caches
@@ -38,4 +33,6 @@ spec:
           The cluster kept its id, and its revision was not raised. If writes were lost, clients that saw them go on
           believing in them: restart those that watch or cache. Of Kubernetes, that was done on the hosts with
           `control_plane: true`; kubelets and controllers that run elsewhere are left to you.
-  verify: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+  verify:
+    that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+    message: "The rebuilt cluster is not healthy. Run `quorate clusters ${cluster.name}` to see every member."

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# A cluster of one member that was just built takes writes. Called by the playbooks that build one.
+# Makes a restored cluster accept writes. Snapshots include alarms, and any alarm blocks writes.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -11,11 +11,12 @@ spec:
     member: {type: member, required: true}
   timeout: 1h
   steps:
-    # Alarms travel in snapshots, and while one is raised nobody can write. CORRUPT is about a member whose data was not
-    # chosen. NOSPACE is disarmed last: the quota counts the file. Keys that fill it park the run at `writable`.
+    # A CORRUPT alarm is about a member whose data was not chosen.
     - name: disarm_corrupt
       when: '!has(etcd.alarms) || "CORRUPT" in etcd.alarms'
       etcd.disarm_alarm: {alarm: CORRUPT}
+
+    # The quota counts the file size, so shrink the file before disarming NOSPACE.
     - name: compact
       when: '!has(etcd.alarms) || "NOSPACE" in etcd.alarms'
       etcd.compact: {}
@@ -25,6 +26,8 @@ spec:
     - name: disarm_space
       when: '!has(etcd.alarms) || "NOSPACE" in etcd.alarms'
       etcd.disarm_alarm: {alarm: NOSPACE}
+
+    # If the keys alone fill the quota, the run parks here.
     - name: writable
       etcd.try_write: {}
       retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}

@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# A learner runs and has what the others have, and nobody promoted it: it does not vote, and no other member can be added.
+# Promotes a learner that was left running. Until then it cannot vote, and no other member can be added.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -9,27 +9,22 @@ spec:
   destroys: nothing
   params:
     member: {type: member, required: true}
-    max_lag: {type: int, default: 100, min: 0}    # revisions it may lack when it is promoted
+    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
   timeout: 30m
   steps:
     - name: fit
       expect:
-        that: >-
-          etcd.verdict in ["healthy", "degraded"]
-          && etcd.members[params.member].learner && etcd.members[params.member].alive
+        that: 'etcd.verdict in ["healthy", "degraded"] && etcd.members[params.member].learner && etcd.members[params.member].alive'
         message: "${params.member} is not a learner that runs. Nothing was changed."
     - name: caught_up
       wait:
-        until: >-
-          etcd.voters.exists(v, etcd.members[v].leader
-            && etcd.members[params.member].revision + params.max_lag >= etcd.members[v].revision)
+        until: 'etcd.voters.exists(v, etcd.members[v].leader && etcd.members[params.member].revision + params.max_lag >= etcd.members[v].revision)'
         timeout: 20m
         poll: 1s
-    - name: no_flag
-      expect:
-        that: '!has(etcd.members[params.member].forces)'
-        message: "${params.member} was not promoted: it has --force-new-cluster (${etcd.members[params.member].forces}), and once restarted would throw all others out. Take that out."
+        message: "${params.member} did not catch up with the leader. Check its log and its connection to the leader."
     - name: promote
       etcd.member_promote: {id: "${etcd.members[params.member].id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}
-  verify: 'params.member in etcd.voters && etcd.members[params.member].alive'
+  verify:
+    that: 'params.member in etcd.voters && etcd.members[params.member].alive'
+    message: "${params.member} is not a live voter. Check its log."

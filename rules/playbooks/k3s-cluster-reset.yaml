@@ -1,14 +1,12 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# The majority of the servers of k3s is gone for good, and the cluster is to be reset as k3s has it. Run by hand:
+# Rebuilds the embedded etcd of k3s with `k3s server --cluster-reset`. Like etcd-force-new-cluster, it keeps the cluster
+# ID, so etcd-rebuild-hosts is safer. The reset also clears the API server addresses, and rewrites the certificates and
+# the node password.
 #
 #   quorate run k3s-cluster-reset --cluster NAME --reason …
 #
-# `k3s server --cluster-reset` is `--force-new-cluster`, with what k3s does beside: it forgets the addresses of its API
-# servers, writes its certificates anew from the store, and takes a new password from its node. So this is
-# etcd-force-new-cluster, with its evidence, gate and question, and etcd-rebuild-hosts is the safer way here, too.
-#
-# The reset is given a copy of the best survivor's data, before the point of no return: where it fails, the survivor is
-# started again on its own. It needs deploy/hooks/k3s-service as /etc/quorate/k3s-service on the hosts.
+# The reset runs on a copy of the survivor's data, before the point of no return. Install deploy/hooks/k3s-service as
+# /etc/quorate/k3s-service on each host.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -17,7 +15,7 @@ metadata:
 spec:
   destroys: data
   params:
-    max_lag: {type: int, default: 100, min: 0}             # revisions a learner may lack when it is promoted
+    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
   timeout: 1h
   steps:
     - name: rebuild
@@ -29,4 +27,6 @@ spec:
         note: >-
           The cluster kept its id, and its revision was not raised. Its servers were restarted. If writes were lost, restart
           the agents of k3s and the controllers that run as pods, too: they go on believing in them.
-  verify: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+  verify:
+    that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+    message: "The rebuilt cluster is not healthy. Run `quorate clusters ${cluster.name}` to see every member."

@@ -230,6 +230,9 @@ pub(crate) enum RulesVerb {
         /// Where you publish docs/runbooks.md. The alert rules link to it.
         #[arg(long, value_name = "URL", value_parser = crate::config::parse_runbook_url)]
         runbook_url: Option<String>,
+        /// Write out the steps of each phase instead of `use`, so that you can edit them.
+        #[arg(long)]
+        inline: bool,
     },
 }
 
@@ -314,6 +317,8 @@ pub(crate) struct Schema {
 pub(crate) enum FileKind {
     Response,
     Playbook,
+    Hook,
+    Override,
     Scenario,
     Config,
 }

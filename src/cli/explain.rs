@@ -15,7 +15,9 @@ use quorate_domain::{
         codes,
         expr::{Type, near},
         glossary,
+        playbook::phases,
     },
+    safety::Check,
 };
 use quorate_targets::{dispatch::catalogue::catalogue, monitoring::notify};
 
@@ -40,9 +42,18 @@ fn parts() -> Vec<(&'static str, Vec<Entry>)> {
     let functions = glossary::FUNCTIONS.iter().map(|(name, about)| entry(name, about));
     let problems =
         codes::ALL.iter().map(|code| entry(code.id, &format!("{}: {}", code.severity, code.about)));
+    // The keys of a step are listed once, with the playbook.
+    let own_keys = |kind| {
+        let entries: Vec<Entry> = keys(kind);
+        entries.into_iter().filter(|(path, _)| path.starts_with("spec.")).collect()
+    };
     vec![
         ("Keys of a response", keys(FileKind::Response)),
         ("Keys of a playbook", keys(FileKind::Playbook)),
+        ("Keys of a hook", own_keys(FileKind::Hook)),
+        ("Keys of an override", own_keys(FileKind::Override)),
+        ("Phases", phases::all().iter().map(|phase| entry(phase.name, &phase.title)).collect()),
+        ("Safety checks", Check::ALL.map(|check| entry(check.name(), check.description())).into()),
         ("Variables", variables.collect()),
         ("Functions", functions.collect()),
         ("Actions", catalogue().values().map(|spec| entry(spec.name, &action(spec))).collect()),
@@ -64,6 +75,14 @@ pub(super) fn explain(wanted: Option<&str>, out: &mut Out) -> Result<(), Failed>
         }
         return Ok(());
     };
+    if let Some(phase) = phases::all().iter().find(|phase| phase.name == wanted) {
+        out.line(format!(
+            "    # {}. These steps can replace the line `- use: {wanted}`.",
+            phase.title
+        ));
+        out.text(phase.source());
+        return Ok(());
+    }
     let entries = || parts.iter().flat_map(|(_, entries)| entries);
     // a key may be one of responses and of playbooks, and be the same in both
     let mut found: Vec<_> =
@@ -108,7 +127,7 @@ fn action(spec: &ActionSpec) -> String {
 fn reason(reason: Reason) -> &'static str {
     match reason {
         Reason::Observe => {
-            "The cluster's `mode` is `observe`: quorate only tells. Set it to `propose`."
+            "The `mode` of the cluster, or of an override for the response, is `observe`. Set it to `propose` to allow repairs."
         }
         Reason::Forming => {
             "The cluster was never seen with a quorum, so nobody knows its voters. `quorate doctor` says why it cannot be read."

@@ -140,8 +140,8 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
             .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),
         Verb::Store(StoreVerb::Backup { from, to }) => store::backup(&from.path, &to, out),
-        Verb::Rules(RulesVerb::Export { dir, runbook_url }) => {
-            rules::export(&dir, runbook_url.as_deref(), out)
+        Verb::Rules(RulesVerb::Export { dir, runbook_url, inline }) => {
+            rules::export(&dir, runbook_url.as_deref(), inline, out)
         }
         Verb::Rbac(rbac) => rbac::rbac(&rbac, out),
         Verb::Store(StoreVerb::Check(folder)) => store::check(&folder.path, out),

@@ -4,14 +4,21 @@ use std::{fs, io, path::Path};
 
 use super::{Failed, out::Out};
 use crate::config::builtin;
+use quorate_domain::rules::playbook::phases;
 use quorate_targets::monitoring::notify::DEFAULT_RUNBOOK_URL;
 
 /// Writes the files that are missing in `dir`, or nothing if an existing file differs.
-pub(super) fn export(dir: &Path, runbook_url: Option<&str>, out: &mut Out) -> Result<(), Failed> {
+pub(super) fn export(
+    dir: &Path,
+    runbook_url: Option<&str>,
+    inline: bool,
+    out: &mut Out,
+) -> Result<(), Failed> {
     let mut missing = Vec::new();
     for (name, text) in builtin::shipped() {
         let path = dir.join(name);
         let text = text.replace(DEFAULT_RUNBOOK_URL, runbook_url.unwrap_or(DEFAULT_RUNBOOK_URL));
+        let text = if inline { phases::inline(&text) } else { text };
         match fs::read(&path) {
             Ok(existing) if existing == text.as_bytes() => {}
             Ok(_) => {

@@ -6,7 +6,7 @@ use super::{
     render::{self, keys},
 };
 use crate::config;
-use quorate_domain::rules::{form::Grammar, playbook, response, scenario};
+use quorate_domain::rules::{form::Grammar, hook, overrides, playbook, response, scenario};
 use quorate_targets::dispatch::catalogue::catalogue;
 
 const HOW: &str = "\
@@ -18,6 +18,8 @@ pub(super) fn grammar(kind: FileKind) -> Grammar {
     match kind {
         FileKind::Response => response::parse::grammar::grammar(),
         FileKind::Playbook => playbook::parse::grammar::grammar(&catalogue()),
+        FileKind::Hook => hook::grammar(&catalogue()),
+        FileKind::Override => overrides::grammar(),
         FileKind::Scenario => scenario::grammar::grammar(),
         FileKind::Config => config::grammar(),
     }

@@ -1,6 +1,6 @@
 //! The rules that are compiled into the program, and when they apply.
 
-use std::{fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path};
+use std::{collections::BTreeSet, fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path};
 
 use include_dir::{Dir, include_dir};
 
@@ -8,7 +8,7 @@ use super::{Config, files};
 use quorate_domain::rules::{
     Rules, codes,
     diagnostic::Diagnostic,
-    yaml::{documents, read::Sink},
+    yaml::{Node, documents, read::Sink},
 };
 
 static RULES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/rules");
@@ -31,11 +31,38 @@ pub(crate) fn shipped() -> impl Iterator<Item = (&'static Path, &'static str)> {
 
 /// The responses and playbooks, as the rule loader takes them.
 pub(crate) fn rule_files() -> Vec<(String, String)> {
+    [files_in("responses"), files_in("playbooks")].concat()
+}
+
+pub(super) fn files_in(folder: &str) -> Vec<(String, String)> {
     shipped()
-        .filter(|(path, _)| path.starts_with("responses") || path.starts_with("playbooks"))
-        .filter(|(path, _)| files::is_yaml(path))
+        .filter(|(path, _)| path.starts_with(folder) && files::is_yaml(path))
         .map(|(path, text)| (format!("{FOLDER}/{}", path.display()), text.to_owned()))
         .collect()
+}
+
+/// Adds the built-in rules to the user's. A response or playbook of the user's replaces the one of the same name.
+pub(super) fn add_rules(files: &mut Vec<(String, String)>) {
+    let own: BTreeSet<_> = files.iter().flat_map(|(_, text)| heads(text)).collect();
+    let is_replaced =
+        |text: &str| !own.is_empty() && heads(text).iter().any(|head| own.contains(head));
+    files.extend(rule_files().into_iter().filter(|(_, text)| !is_replaced(text)));
+}
+
+/// Whether any of these files has a hook or an override.
+pub(super) fn are_extended_by(files: &[(String, String)]) -> bool {
+    const KINDS: [&str; 2] = ["Hook", "Override"];
+    let candidates = files.iter().filter(|(_, text)| KINDS.iter().any(|kind| text.contains(kind)));
+    candidates.flat_map(|(_, text)| heads(text)).any(|(kind, _)| KINDS.contains(&kind.as_str()))
+}
+
+/// The kind and name of each document.
+fn heads(text: &str) -> Vec<(String, String)> {
+    let head = |root: &Node| {
+        let (kind, name) = (root.get("kind")?, root.get("metadata")?.get("name")?);
+        Some((kind.as_str()?.to_owned(), name.as_str()?.to_owned()))
+    };
+    documents(text).0.iter().filter_map(|document| head(&document.root)).collect()
 }
 
 /// Chooses the rules of a configuration in `folder` that has no `rules` key.
@@ -86,7 +113,7 @@ pub(super) fn check_responses(
         &codes::NO_RESPONSES,
         &written.map_or(0..0, |node| node.span.clone()),
         format!("no alert will lead to a repair: {cause}"),
-        "set `rules: builtin`, or list your responses and playbooks under `rules`",
+        "add `builtin` to `rules`, or list your own responses and playbooks there",
     );
     sink.finish()
 }

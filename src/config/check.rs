@@ -109,6 +109,13 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
     checked
 }
 
+/// Checks folders and files together with the built-in scenarios.
+pub(crate) fn check_with_builtin_scenarios(paths: &[PathBuf], catalogue: &Catalogue) -> Checked {
+    let (mut files, found) = rules_files(paths);
+    files.extend(builtin::files_in("scenarios"));
+    check_files((files, found), catalogue, &Names::of_the_system())
+}
+
 /// Checks a text of this name together with folders and files.
 pub fn check_text(name: &str, text: String, paths: &[PathBuf], catalogue: &Catalogue) -> Checked {
     let (mut files, found) = rules_files(paths);
@@ -160,15 +167,15 @@ fn check_files(
     let (more, problems) = rules_files(&named);
     found.extend(problems);
     rules.extend(more.into_iter().filter(|(name, _)| !known.contains(&real(Path::new(name)))));
-    let (mut all, mut problems) = rules::load(&rules, catalogue);
-    // Rules given on the command line are checked instead of the built-in ones, which they may be copies of.
-    let uses_builtin = valid
-        .iter()
-        .any(|(name, _, config)| config.builtin_rules && !part_of.contains(&real(Path::new(name))));
-    if uses_builtin && all.responses.is_empty() && all.playbooks.is_empty() {
-        rules.extend(builtin::rule_files());
-        (all, problems) = rules::load(&rules, catalogue);
+    let mut configs_in_use =
+        valid.iter().filter(|(name, ..)| !part_of.contains(&real(Path::new(name))));
+    // Without a configuration, hooks and overrides are taken to extend the built-in rules.
+    if configs_in_use.any(|(.., config)| config.builtin_rules)
+        || (valid.is_empty() && builtin::are_extended_by(&rules))
+    {
+        builtin::add_rules(&mut rules);
     }
+    let (all, problems) = rules::load(&rules, catalogue);
     found.extend(problems);
     for (name, text, config) in valid {
         if !part_of.contains(&real(Path::new(name))) {

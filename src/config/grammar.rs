@@ -25,7 +25,7 @@ pub fn grammar() -> Grammar {
     let root = vec![
         key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),
         key("tls", Form::Keys(tls()), "TLS of the listener; its files are read again when they change."),
-        key("rules", Form::Either(vec![Form::words(&[builtin::KEYWORD]), Form::list(PATH)]), "Files and folders of responses and playbooks, `builtin`, or `[]` for none. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
+        key("rules", Form::Either(vec![Form::words(&[builtin::KEYWORD]), Form::list(PATH)]), "Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below your own. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
         key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),
         key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "What the journal forgets."),
         key("webhook", Form::Keys(webhook(&usual)), "How alerts are taken."),

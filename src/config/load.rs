@@ -211,7 +211,15 @@ fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mu
         }
         None => {
             if let Some(items) = list(node, sink) {
-                config.rules = items.iter().filter_map(|item| rules(item, folder, sink)).collect();
+                // A file or folder of that name takes precedence.
+                let is_keyword = |item: &&Node| {
+                    item.as_str() == Some(builtin::KEYWORD)
+                        && !folder.0.join(builtin::KEYWORD).exists()
+                };
+                let (keywords, paths): (Vec<_>, Vec<_>) = items.iter().partition(is_keyword);
+                config.builtin_rules = !keywords.is_empty();
+                config.rules =
+                    paths.into_iter().filter_map(|item| rules(item, folder, sink)).collect();
             }
         }
     }
@@ -220,11 +228,7 @@ fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mu
 fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {
     let path = folder.path(node, sink)?;
     if !path.exists() {
-        let help = if node.as_str() == Some(builtin::KEYWORD) {
-            "write `rules: builtin` without brackets; to add your own files, start from `quorate rules export DIR`"
-        } else {
-            "a path that is not absolute begins at the folder of this file"
-        };
+        let help = "a path that is not absolute begins at the folder of this file";
         sink.add_help(
             &codes::FILE_MISSING,
             &node.span,

@@ -31,6 +31,7 @@ mod server;
 mod values;
 
 pub use agent::agent;
+pub(crate) use check::check_with_builtin_scenarios;
 pub use check::{Checked, check_paths, check_text};
 pub use files::rules_files;
 pub use grammar::grammar;
@@ -133,10 +134,12 @@ pub struct Poll {
 impl Config {
     /// Where the rules come from, for the log.
     pub(crate) fn rules_source(&self) -> String {
-        if self.builtin_rules {
+        if self.builtin_rules && self.rules.is_empty() {
             return builtin::KEYWORD.to_owned();
         }
-        let paths: Vec<_> = self.rules.iter().map(|path| path.display().to_string()).collect();
+        let paths = self.rules.iter().map(|path| path.display().to_string());
+        let builtin = self.builtin_rules.then(|| builtin::KEYWORD.to_owned());
+        let paths: Vec<_> = builtin.into_iter().chain(paths).collect();
         format!("[{}]", paths.join(", "))
     }
 

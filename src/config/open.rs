@@ -65,7 +65,7 @@ fn open_by(
     let Some(config) = config else { return Opened { valid: None, checked } };
     let (mut texts, found) = rules_files(&config.rules);
     if config.builtin_rules {
-        texts.extend(builtin::rule_files());
+        builtin::add_rules(&mut texts);
     }
     checked.found.extend(found);
     let (rules, found) = rules::load(&texts, catalogue);

@@ -14,6 +14,7 @@
 //! | [`api_server`], [`node`] | Probe results and verdicts for Kubernetes |
 //! | [`host`] | Host services other than etcd |
 //! | [`run`] | A run's plan, records and state, and its next steps |
+//! | [`safety`] | The safety checks that the engine enforces for every playbook |
 //! | [`journal`] | Record formats, and the state that a cluster's records produce |
 //! | [`cell`] | One cluster's state machine, which uses all of the above |
 #![deny(clippy::disallowed_methods, clippy::disallowed_types, clippy::wildcard_enum_match_arm)]
@@ -31,6 +32,7 @@ pub mod maintenance;
 pub mod node;
 pub mod rules;
 pub mod run;
+pub mod safety;
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "tests read their seed from the environment")]
 #[path = "../../tests/support/seed.rs"]

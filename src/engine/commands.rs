@@ -113,6 +113,7 @@ pub fn preview(
     let cell = cell.ok_or_else(|| OrderError::NotFound(format!("cluster {cluster}")))?;
     let found = cell.setup.rules.playbooks.get(playbook).cloned();
     let playbook = found.ok_or_else(|| OrderError::NotFound(format!("playbook {playbook}")))?;
+    let params = cell.setup.rules.manual_params(&playbook.name, params);
     let plan =
         cell.plan(&playbook, params).map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
     let now = state.now();

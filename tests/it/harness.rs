@@ -173,7 +173,7 @@ impl TestApp {
     ) -> Self {
         let store = memory();
         let (used, now) = on_disk.unwrap_or_else(|| (store.clone(), Clock::start().now()));
-        let c1 = patient.clone();
+        let (c1, token_file) = (patient.clone(), config.store.join(local_token::FILE));
         let targets = move |cluster: Arc<Cluster>| -> Arc<dyn Target> {
             if cluster.name.as_str() == "c1" {
                 return Arc::new(c1.clone());
@@ -195,7 +195,7 @@ impl TestApp {
         let app = app.await.unwrap();
         let url = format!("http://{}", app.address());
         let client = Client::builder().no_proxy().tls_certs_only([]).timeout(GENEROUS);
-        let token = local_token::read(&folder.path().join(local_token::FILE)).ok();
+        let token = local_token::read(&token_file).ok();
         let client = client.build().unwrap();
         Self { app, patient, store, url, client, token, folder }
     }

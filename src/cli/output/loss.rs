@@ -27,11 +27,11 @@ pub(super) fn facts(view: &LossView, page: &mut Page) {
     for (member, why) in &view.excluded {
         page.field("not chosen", format!("{member}: {why}"));
     }
-    page.field("rebuilt", view.rebuilt.join(", "));
+    page.maybe("rebuilt", (!view.rebuilt.is_empty()).then(|| view.rebuilt.join(", ")));
     page.maybe("discarded", view.discarded_entries.map(|n| format!("{n} log entries")));
     page.field("raft", format!("term {}, index {}", view.raft_term, view.raft_index));
     page.field("etcd", &view.version);
-    page.field("run", view.run.to_string());
+    page.maybe("run", (!view.run.0.is_nil()).then(|| view.run.to_string()));
     page.field("written", at(view.at));
     page.field("state", &view.state);
     page.maybe(

@@ -50,7 +50,13 @@ fn explain(explanation: &Explanation, page: &mut Page) {
     page.line(
         "`open`: only the run can tell. `for now`: an earlier step may change what it rests on",
     );
+    let mut phase = None;
     for step in &explanation.steps {
+        if let Some(title) =
+            step.phase.as_ref().filter(|title| phase.replace(*title) != Some(*title))
+        {
+            page.line(format!("## {title}"));
+        }
         self::step(step, page);
     }
     page.head("guards, in the order in which they are asked");

@@ -30,10 +30,13 @@ fn failed(error: &TrialError) -> Failed {
     Failed::No(chain(error))
 }
 
+fn or_default(paths: &[PathBuf]) -> Vec<PathBuf> {
+    if paths.is_empty() { vec![PathBuf::from("rules")] } else { paths.to_vec() }
+}
+
 /// What these files hold; without any, ./rules.
 fn read(paths: &[PathBuf]) -> Result<Checked, Failed> {
-    let usual = [PathBuf::from("rules")];
-    let paths = if paths.is_empty() { &usual } else { paths };
+    let paths = &or_default(paths);
     if let Some(path) = paths.iter().find(|path| !path.exists()) {
         return Err(Failed::Usage(format!(
             "{} is not there; name files or folders, or create them with `quorate rules export DIR`",

@@ -10,16 +10,19 @@ use super::{
     args::Test,
     counted,
     junit::{self, Case},
-    read, valid,
+    or_default, read, valid,
 };
 use crate::{
     cli::{
         Failed,
         out::{Out, clean},
     },
+    config,
     trial::{Coverage, Part, Played, play},
 };
+use quorate_domain::rules::has_errors;
 use quorate_domain::{base::time::format_duration, rules::scenario::Scenario};
+use quorate_targets::dispatch::catalogue::catalogue;
 
 pub(in crate::cli) fn test(args: &Test, out: &mut Out) -> Result<(), Failed> {
     // where nothing is played, the report of an earlier day must not stand for this one
@@ -29,6 +32,10 @@ pub(in crate::cli) fn test(args: &Test, out: &mut Out) -> Result<(), Failed> {
     let mut checked = read(&args.paths)?;
     if checked.rules.responses.is_empty() && !args.paths.is_empty() {
         checked = read(&with_rules_beside(&args.paths))?;
+    }
+    let uses_builtin = checked.files.keys().any(|name| name.starts_with(config::builtin::FOLDER));
+    if uses_builtin && checked.rules.scenarios.is_empty() && !has_errors(&checked.found) {
+        checked = config::check_with_builtin_scenarios(&or_default(&args.paths), &catalogue());
     }
     let rules = valid(checked)?;
     let is_meant = |one: &&Scenario| args.run.as_ref().is_none_or(|part| one.name.contains(part));

@@ -125,6 +125,19 @@ impl<'i> Inventory<'i> {
         sink.add_help(&codes::UNKNOWN_NAME, span, message, help);
     }
 
+    /// Warns about an override for a cluster that is not configured.
+    pub(super) fn check_override(&self, spec: &Node, sink: &mut Sink<'_>) {
+        for item in items(spec.get("clusters")) {
+            if let Some(name) = item.as_str().filter(|name| !self.clusters.contains_key(name)) {
+                let message =
+                    format!("there is no cluster `{name}`, so the override does not apply to it");
+                let help = near(name, self.clusters.keys().copied())
+                    .map(|near| format!("did you mean `{near}`?"));
+                sink.push(&codes::UNKNOWN_NAME, &item.span, message, help);
+            }
+        }
+    }
+
     /// Of the entry of one cluster.
     pub(super) fn check_cluster(&self, entry: &Node, sink: &mut Sink<'_>) {
         let cluster = entry.get("name").and_then(|name| self.clusters.get(name.as_str()?));

@@ -52,6 +52,12 @@ pub(super) fn check(
                 removals(playbook, spec, &mut sink);
                 inventory.inspect(|it| it.check_rules(spec, &mut sink));
             }
+            (Some("Hook"), Some(spec)) => {
+                inventory.inspect(|it| it.check_rules(spec, &mut sink));
+            }
+            (Some("Override"), Some(spec)) => {
+                inventory.inspect(|it| it.check_override(spec, &mut sink));
+            }
             (Some("Response"), Some(spec)) => {
                 let Some(response) = rules.responses.get(name) else { continue };
                 rungs(response, spec, &mut sink);

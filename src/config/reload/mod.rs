@@ -121,8 +121,14 @@ pub fn reload(
         changes.push(Change::Cluster(name, kind));
     });
     let responses = |rules: &Rules| {
-        let all = rules.responses.iter();
-        all.map(|(name, one)| (name.to_string(), vec![("", one.digest.clone())])).collect()
+        let digest = |rules: &Rules, name| rules.responses.get(name).map(|one| one.digest.clone());
+        let all = rules.responses.iter().map(|(name, one)| {
+            let differing = rules.by_cluster().map(|(cluster, own)| (cluster, digest(own, name)));
+            let differing = differing.filter(|(_, digest)| digest.as_ref() != Some(&one.digest));
+            let overrides = format!("{:?}", differing.collect::<Vec<_>>());
+            (name.to_string(), vec![("", one.digest.clone()), ("overrides", overrides)])
+        });
+        all.collect()
     };
     between(&responses(old.1), &responses(&rules), |name, kind| {
         changes.push(Change::Response(name, kind));

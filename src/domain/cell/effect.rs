@@ -98,6 +98,8 @@ pub enum Place {
     Step(Path),
     /// An entry of `undo` or `finally`.
     Entry(EntryKey),
+    /// A reading for a safety check, and when it was requested. It changes nothing and is not journalled.
+    Reading(String, Time),
 }
 
 /// One call of an action.

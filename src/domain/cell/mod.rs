@@ -317,7 +317,7 @@ impl Cell {
     fn built_last(&self) -> Option<EtcdId> {
         let row = self.sight.observed.as_deref()?;
         let built = |loss: &LossRecord| self.state.runs.get(&loss.run)?.built;
-        let last = self.state.losses.values().filter_map(built).next_back();
+        let last = self.state.rebuild_losses().filter_map(built).next_back();
         last.filter(|_| row.epoch.recoveries < self.state.recoveries())
     }
 

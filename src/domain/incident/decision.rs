@@ -109,7 +109,7 @@ fn blocked(action: Action, reason: Reason, text: impl Into<String>) -> Option<De
 fn observed(what: &str) -> Option<Decision> {
     let text = format!(
         "mode `observe`: {what} would be run now, and nothing is done; to be asked instead, set \
-         `mode: propose` in the cluster's entry of `clusters`; a changed file is in force within seconds"
+         `mode: propose` in the cluster's entry of `clusters`, or in the override that sets `observe`; a changed file is in force within seconds"
     );
     blocked(Action::Skip, Reason::Observe, text)
 }

@@ -334,7 +334,13 @@ impl ClusterState {
 
     /// Recoveries so far: with the cluster id, the epoch.
     pub fn recoveries(&self) -> u32 {
-        u32::try_from(self.losses.size()).unwrap_or(u32::MAX)
+        u32::try_from(self.rebuild_losses().count()).unwrap_or(u32::MAX)
+    }
+
+    /// The loss records of rebuilds and restores, oldest first. Each of them has exactly one.
+    #[doc(hidden)]
+    pub fn rebuild_losses(&self) -> impl DoubleEndedIterator<Item = &LossRecord> {
+        self.losses.values().filter(|loss| loss.is_of_rebuild())
     }
 
     /// The pause, where it still holds.

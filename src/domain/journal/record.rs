@@ -22,8 +22,9 @@ use crate::{
     run::event::{RunEvent, RunRecord},
 };
 
-/// The version every kind is written in today.
-pub const VERSION: u16 = 1;
+/// The version that is written. Version 2 adds phases, `require` steps and timeout messages to plans, and the losses
+/// that no rebuild causes.
+pub const VERSION: u16 = 2;
 
 /// Who said something, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

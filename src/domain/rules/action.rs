@@ -208,6 +208,8 @@ pub struct ActionSpec {
     pub silences: bool,
     /// What it leaves on its member's host.
     pub keeps: Option<Keeps>,
+    /// What it means to the safety checks.
+    pub role: Option<crate::safety::Role>,
     /// What it asks of the Kubernetes API, at most.
     pub verbs: &'static [Verbs],
     /// Time limit of one try where the step names none.
@@ -252,6 +254,7 @@ impl ActionSpec {
             is_shown: false,
             stays: false,
             is_incidental: false,
+            role: None,
             tells: false,
             silences: false,
             keeps: None,

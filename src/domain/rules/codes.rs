@@ -72,9 +72,12 @@ codes! {
     UNUSED_PARAM "Q222" Warning "A parameter that no step reads.";
     NEVER_EXPIRED "Q223" Warning "A silence that no finalizer expires: it outlasts its run.";
     NOT_THE_INVERSE "Q224" Warning "The undo of a step that takes a member down does not bring that member back.";
-    NEVER_ARMED "Q225" Warning "`undo` or `finally` beside a step that changes nothing.";
+    NEVER_ARMED "Q225" Warning "An `undo` or `finally` that never runs.";
     REMOVES_UNGUARDED "Q226" Warning "A member is removed without a condition by a playbook that says it destroys nothing.";
     WEAK_FENCE_GUARD "Q227" Warning "A member is fenced before the approval only because it does not answer quorate.";
+    MISSING_SAFETY_STEP "Q228" Warning "A rebuild has no step that fences the other members, which the safety check `others-fenced` requires.";
+    UNKNOWN_PHASE "Q229" Error "A `use` step or a hook names a phase that does not exist.";
+    PHASE_ORDER "Q230" Error "A phase is missing or out of order.";
     // Across files.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";
@@ -86,7 +89,8 @@ codes! {
     DEAD_RUNG "Q308" Warning "A rung whose condition is never true.";
     DEAD_SIGNAL "Q309" Warning "A signal that no rule of the given Prometheus files can produce.";
     LATE_SIGNAL "Q310" Warning "An alert that waits for longer than its response remembers the others.";
-    UNKNOWN_NAME "Q311" Warning "A member or host that no cluster of the configuration has.";
+    UNKNOWN_NAME "Q311" Warning "A cluster, member or host that is not in the configuration.";
+    UNKNOWN_OVERRIDE "Q312" Error "An override names a response that is not loaded.";
     // The configuration.
     UNKNOWN_HOST "Q401" Error "A member's host is not among the cluster's hosts.";
     NOT_UNIQUE "Q402" Error "A name or URL is used twice.";
@@ -140,6 +144,8 @@ mod tests {
             include_str!("tests/playbooks.rs"),
             include_str!("tests/responses.rs"),
             include_str!("../../config/load/tests.rs"),
+            include_str!("../../../tests/it/config/phases.rs"),
+            include_str!("../../../tests/it/config/customising.rs"),
             include_str!("../../config/check/tests.rs"),
             include_str!("../../config/lints/tests.rs"),
             include_str!("../../../tests/it/config/files.rs"),

@@ -24,15 +24,34 @@ pub enum DocumentKind {
     Playbook,
     /// A scenario.
     Scenario,
+    /// Steps that are added to a playbook.
+    Hook,
+    /// Changes to the settings of a response.
+    Override,
 }
 
 impl DocumentKind {
+    /// Each kind with its name in YAML.
+    const NAMES: [(&str, Self); 5] = [
+        ("Response", Self::Response),
+        ("Playbook", Self::Playbook),
+        ("Scenario", Self::Scenario),
+        ("Hook", Self::Hook),
+        ("Override", Self::Override),
+    ];
+
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        Self::NAMES.into_iter().find(|(known, _)| *known == name).map(|(_, kind)| kind)
+    }
+
     /// What a message calls it.
     pub fn noun(self) -> &'static str {
         match self {
             Self::Response => "response",
             Self::Playbook => "playbook",
             Self::Scenario => "scenario",
+            Self::Hook => "hook",
+            Self::Override => "override",
         }
     }
 }
@@ -83,15 +102,11 @@ pub fn head<'n>(root: &'n Node, sink: &mut Sink<'_>) -> Option<Head<'n>> {
 
 fn kind(node: &Node, sink: &mut Sink<'_>) -> Option<DocumentKind> {
     let got = text(node, sink)?;
-    match got {
-        "Response" => return Some(DocumentKind::Response),
-        "Playbook" => return Some(DocumentKind::Playbook),
-        "Scenario" => return Some(DocumentKind::Scenario),
-        _ => {
-            let message = format!("`{got}` is not a known kind");
-            let help = suggest(got, &["Response", "Playbook", "Scenario"]);
-            sink.push(&codes::UNKNOWN_KIND, &node.span, message, help);
-        }
+    let kind = DocumentKind::parse(got);
+    if kind.is_none() {
+        let message = format!("`{got}` is not a known kind");
+        let help = suggest(got, &DocumentKind::NAMES.map(|(name, _)| name));
+        sink.push(&codes::UNKNOWN_KIND, &node.span, message, help);
     }
-    None
+    kind
 }

@@ -14,6 +14,8 @@ use super::{
     codes,
     diagnostic::{self, Diagnostic},
     document::{self, DocumentKind},
+    hook::Hook,
+    overrides::{self, Override},
     playbook::{
         model::{Destroys, Playbook},
         parse::{
@@ -50,12 +52,16 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
         loader.across(response, places, &mut sinks[*file]);
     }
     let scenarios = loader.scenarios(catalogue, &mut sinks);
-    let found = sinks.into_iter().flat_map(Sink::finish).collect();
-    let responses = loader
-        .responses
-        .into_iter()
-        .map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
-    (Rules { responses: responses.collect(), playbooks: loader.callees.read, scenarios }, found)
+    let responses = loader.responses.drain(..);
+    let responses = responses.map(|(_, response, _)| (response.name.clone(), Arc::new(response)));
+    let mut rules = Rules { responses: responses.collect(), scenarios, ..Rules::default() };
+    rules.playbooks = std::mem::take(&mut loader.callees.read);
+    let known = loader.known(DocumentKind::Response);
+    overrides::apply(&loader.overrides, &known, &mut rules, &mut sinks);
+    for hook in loader.hooks {
+        sinks[hook.file].append(hook.sink);
+    }
+    (rules, sinks.into_iter().flat_map(Sink::finish).collect())
 }
 
 fn yaml(sink: &mut Sink<'_>, unread: &mut Unread) -> Vec<Document> {
@@ -86,6 +92,8 @@ struct Loader<'d> {
     waiting: Vec<Waiting<'d>>,
     /// With their files; they name the others, so they are read last.
     scenarios: Vec<(usize, document::Head<'d>)>,
+    hooks: Vec<Hook<'d>>,
+    overrides: Vec<Override<'d>>,
     callees: Callees,
     /// Every name that was given, also by documents with errors, and where.
     names: BTreeMap<(DocumentKind, String), String>,
@@ -117,6 +125,10 @@ impl<'d> Loader<'d> {
                     self.waiting.push(Waiting { file: index, head, source, calls, is_sound });
                 }
                 DocumentKind::Scenario => self.scenarios.push((index, head)),
+                DocumentKind::Hook => self.hooks.extend(Hook::parse(&head, source, index, sink)),
+                DocumentKind::Override => {
+                    self.overrides.extend(Override::parse(&head, source, index, sink));
+                }
             }
         }
     }
@@ -124,6 +136,14 @@ impl<'d> Loader<'d> {
     /// Reads the playbooks, called ones first.
     fn playbooks(&mut self, catalogue: &Catalogue, sinks: &mut [Sink<'_>]) {
         let mut waiting = std::mem::take(&mut self.waiting);
+        for playbook in &mut waiting {
+            let hooks = self.hooks.iter().filter(|hook| hook.applies_to(&playbook.head));
+            playbook.calls.extend(hooks.flat_map(|hook| call::called_in(Some(hook.steps))));
+        }
+        let heads: Vec<_> = waiting.iter().map(|playbook| &playbook.head).collect();
+        for hook in &mut self.hooks {
+            hook.check_anchor(&heads);
+        }
         self.callees.names =
             self.known(DocumentKind::Playbook).into_iter().map(str::to_owned).collect();
         loop {
@@ -149,7 +169,8 @@ impl<'d> Loader<'d> {
         for Waiting { file, head, source, is_sound, .. } in ready {
             let sink = &mut sinks[file];
             let before = sink.errors();
-            let read = parse::playbook(&head, source, catalogue, &self.callees, sink);
+            let (callees, hooks) = (&self.callees, &mut self.hooks);
+            let read = parse::with_hooks(&head, source, catalogue, callees, hooks, sink);
             if !is_sound || sink.errors() > before {
                 continue;
             }

@@ -12,8 +12,12 @@ pub mod entry;
 pub mod expr;
 pub mod form;
 pub mod glossary;
+#[doc(hidden)]
+pub mod hook;
 mod loader;
 pub mod output;
+#[doc(hidden)]
+pub mod overrides;
 pub mod playbook;
 pub mod response;
 pub mod scenario;
@@ -46,6 +50,8 @@ pub struct Rules {
     pub playbooks: BTreeMap<PlaybookName, Arc<Playbook>>,
     /// Scenarios in the order of their files; only `quorate test` plays them.
     pub scenarios: Vec<Arc<Scenario>>,
+    /// The result of overrides; see [`Rules::for_cluster`].
+    pub overridden: overrides::Overridden,
 }
 
 impl Rules {

@@ -33,12 +33,7 @@ impl Unread {
     }
 
     fn add(&mut self, kind: Option<&Node>, metadata: Option<&Node>) {
-        let kind = match kind.and_then(Node::as_str) {
-            Some("Response") => Some(DocumentKind::Response),
-            Some("Playbook") => Some(DocumentKind::Playbook),
-            Some("Scenario") => Some(DocumentKind::Scenario),
-            Some(_) | None => None,
-        };
+        let kind = kind.and_then(Node::as_str).and_then(DocumentKind::parse);
         let name = metadata.and_then(|metadata| metadata.get("name")?.as_str());
         self.0.push((kind, name.filter(|name| Names::Kebab.fits(name)).map(str::to_owned)));
     }

@@ -102,6 +102,7 @@ impl<'r, 'c> Walk<'r, 'c> {
             StepKind::Action(_)
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_)
             | StepKind::Approve(_) => self.leaf(at),

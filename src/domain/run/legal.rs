@@ -203,6 +203,7 @@ fn expands(run: &Run, path: &Path, is_loop: bool) -> Check {
         StepKind::Action(_)
         | StepKind::Wait { .. }
         | StepKind::Expect { .. }
+        | StepKind::Require { .. }
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => false,
@@ -398,6 +399,7 @@ fn asks(run: &Run, path: &Path) -> Check {
         | StepKind::Call { .. }
         | StepKind::Wait { .. }
         | StepKind::Expect { .. }
+        | StepKind::Require { .. }
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_) => false,
     };

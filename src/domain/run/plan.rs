@@ -18,9 +18,9 @@ use crate::{
     inventory::Cluster,
     node::verdict::Judgement as Nodes,
     rules::{
-        expr::{Expr, Value, stored::exact_map},
+        expr::{Expr, Schema, Template, Value, stored::exact_map},
         playbook::{
-            model::{Destroys, Playbook, Step, StepKind},
+            model::{Destroys, Playbook, Step, StepKind, calls},
             params::{Param, ParamType},
         },
     },
@@ -91,6 +91,9 @@ pub struct Plan {
     /// Must come true after the last step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verify: Option<Expr>,
+    /// The reason that is reported if `verify` does not hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_message: Option<Template>,
     /// Whether the run began under store schema 1 and no operator has resumed it past its point of no return since.
     /// Such a run is never continued automatically.
     #[serde(default, skip_serializing)]
@@ -126,8 +129,13 @@ impl Plan {
             ordered: None,
             steps: playbook.steps.clone(),
             verify: playbook.verify.clone(),
+            verify_message: playbook.verify_message.clone(),
             is_legacy: false,
         };
+        // The safety checks at the end of a rebuild are part of `verify`.
+        if plan.verify.is_none() && plan.is_rebuild() {
+            plan.verify = Expr::compile_bool("true", &Schema::default()).ok();
+        }
         plan.params = plan.accept(&playbook.name, &playbook.params, given)?;
         plan.destroyed = playbook.destroyed(&plan.params);
         plan.places = Some(plan.places_in(inventory));
@@ -213,6 +221,11 @@ impl Plan {
         })
     }
 
+    /// Whether any of its actions builds a new cluster.
+    pub(crate) fn is_rebuild(&self) -> bool {
+        calls(&self.steps).iter().any(|call| call.traits.builds)
+    }
+
     /// Whether it is one of the cluster's schedule.
     pub fn is_routine(&self) -> bool {
         self.ordered.as_ref().is_some_and(|ordered| ordered.is_routine)
@@ -252,6 +265,7 @@ pub fn inside(step: &Step) -> Option<&[Step]> {
         StepKind::Action(_)
         | StepKind::Wait { .. }
         | StepKind::Expect { .. }
+        | StepKind::Require { .. }
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => None,

@@ -241,6 +241,7 @@ pub(super) fn follow(run: &mut Run, path: &Path) {
         StepKind::Action(_)
         | StepKind::Wait { .. }
         | StepKind::Expect { .. }
+        | StepKind::Require { .. }
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => false,

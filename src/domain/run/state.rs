@@ -277,6 +277,7 @@ impl Run {
             | StepKind::Call { .. }
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_)
             | StepKind::Approve(_) => false,

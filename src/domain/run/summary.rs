@@ -110,6 +110,7 @@ impl From<Summary> for Run {
             ordered: None,
             steps: Vec::new(),
             verify: None,
+            verify_message: None,
             is_legacy: false,
         };
         Self {

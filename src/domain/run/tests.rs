@@ -86,6 +86,7 @@ fn book_with(steps: &str, also: &str) -> Playbook {
 
 fn plan_of(playbook: &Playbook) -> Plan {
     let mut plan = Plan {
+        verify_message: None,
         is_legacy: false,
         playbook: playbook.name.clone(),
         cluster: "c1".into(),

@@ -130,6 +130,7 @@ fn step_value(run: &Run, step: &Step, path: &Path) -> Option<Value> {
         }
         StepKind::Wait { .. }
         | StepKind::Expect { .. }
+        | StepKind::Require { .. }
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => {

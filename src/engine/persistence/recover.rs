@@ -227,8 +227,8 @@ async fn claim_all(
 /// What a cell of this cluster works by.
 pub(crate) fn setup(settings: &Settings, cluster: Arc<Cluster>, target: &Arc<dyn Target>) -> Setup {
     Setup {
+        rules: settings.rules.for_cluster(&cluster.name),
         cluster,
-        rules: settings.rules.clone(),
         catalogue: settings.catalogue.clone(),
         commands: Arc::new(Described(target.clone())),
         look_every: settings.look_every,

@@ -75,7 +75,7 @@ impl Performer {
 fn recovery(cell: &Cell) -> Recovery {
     let state = &cell.state;
     let last = state.runs.values().rfind(|run| run.plan.destroys == Destroys::Data);
-    let loss = state.losses.values().next_back();
+    let loss = state.rebuild_losses().next_back();
     let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
     let is_ended = |run: &Run| {
         let mut later =

@@ -12,5 +12,6 @@ mod playbooks;
 mod properties;
 mod rebuild;
 mod reload;
+mod safety;
 #[path = "../../../tests/support/seed.rs"]
 mod test_seed;

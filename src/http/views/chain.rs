@@ -143,7 +143,11 @@ impl WhyView {
             }
         };
         view.matched.clear();
-        for response in state.settings().rules.responses.values() {
+        let rules = about
+            .cell
+            .as_ref()
+            .map_or_else(|| state.settings().rules.clone(), |cell| cell.setup.rules.clone());
+        for response in rules.responses.values() {
             add_matches(response, first, &mut view.matched);
         }
         (view.alerts_total, view.alerts) = (shown.len(), shown);

@@ -19,7 +19,7 @@ pub struct LossView {
     pub id: LossId,
     /// The cluster.
     pub cluster: ClusterName,
-    /// The run that recovered it.
+    /// The rebuild that it belongs to. The nil id if no run was involved.
     pub run: RunId,
     /// `possible`, `acknowledged`, or `none`: it is proven that nothing is lost.
     pub state: String,
@@ -77,6 +77,9 @@ pub struct LossBounds {
     /// The write rate that `upper` assumes, or 0 if it does not depend on one.
     #[serde(default)]
     pub write_rate_per_s: u64,
+    /// Where unread data is kept that may hold the missing writes.
+    #[serde(default)]
+    pub locations: Vec<String>,
 }
 
 impl From<&Loss> for LossBounds {
@@ -90,6 +93,7 @@ impl From<&Loss> for LossBounds {
             text: loss.in_words(),
             rests_on: loss.rests_on(),
             last_seen_at: loss.window.from,
+            locations: loss.locations.iter().cloned().collect(),
             write_rate_per_s: if let Upper::Capped { per_s, .. } = loss.upper { per_s } else { 0 },
         }
     }

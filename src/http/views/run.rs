@@ -274,6 +274,7 @@ impl Walk<'_> {
                 StepKind::Action(_)
                 | StepKind::Wait { .. }
                 | StepKind::Expect { .. }
+                | StepKind::Require { .. }
                 | StepKind::RecordLoss { .. }
                 | StepKind::RecordNote(_)
                 | StepKind::Approve(_) => continue,
@@ -299,6 +300,7 @@ impl Walk<'_> {
             | StepKind::Call { .. }
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_)
             | StepKind::Approve(_) => false,
@@ -348,6 +350,7 @@ fn does(kind: &StepKind) -> &str {
         StepKind::Call { .. } => "call",
         StepKind::Wait { .. } => "wait",
         StepKind::Expect { .. } => "expect",
+        StepKind::Require { .. } => "require",
         StepKind::RecordLoss { .. } | StepKind::RecordNote(_) => "record",
         StepKind::Approve(_) => "approve",
     }

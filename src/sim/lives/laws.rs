@@ -88,6 +88,10 @@ impl Laws {
         let standing = match &wanted.key.place {
             Place::Step(path) => run.steps.get(path),
             Place::Entry(key) => run.entries.get(key),
+            Place::Reading(..) if spec.is_some_and(|spec| !spec.changes.is_of_cluster()) => {
+                return Ok(());
+            }
+            Place::Reading(..) => None,
         };
         let standing = standing.ok_or_else(|| format!("{what}: begun without its record"))?;
         if standing.stage != Stage::Started {

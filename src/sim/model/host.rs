@@ -58,10 +58,10 @@ fn moved(call: &Call, had_data: bool) -> Done {
 }
 
 pub(super) fn data_copy(world: &mut World, call: &Call) -> Result<Done, Failure> {
-    let machine = idle(world, call)?;
-    let data = machine
-        .data
-        .clone()
+    let moved = call.text("from").map(|from| format!("{}/{from}", call.run));
+    let machine = if moved.is_some() { machine(world, call)? } else { idle(world, call)? };
+    let data = moved
+        .map_or(machine.data.clone(), |place| machine.places.get(&place).cloned())
         .ok_or_else(|| refused(ErrorKind::NotFound, "there is no data to copy"))?;
     let before = machine.places.insert(place(call).unwrap_or_default(), data.clone());
     let fields = [

@@ -10,8 +10,9 @@ use super::{folder::MARK, mark::State};
 use crate::StoreError;
 
 /// The highest schema that this program knows. Raise it with every change that an older program
-/// would misread. The tables of 1 are those of 2; its alerts were all JSON.
-pub(super) const SCHEMA: u32 = 2;
+/// would misread. All schemas have the same tables. Schema 1 stored every alert as JSON, and schema 3 has records of
+/// version 2.
+pub(super) const SCHEMA: u32 = 3;
 
 /// Up to this size every page is checked at a start. A larger store would take seconds: `quorate store check` does it.
 const CHECKED_BYTES_MAX: i64 = 32 << 20;

@@ -172,7 +172,7 @@ async fn a_newer_schema_is_refused_with_the_version_that_wrote_it() {
     let raise = "UPDATE meta SET value = 7 WHERE key = 'schema'";
     Connection::open(dir.path().join(FILE)).unwrap().execute(raise, []).unwrap();
     let error = open_embedded(dir.path(), "1.0.0").unwrap_err();
-    let said = "the store has schema 7, written by quorate 1.0.0; this one knows 2";
+    let said = "the store has schema 7, written by quorate 1.0.0; this one knows 3";
     assert_eq!(error.to_string(), said);
 }
 
@@ -188,7 +188,7 @@ async fn an_older_schema_is_raised_with_the_first_write_and_not_before() {
     assert_eq!(schema(), Some(1));
     let store = open_embedded(dir.path(), "0.1.0").unwrap();
     store.commit(batch().alert(1, "a")).await.unwrap();
-    assert_eq!(schema(), Some(2));
+    assert_eq!(schema(), Some(3));
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Loading, validating and reloading configurations and rules.
 
 mod builtin;
+mod customising;
 mod files;
 mod missing_keys;
+mod phases;
 mod reload;
 mod schemas;

@@ -115,6 +115,7 @@ fn what_people_mistype_is_refused() {
         (config, "listen:", "webhook: {max_body: 10MB}\nlisten:"),
     ] {
         let (file, text) = (repository(file), fs::read_to_string(repository(file)).unwrap());
+        let text = quorate_domain::rules::playbook::phases::inline(&text);
         assert!(text.contains(right), "{right}");
         assert!(editor.validate(&file, &text.replacen(right, wrong, 1)).is_err(), "{wrong}");
     }

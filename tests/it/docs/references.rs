@@ -141,7 +141,9 @@ async fn every_verb_has_its_man_page() {
 fn no_playbook_leaves_the_cluster_of_a_command_to_its_reader() {
     for file in fs::read_dir(repository("rules/playbooks")).unwrap() {
         let path = file.unwrap().path();
-        let said: Value = serde_yaml::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
+        let text =
+            quorate_domain::rules::playbook::phases::inline(&fs::read_to_string(&path).unwrap());
+        let said: Value = serde_yaml::from_str(&text).unwrap();
         assert!(
             !said.to_string().contains(" CLUSTER"),
             "{}: write ${{cluster.name}}",

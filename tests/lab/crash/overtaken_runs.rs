@@ -71,7 +71,7 @@ fn what_the_survivor_acknowledged_while_quorate_was_away_is_not_replaced_by_its_
     kill_at(&mut quorate, &hold);
     etcd.stop("m1");
     serve_once(&etcd, "m1", &["--force-new-cluster"]);
-    assert_kept(&etcd, quorate, "m1", "written to after its snapshot");
+    assert_kept(&etcd, quorate, "m1", "m1 was written to after it was read");
 }
 
 /// Rows: E21, E22.
@@ -83,7 +83,7 @@ fn a_cluster_that_people_have_built_on_an_emptied_member_is_not_moved_aside() {
     let mut quorate = lose_two(&etcd, setup);
     kill_at(&mut quorate, &hold);
     begin_anew(&etcd, "m3");
-    assert_kept(&etcd, quorate, "m3", "was not there when this run began");
+    assert_kept(&etcd, quorate, "m3", "m3 has data that this run has not read");
 }
 
 /// Rows: E21, E22.
@@ -95,7 +95,7 @@ fn a_cluster_that_people_have_built_behind_the_fence_is_not_rebuilt_over() {
     let mut quorate = lose_two(&etcd, setup);
     kill_at(&mut quorate, &hold);
     begin_anew(&etcd, "m3");
-    assert_kept(&etcd, quorate, "m3", "has data again since it was fenced");
+    assert_kept(&etcd, quorate, "m3", "m3 was fenced but");
 }
 
 /// Rows: E21, E22.
@@ -122,7 +122,7 @@ fn a_cluster_that_people_have_built_meanwhile_is_not_replaced_by_a_backup() {
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
     kill_at(&mut quorate, &hold);
     begin_anew(&etcd, "m1");
-    assert_kept(&etcd, quorate, "m1", "may hold more than the backup");
+    assert_kept(&etcd, quorate, "m1", "m1 has data that this run has not read");
 }
 
 /// The member is started the moment that its mask is gone, as by a boot; later it ends once more.

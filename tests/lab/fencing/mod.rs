@@ -2,6 +2,7 @@
 
 pub(crate) mod blank_members;
 mod concurrent_changes;
+mod custom_playbooks;
 mod forks;
 mod manual_restore;
 mod old_members;

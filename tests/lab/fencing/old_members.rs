@@ -65,6 +65,9 @@ fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
         quorate.log().contains("an old member is back with its old data")
     });
 
+    let loss = crate::rebuild::losses::await_unbounded_loss(&quorate, 2);
+    assert_eq!(loss["locations"], json!([format!("h3:{}", place.display())]));
+
     // Rejected, and nothing harmed: ids, keys and writes.
     eventually(GENEROUS, "the new members refuse the old one", || {
         etcd.log("m1").contains("cluster ID mismatch")

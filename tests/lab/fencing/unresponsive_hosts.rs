@@ -119,7 +119,10 @@ fn a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild() {
         hosts.refuse_port(3, "22");
         approve(&quorate, &asked);
         let run = await_run(&quorate, &["failed"]);
-        assert!(run["failure"].to_string().contains("Not fenced: m3 on h3"), "{run:#}");
+        assert!(
+            run["failure"].to_string().contains("m3 is not fenced, and its host h3 answered"),
+            "{run:#}"
+        );
         assert!(told.contains("could not be read whether m3 can join"), "{told}");
         assert_eq!(step(&run, "fence[m2].fence_mask"), "undone");
         assert_eq!(etcd.count_keys("m1", "k"), Some(100), "the survivor still serves");

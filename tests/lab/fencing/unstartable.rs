@@ -192,7 +192,7 @@ fn logs_whose_databases_are_away_are_given_up_by_a_person_alone() {
     }
     alert(&quorate);
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"].to_string().contains("its log is there"), "{run}");
+    assert!(run["failure"].to_string().contains("its WAL is there"), "{run}");
 }
 
 /// Its data directory is the root of a volume, its unit names a discovery, and at first it is masked while it runs.

@@ -30,8 +30,9 @@ pub(crate) fn larger(text: &str) -> String {
 #[track_caller]
 pub(crate) fn assert_refused_for_room(quorate: &Quorate, member: &str) {
     let run = await_run(quorate, &["failed"]);
-    let said = format!("{member} could not join: its disk has");
+    let said = format!("{member} cannot hold the database: its disk has");
     assert!(run["failure"].to_string().contains(&said) && run["past_return"].is_null(), "{run:#}");
+    assert!(run["failure"].to_string().contains("safety check `enough-space`"), "{run:#}");
 }
 
 /// First the disk of its backups, which a stop does not need. Then that of its data: taken out of the cluster it
@@ -202,8 +203,8 @@ fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
     let id = run["id"].as_str().unwrap();
     assert!(cli(&quorate, &["runs", id]).contains("had no room to join: its disk has"));
     cli(&quorate, &["approve", id, "--reason", "one is better than none"]);
-    let run = await_run(&quorate, &["parked"]);
-    assert!(run["parked"].to_string().contains("was not added: its disk has"), "{run:#}");
+    // The engine measures the real database before each join, and that fits.
+    await_run(&quorate, &["succeeded"]);
 }
 
 /// Rows: E15.
@@ -232,7 +233,11 @@ fn a_member_without_room_keeps_no_other_out_of_a_rebuild_and_joins_once_it_has_s
             cli(&quorate, &["approve", &id, "--reason", "go on"]);
             rests = await_run(&quorate, &["parked"]);
         }
-        assert!(rests["parked"].to_string().contains("m2 was not added: its disk"), "{rests:#}");
+        let why = rests["parked"].to_string();
+        assert!(
+            why.contains("m2 cannot hold the database") && why.contains("`joiner-fits`"),
+            "{why}"
+        );
         assert_eq!(step(&rests, "joiners.each[m2].too_small"), "done");
         assert_eq!(etcd.count_keys("m3", "k"), Some(5));
         run("mount", &["-oremount,size=400m"]);

@@ -111,20 +111,21 @@ fn refuses_a_host_that_could_not_join(bed: &Bed<'_>) {
     let check = |spoil: &str, mend: &str, why: &str| {
         bed.shell.run(2, spoil);
         let run = bed.await_end(&bed.order(JOIN, &[]), "failed");
-        assert!(
-            run["failure"].to_string().contains(&format!("m2 could not join: {why}")),
-            "{run:#}"
-        );
+        assert!(run["failure"].to_string().contains(why), "{run:#}");
         bed.shell.run(2, mend);
     };
     let data = bed.etcd.member("m2").data.display();
     let small =
         format!("install -d -o etcd {data} && mount -t tmpfs -o size=128000000 small {data}");
-    check(&small, &format!("umount -l {data}"), "its disk has 128 MB free");
+    check(
+        &small,
+        &format!("umount -l {data}"),
+        "m2 cannot hold the database: its disk has 128 MB free",
+    );
     check(
         "echo 'name: m2' >/etc/etcd.yaml; echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd",
         "sed -i /ETCD_CONFIG_FILE/d /etc/default/etcd",
-        "etcd.service has a configuration file",
+        "m2 could not join: etcd.service has a configuration file",
     );
 }
 

@@ -186,11 +186,11 @@ fn a_rebuild_of_a_set_is_taken_back_and_a_forced_one_leaves_no_flag() {
     Hosts::with(1, test, |hosts| {
         let machines = Machines::boot_for_containers(hosts);
         let pods = Pods::start_as(&machines, &Layout::of(3).with_tls(), "Parallel");
-        let broken = "    - name: broken\n      expect: {that: 'params.force', message: broken}\n    - name: last_look\n";
+        let broken = "    - name: broken\n      expect: {that: 'params.force', message: broken}\n    - name: start\n";
         let quorate = watching(&pods, |setup| {
             let setup = setup.edit_rules("playbooks", |text| {
                 let is_it = text.contains(&format!("name: {PLAYBOOK}"));
-                if is_it { text.replace("    - name: last_look\n", broken) } else { text.into() }
+                if is_it { text.replace("    - name: start\n", broken) } else { text.into() }
             });
             setup.set("/clusters/0/etcd/allow", json!(["force_new_cluster_below_fix"]))
         });

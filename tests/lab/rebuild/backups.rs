@@ -233,7 +233,7 @@ fn without_a_survivor_a_person_is_told_what_is_lost_and_gets_the_last_whole_back
     await_verdict(&quorate, "lost");
     await_gone(&quorate, 2);
     let survivor = etcd.pid("m3");
-    assert_refused(&quorate, &[], "A voter lives");
+    assert_refused(&quorate, &[], "The voter m3 is alive");
     assert_eq!(etcd.pid("m3"), survivor);
 
     etcd.destroy("m3");

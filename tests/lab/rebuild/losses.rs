@@ -9,11 +9,13 @@ use quorate::domain::base::time::Time;
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Ack, Etcd, GENEROUS, Hosts, Layout, Quorate, SlowLink, eventually, eventually_some},
+    harness::{
+        Ack, Etcd, GENEROUS, Hosts, Layout, Quorate, Setup, SlowLink, eventually, eventually_some,
+    },
     rebuild::abandoned::etcdctl,
     steps::{
-        alert, assert_rebuilt, automatic, await_member_at, await_run, await_seen, await_verdict,
-        cli, cluster, output,
+        CLUSTER, alert, assert_rebuilt, automatic, await_member_at, await_revision, await_run,
+        await_seen, await_verdict, cli, cluster, output,
     },
 };
 
@@ -24,7 +26,7 @@ const PATIENT_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
 #[track_caller]
 pub(crate) fn assert_losses_are_true(etcd: &Etcd, quorate: &Quorate) {
     let losses = quorate.get("losses").json()["items"].clone();
-    for loss in losses.as_array().into_iter().flatten() {
+    for loss in losses.as_array().into_iter().flatten().filter(|loss| !is_of_old_majority(loss)) {
         let run = quorate.get(&format!("runs/{}", loss["run"].as_str().unwrap())).json();
         let is_forced = !output(&run, "rebuild.choose").is_null();
         let choose = if is_forced { "rebuild.choose" } else { "choose" };
@@ -35,6 +37,27 @@ pub(crate) fn assert_losses_are_true(etcd: &Etcd, quorate: &Quorate) {
         assert_loss_is_true(loss, &acks, etcd.written().untold());
         assert_rest_is_kept(etcd, loss, &acks);
     }
+}
+
+/// Whether a record is about writes that the replaced members accepted after a rebuild. It has no bounds to test.
+fn is_of_old_majority(loss: &Value) -> bool {
+    loss.to_string().contains("the replaced members formed a cluster again")
+}
+
+/// Waits for the `count`th loss record, and asserts that it has no upper bound and that the metrics show it.
+#[track_caller]
+pub(crate) fn await_unbounded_loss(quorate: &Quorate, count: u8) -> Value {
+    let labels = [("cluster", CLUSTER)];
+    eventually(GENEROUS, "the loss is counted", || {
+        quorate.metric("quorate_data_loss_events_total", &labels) == Some(count.into())
+    });
+    assert_eq!(quorate.metric("quorate_data_loss_possible", &labels), Some(1.0));
+    let upper = quorate.metric("quorate_data_loss_revisions", &[labels[0], ("bound", "upper")]);
+    assert_eq!(upper, Some(f64::INFINITY));
+    let losses = quorate.get("losses").json()["items"].clone();
+    let loss = losses.as_array().unwrap().iter().max_by_key(|loss| loss["id"].as_str()).unwrap();
+    assert!(loss["upper"].is_null() && loss["state"] == "possible", "{loss:#}");
+    loss.clone()
 }
 
 #[track_caller]
@@ -268,4 +291,87 @@ fn unwritten_cluster_reports_no_certain_loss() {
     await_run(&quorate, &["succeeded"]);
     let loss = quorate.get("losses").json()["items"][0].clone();
     assert!(loss["lower"] == 0 && loss["from"].is_string(), "{loss:#}");
+}
+
+/// The emptied members start under their old IDs, as the pods of a `StatefulSet` do.
+#[test]
+#[ignore = "tier: full"]
+fn election_of_lagging_survivor_is_recorded() {
+    let etcd = Layout::of(3).start();
+    let quorate = Setup::of(&etcd, CLUSTER).start();
+    let kept = etcd.put_many("m1", "k", 20);
+    await_member_at(&etcd, "m3", kept);
+    await_seen(&quorate, kept);
+    etcd.stop("m3");
+    etcd.wait_leader();
+    await_revision(&quorate, etcd.put_many("m1", "lost", 30));
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    await_verdict(&quorate, "lost");
+    etcd.start("m1");
+    etcd.start("m2");
+    etcd.start("m3");
+    let loss = await_unbounded_loss(&quorate, 1);
+    assert!(loss["lower"].as_u64() >= Some(30), "{loss:#}");
+    assert!(cli(&quorate, &["losses"]).contains(CLUSTER));
+}
+
+/// quorate is down while the old majority serves. It finds the later term when it moves that data aside.
+#[test]
+#[ignore = "tier: full"]
+fn unseen_writes_of_old_majority_are_recorded() {
+    let etcd = Layout::of(5).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let mut quorate = automatic(&etcd).start();
+    await_seen(&quorate, revision);
+    let data = |name: &str| etcd.member(name).data.clone();
+    let swap = |name: &str, out: &str, back: &str| {
+        std::fs::rename(data(name), etcd.dir().join(format!("{out}-{name}"))).unwrap();
+        std::fs::rename(etcd.dir().join(format!("{back}-{name}")), data(name)).ok();
+    };
+    let old = ["m3", "m4", "m5"];
+    for name in old {
+        etcd.kill9(name);
+        swap(name, "old", "none");
+    }
+    alert(&quorate);
+    await_run(&quorate, &["succeeded"]);
+    quorate.sigterm();
+
+    for name in old {
+        etcd.stop(name);
+        swap(name, "new", "old");
+    }
+    old.iter().for_each(|name| etcd.start(name));
+    eventually(GENEROUS, "the old majority takes a write", || etcd.put("m5", "late", "v").is_ok());
+    old.iter().for_each(|name| etcd.stop(name));
+    for name in ["m3", "m4"] {
+        swap(name, "old", "new");
+        etcd.start(name);
+    }
+    eventually(GENEROUS, "the new cluster has a quorum", || etcd.put("m1", "k-new", "v").is_ok());
+    let listed = etcd.member_list("m1").unwrap();
+    let gone = listed.iter().find(|member| member.name == "m5").unwrap().id;
+    crate::membership::replacement::change(&etcd, &["remove", &format!("{gone:x}")]);
+    quorate.start();
+    await_verdict(&quorate, "healthy");
+    let rejoin = [
+        "run",
+        "etcd-rejoin-member",
+        "--cluster",
+        CLUSTER,
+        "--set",
+        "member=m5",
+        "--reason",
+        "it is back",
+    ];
+    eventually(GENEROUS, "the rejoin is accepted", || quorate.cli(&rejoin).code == 0);
+    let run = await_run(&quorate, &["awaiting_approval"]);
+    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "its data is old"]);
+    await_run(&quorate, &["succeeded"]);
+    let loss = await_unbounded_loss(&quorate, 2);
+    assert!(
+        is_of_old_majority(&loss) && loss["locations"][0].to_string().contains("m5/data/.quorate"),
+        "{loss:#}"
+    );
 }

@@ -11,5 +11,6 @@ pub(crate) mod failures;
 mod forced;
 pub(crate) mod losses;
 mod lost_majority;
+mod prepared;
 mod survivors;
 mod unsettled_version;

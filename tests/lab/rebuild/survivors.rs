@@ -323,7 +323,7 @@ fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
     let etcd = Layout::of(5).start();
     let setup = crate::membership::replacement::patient(&etcd)
         .edit_rules("responses", crate::steps::soon_again);
-    let (hold, swapped) = (setup.dir().join("hold"), "    - name: last_log\n");
+    let (hold, swapped) = (setup.dir().join("hold"), "    - name: swap_in\n");
     fs::write(&hold, "").unwrap();
     let fails = format!("[ ! -e '{}' ]", hold.display());
     let fails = crate::steps::script(setup.dir(), "fails", &fails);
@@ -412,4 +412,10 @@ fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
     let second = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(tells(&second), [true, true]);
     approve(&quorate, &second);
+    let loss = crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
+    let locations = loss["locations"].as_array().unwrap();
+    assert!(
+        locations.len() == 2 && locations.iter().all(|one| one.to_string().contains(old)),
+        "{loss:#}"
+    );
 }

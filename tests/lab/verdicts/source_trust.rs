@@ -97,7 +97,7 @@ fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
     let run = await_run(&quorate, &["failed"]);
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
     let why = run["failure"]["message"].to_string();
-    assert!(why.contains("does not run on the host"), "{why}");
+    assert!(why.contains("may not run on the host"), "{why}");
     for name in ["m2", "m3"] {
         etcd.resume(name);
     }

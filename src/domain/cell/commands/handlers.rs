@@ -185,7 +185,7 @@ impl CommandHandler<'_> {
         let failure = Failure::new(ErrorKind::Denied, message);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         if !undo {
-            self.draft.executor().record_loss_of_abandoned(run);
+            self.draft.executor().record_rebuild_loss(run);
         }
         let what = if undo {
             "is given up; what it did is taken back as far as that can be done, and the rest is listed with it"

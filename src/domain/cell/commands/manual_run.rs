@@ -42,6 +42,7 @@ impl CommandHandler<'_> {
         }
         let found = self.draft.cell.setup.rules.playbooks.get(playbook.as_str()).cloned();
         let playbook = found.ok_or_else(|| OrderError::NotFound(format!("playbook {playbook}")))?;
+        let params = self.draft.cell.setup.rules.manual_params(&playbook.name, params);
         let plan = self.draft.cell.plan(&playbook, params);
         let mut plan = plan.map_err(|wrong| OrderError::Invalid(wrong.join("; ")))?;
         let aim = self.draft.cell.aim(&plan, self.draft.now);

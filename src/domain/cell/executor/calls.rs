@@ -90,7 +90,12 @@ impl Executor<'_> {
     /// What the cell knows and a backup needs: the rebuilds after which somebody may still look for what was lost.
     pub(super) fn add_rebuilds(&self, call: &mut Call) {
         let state = &self.draft.cell.state;
-        let lost = state.losses.values().filter(|loss| loss.is_open()).map(|loss| loss.run);
+        let lost = state
+            .losses
+            .values()
+            .filter(|loss| loss.is_open())
+            .map(|loss| loss.run)
+            .filter(|run| !run.0.is_nil());
         let watched = state.follow_ups.iter().filter(|one| one.kind != FollowUpKind::Marks);
         let all = lost.chain(watched.map(|one| one.run)).map(|run| Value::str(run.to_string()));
         let all: Vec<_> = all.collect();

@@ -4,11 +4,15 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     Executor, Moved, POLL, Wait, Waiting,
+    checks::CHECK_TIMEOUT,
     variables::{reads_nodes, reads_the_cluster},
 };
 use crate::{
-    base::{id::PlaybookName, time::Time},
-    cell::{effect::Place, variables::missing},
+    base::{
+        id::PlaybookName,
+        time::{Time, format_duration},
+    },
+    cell::effect::Place,
     rules::{
         action::{Changes, ErrorKind, Failure},
         bindings::Bindings,
@@ -21,11 +25,15 @@ use crate::{
     run::{
         event::RunEvent,
         next::VERIFY_TIMEOUT,
+        path::Path,
         plan::{ITEMS_MAX, Plan},
         state::{Run, Unwind},
         todo::At,
     },
+    safety::{self, Subject},
 };
+
+const FALSE: &str = "the condition is false";
 
 /// How a condition that is read again and again stands.
 enum Read {
@@ -35,7 +43,7 @@ enum Read {
     True,
     /// It is false, for the first time in this reading.
     False,
-    /// It did not come true in time; what was missing.
+    /// It did not become true in time. The text says why.
     Late(String),
 }
 
@@ -54,6 +62,7 @@ impl Executor<'_> {
             StepKind::Action(_)
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_)
             | StepKind::Approve(_) => false, // begun, never expanded
@@ -69,7 +78,7 @@ impl Executor<'_> {
         params: &[Param],
     ) -> Moved {
         let Some(filled) = self.fill(run, at, with, &[]) else { return false };
-        let filled = filled.map_err(|error| format!("{} is not known", missing(&error)));
+        let filled = filled.map_err(|error| self.unknown(&error));
         let given = filled.and_then(|given| {
             run.plan.accept(playbook, params, given).map_err(|wrong| wrong.join("; "))
         });
@@ -99,7 +108,7 @@ impl Executor<'_> {
                 }
             },
             Err(error) => {
-                let text = format!("`in` cannot be evaluated: {} is not known", missing(&error));
+                let text = format!("cannot list the items of the loop: {}", self.unknown(&error));
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
             }
         }
@@ -150,7 +159,7 @@ impl Executor<'_> {
         &mut self,
         run: &Run,
         at: &At<'_>,
-        until: &Expr,
+        (until, message): (&Expr, Option<&Template>),
         [r#for, timeout, poll]: [Duration; 3],
     ) -> Moved {
         let wait = Wait::At(Place::Step(at.path.clone()));
@@ -161,9 +170,8 @@ impl Executor<'_> {
                 true
             }
             Read::Late(missed) => {
-                let why = self.why_unknown();
-                let text = format!("did not come true in time ({missed}){why}: {}", until.source());
-                self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
+                let reason = self.timeout_reason(run, Some(at), (until, message));
+                self.fail_unstarted(run, at, timed_out(timeout, &reason, &missed));
                 true
             }
         }
@@ -185,14 +193,11 @@ impl Executor<'_> {
                 true
             }
             Read::False => {
-                let Some(text) = self.text(run, at, message) else { return false };
-                let text = text.ok().and_then(|text| text.as_str().map(str::to_owned));
-                let text = text.unwrap_or_else(|| format!("does not hold: {}", that.source()));
+                let Some(text) = self.refusal(run, at, message) else { return false };
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, text));
                 true
             }
-            Read::Late(missed) => {
-                let text = format!("{missed}{}: {}", self.why_unknown(), that.source());
+            Read::Late(text) => {
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
                 true
             }
@@ -200,7 +205,7 @@ impl Executor<'_> {
     }
 
     /// Why the run's last look came to no verdict, or to no voters: what a person needs who reads that it is not known.
-    fn why_unknown(&self) -> String {
+    pub(super) fn why_unknown(&self) -> String {
         let look = self.draft.cell.driving.look.as_ref().and_then(|seen| seen.look.as_ref());
         match look.map(|look| &look.judgement) {
             Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
@@ -212,16 +217,28 @@ impl Executor<'_> {
     }
 
     pub(super) fn verify(&mut self, run: &Run, verify: &Expr) -> Moved {
+        // The safety checks come first, and are not repeated while `verify` is awaited.
+        if !self.draft.cell.driving.waits.contains_key(&Wait::Verify) {
+            let checks = safety::before_success(run);
+            let passed =
+                self.evaluate(run, (&Path::root(), CHECK_TIMEOUT), &Subject::default(), |facts| {
+                    checks.iter().try_for_each(|check| check.evaluate(facts))
+                });
+            let Some(passed) = passed else { return false };
+            if let Err(failure) = passed {
+                self.record(run.id, RunEvent::VerifyFailed { failure });
+                return true;
+            }
+        }
         let limits = [Duration::ZERO, VERIFY_TIMEOUT, POLL];
         match self.reread(run, None, &Wait::Verify, verify, limits, &[]) {
             Read::Later | Read::False => return false,
             Read::True => self.record(run.id, RunEvent::Verified),
             Read::Late(missed) => {
-                let why = format!(
-                    "`verify` did not come true within 60 s ({missed}): {}",
-                    verify.source()
-                );
-                let failure = Failure::new(ErrorKind::Timeout, why);
+                let reason =
+                    self.timeout_reason(run, None, (verify, run.plan.verify_message.as_ref()));
+                let mut failure = timed_out(VERIFY_TIMEOUT, &reason, &missed);
+                failure.message.insert_str(0, "`verify` ");
                 self.record(run.id, RunEvent::VerifyFailed { failure });
             }
         }
@@ -249,7 +266,7 @@ impl Executor<'_> {
         let read = if waits_in_vain {
             match self.truth(run, Some(at), when, self.fresh(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),
-                Err(error) => Read::Late(format!("{} is not known", missing(&error))),
+                Err(error) => Read::Late(self.unknown(&error)),
             }
         } else {
             self.reread(run, Some(at), &wait, when, [Duration::ZERO, limit, POLL], &extra)
@@ -259,8 +276,7 @@ impl Executor<'_> {
             Read::True => Some(Ok(true)),
             Read::False => Some(Ok(false)),
             Read::Late(missed) => {
-                let (cause, when) = (self.why_unknown(), when.source());
-                let why = format!("whether it is needed is not known ({missed}){cause}: {when}");
+                let why = format!("cannot tell whether it is needed: {missed}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
         }
@@ -317,11 +333,10 @@ impl Executor<'_> {
             }
             Ok(false) => {
                 is_false = true;
-                (waiting.holds, waiting.missed) = (None, "it is false".to_owned());
+                (waiting.holds, waiting.missed) = (None, FALSE.to_owned());
             }
             Err(error) => {
-                let missed = format!("{} is not known", missing(error));
-                (waiting.holds, waiting.missed) = (None, missed);
+                (waiting.holds, waiting.missed) = (None, self.unknown(error));
             }
         }
         self.draft.wake_at(waiting.next);
@@ -343,9 +358,17 @@ impl Executor<'_> {
 
 impl Waiting {
     pub(super) fn from(now: Time) -> Self {
-        let missed = "it could not be read".to_owned();
+        let missed = "no conclusive probe arrived in time".to_owned();
         Self { since: now, began: now, holds: None, next: now, missed }
     }
+}
+
+fn timed_out(timeout: Duration, reason: &str, missed: &str) -> Failure {
+    let detail = if missed == FALSE { String::new() } else { format!(" ({missed})") };
+    Failure::new(
+        ErrorKind::Timeout,
+        format!("timed out after {}: {reason}{detail}", format_duration(timeout)),
+    )
 }
 
 /// Items in the order of the inventory, names it does not know sorted behind; each once. What is no

@@ -5,6 +5,7 @@ use std::{
     sync::Arc,
 };
 
+use super::checks::Evaluation;
 use crate::{
     base::{id::RunId, time::Time},
     cell::effect::Place,
@@ -23,6 +24,10 @@ pub struct InFlight {
     pub(super) turns: usize,
     pub(super) under_way: BTreeMap<Place, UnderWay>,
     pub(super) waits: BTreeMap<Wait, Waiting>,
+    /// The safety checks that are collecting evidence, by step.
+    pub(super) evaluations: BTreeMap<Path, Evaluation>,
+    /// The steps whose safety checks have passed since the last interruption, with the WAL position to journal.
+    pub(super) cleared: BTreeMap<Path, Option<Value>>,
     /// Iterations for which `until` was just found false.
     pub(super) checked: BTreeSet<Path>,
     /// The last look for this run; it may have brought nothing.

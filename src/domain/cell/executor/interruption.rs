@@ -125,6 +125,8 @@ impl Executor<'_> {
         self.forget_readings();
         let driving = &mut self.draft.cell.driving;
         driving.is_taken_up = true;
+        driving.evaluations.clear();
+        driving.cleared.clear();
         // nothing was read meanwhile: that time counts neither against a condition nor for it
         for waiting in driving.waits.values_mut() {
             (waiting.began, waiting.holds) = (self.draft.now, None);

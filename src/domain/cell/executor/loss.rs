@@ -1,5 +1,4 @@
-//! Records a run's data loss once: when the rebuilt member leads, or when the run is abandoned past the point of no
-//! return.
+//! Records a run's data loss once: at its `record` step, or else when it ends past the point of no return.
 
 use super::{Executor, Moved, step::entry_of};
 use crate::{
@@ -21,6 +20,7 @@ use crate::{
         state::{Run, Stage},
         todo::At,
     },
+    safety::{History, Role},
 };
 
 impl Cell {
@@ -109,6 +109,8 @@ impl Executor<'_> {
             look.evidence.members.get(chosen.member.as_str())?.client.value().cloned()
         });
         let loss = run.loss.clone().unwrap_or_else(|| Loss::untold(&chosen.kept));
+        let wal =
+            History::of(run, &self.draft.cell.setup.catalogue).wal_position(chosen.member.as_str());
         let state = if loss.is_nothing() { LossState::Nothing } else { LossState::Possible };
         LossRecord {
             id: LossId(self.draft.cell.ids.make(self.draft.now)),
@@ -118,6 +120,7 @@ impl Executor<'_> {
             survivor_id: chosen.id,
             retained_revision: chosen.kept.revision,
             restored_revision: None,
+            retained_term: wal.and_then(|position| position["term"].as_u64()),
             raft_term: status.as_ref().map_or(0, |status| status.raft_term),
             raft_index: status.as_ref().map_or(0, |status| status.raft_index),
             loss: Box::new(loss),
@@ -133,14 +136,37 @@ impl Executor<'_> {
         }
     }
 
-    /// A run that is given up past the point of no return lost what it lost all the same.
-    pub(in crate::cell) fn record_loss_of_abandoned(&mut self, run: RunId) {
+    /// Records the losses that a finishing run has not recorded itself.
+    pub(super) fn record_remaining_losses(&mut self, run: &Run) {
+        let history = History::of(run, &self.draft.cell.setup.catalogue);
+        if run.built.is_some() && run.past_return.is_some() {
+            self.record_rebuild_loss(run.id);
+        }
+        for member in history.set_aside().filter(|_| run.built.is_none()) {
+            let outputs =
+                history.output(Role::ReadWal, member).zip(history.output(Role::MoveOut, member));
+            if let Some((wal, moved)) = outputs {
+                self.draft.observer().check_set_aside_wal(
+                    member,
+                    wal,
+                    moved["path"].as_str().unwrap_or_default(),
+                );
+            }
+        }
+    }
+
+    /// Records the loss of a rebuild that is past its point of no return, unless it is recorded already.
+    pub(in crate::cell) fn record_rebuild_loss(&mut self, run: RunId) {
         let Some(run) = self.draft.cell.state.runs.get(&run).cloned() else { return };
-        let is_recorded = self.draft.cell.state.losses.values().any(|loss| loss.run == run.id);
+        let is_recorded = self.draft.cell.state.rebuild_losses().any(|loss| loss.run == run.id);
         if is_recorded || run.plan.destroys != Destroys::Data {
             return;
         }
-        let Some(chosen) = Self::chosen(&run) else { return };
+        let Some(chosen) = Self::chosen(&run).or_else(|| {
+            restored_without_choice(&History::of(&run, &self.draft.cell.setup.catalogue))
+        }) else {
+            return;
+        };
         let look = self.draft.cell.sight.look.clone();
         let loss = self.loss_record(&run, look.as_deref(), &chosen, Vec::new());
         self.draft.write(Record::LossRecorded(loss));
@@ -148,6 +174,15 @@ impl Executor<'_> {
             self.draft.write(follow_up);
         }
     }
+}
+
+/// Describes the source of a rebuild whose playbook did not use `etcd.choose_survivor`.
+fn restored_without_choice(history: &History<'_>) -> Option<Choice> {
+    let member = history.restored()?;
+    let snapshot =
+        history.output(Role::Snapshot, member).or(history.output(Role::TakeBackup, member))?;
+    let fields = serde_json::json!({"member": member, "id": snapshot["member_id"], "revision": snapshot["revision"]});
+    Choice::read(&Value::from_json(&fields)?)
 }
 
 /// Whether a step has put data in place, and no entry has moved any since.

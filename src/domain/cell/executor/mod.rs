@@ -8,6 +8,7 @@
 pub mod approval;
 mod calls;
 mod cancel;
+mod checks;
 mod control;
 mod gates;
 pub(super) mod in_flight;
@@ -247,6 +248,7 @@ impl Executor<'_> {
                 self.draft.write(follow_up);
             }
         }
+        self.record_remaining_losses(run);
         self.draft.cleaner().look_out_for_leftovers(run);
         self.draft.cleaner().look_out_for_marks(run);
         self.draft.cleaner().append_kept(run, outcome);
@@ -271,6 +273,9 @@ impl Executor<'_> {
     /// An answer of a call.
     pub(super) fn take_answer(&mut self, answer: &Answer) {
         let Answer { key: CallKey { run, place }, result } = answer.clone();
+        if matches!(place, Place::Reading(..)) {
+            return self.store_reading(run, &place, result);
+        }
         if self.draft.cell.driving.run != Some(run) {
             return; // of a run that is over, or from before a restart: it is asked for again
         }
@@ -312,6 +317,7 @@ impl Executor<'_> {
         next::next(run, &self.draft.cell.driving.checked).iter().any(|todo| match place {
             Place::Step(step) => todo.begins() == Some(step),
             Place::Entry(entry) => todo.entry() == Some(entry),
+            Place::Reading(..) => false,
         })
     }
 

@@ -32,6 +32,7 @@ use crate::{
         state::{Run, Stage, StepRun},
         todo::At,
     },
+    safety::History,
 };
 
 /// How long a `when` that is unknown is read again: a host that is away for longer has not just missed a look.
@@ -71,9 +72,10 @@ impl Executor<'_> {
                     Err(blocked) => blocked == Blocked::Changed,
                 }
             }
-            StepKind::Wait { until, r#for, timeout, poll } => {
-                self.wait(run, at, until, [*r#for, *timeout, *poll])
+            StepKind::Wait { until, r#for, timeout, poll, message } => {
+                self.wait(run, at, (until, message.as_ref()), [*r#for, *timeout, *poll])
             }
+            StepKind::Require { check, args } => self.require(run, at, *check, args),
             StepKind::Expect { that, message } => self.expect(run, at, that, message),
             StepKind::RecordLoss { survivor, rebuilt } => {
                 self.record_loss(run, at, survivor, rebuilt)
@@ -91,6 +93,7 @@ impl Executor<'_> {
 
     fn is_waited_for(&self, place: &Place) -> bool {
         self.draft.cell.driving.waits.contains_key(&Wait::At(place.clone()))
+            || matches!(place, Place::Step(path) if self.draft.cell.driving.evaluations.contains_key(path))
     }
 
     /// Evaluates `when`; `Some(false)`: written down as skipped, or failed where it is unknown;
@@ -105,7 +108,8 @@ impl Executor<'_> {
                 Some(false)
             }
             Err(error) => {
-                let text = format!("`when` cannot be evaluated: {} is not known", missing(&error));
+                let text =
+                    format!("cannot tell whether the step is needed: {}", self.unknown(&error));
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, text));
                 Some(false)
             }
@@ -176,6 +180,7 @@ impl Executor<'_> {
             }
             (Err(failure), Place::Step(step)) => self.failed_try(run, &step, failure, true),
             (Err(failure), Place::Entry(entry)) => self.failed_entry(run, &entry, failure, true),
+            (Err(_), Place::Reading(..)) => {}
         }
     }
 
@@ -189,10 +194,15 @@ impl Executor<'_> {
     ) -> Moved {
         let StepKind::Action(action) = &at.step.kind else { return false };
         let gates = Gates { executor: self, run, at, action };
-        let Clearance { begin_by, stale_at, quiesced } = match gates.before_start(call, since) {
+        let Clearance { begin_by, stale_at, quiesced, wal } = match gates.before_start(call, since)
+        {
             Ok(clearance) => clearance,
             Err(blocked) => return blocked == Blocked::Changed,
         };
+        let mut journalled = before.to_json();
+        if let (Some(wal), Some(fields)) = (wal, journalled.as_object_mut()) {
+            fields.insert(History::WAL_FIELD.into(), wal.to_json());
+        }
         // what is lost is lost with the first try; a later one finds the cluster that it made
         let is_passed = at.step.irreversible && run.past_return.is_none();
         let chosen = Self::chosen(run).filter(|_| is_passed);
@@ -201,7 +211,7 @@ impl Executor<'_> {
             step: at.path.clone(),
             attempt: run.steps.get(&at.path).map_or(0, |row| row.attempts) + 1,
             args: args_json(call),
-            before: before.to_json(),
+            before: journalled,
             quiesced,
             irreversible: at.step.irreversible,
             loss,
@@ -247,6 +257,7 @@ impl Executor<'_> {
                 let failure = Failure::new(ErrorKind::Unavailable, why);
                 RunEvent::EntryFailed { entry, failure, last: false }
             }
+            Place::Reading(..) => return,
         };
         self.record(run, event);
     }
@@ -277,6 +288,7 @@ impl Executor<'_> {
             (Place::Step(step), Err(failure)) => self.refused_or_failed(run, step, failure),
             (Place::Entry(entry), Ok(done)) => self.entry_done(run, entry, &done),
             (Place::Entry(entry), Err(failure)) => self.failed_entry(run, entry, failure, false),
+            (Place::Reading(..), _) => {}
         }
     }
 
@@ -387,6 +399,7 @@ impl Executor<'_> {
                 (action, run.steps.get(step)?)
             }
             Place::Entry(key) => (&entry_of(&run.plan, key)?.call, run.entries.get(key)?),
+            Place::Reading(..) => return None,
         };
         let call = self.make_call(run, action, args_of(&row.args), Some(row));
         Some((action.traits.clone(), call))

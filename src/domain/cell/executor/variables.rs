@@ -133,7 +133,7 @@ impl Executor<'_> {
     }
 
     /// Whether nodes and API servers were looked at since; `None`: that was asked for, come again.
-    fn nodes_since(&mut self, not_before: Time) -> Option<()> {
+    pub(super) fn nodes_since(&mut self, not_before: Time) -> Option<()> {
         let (now, floor) = (self.draft.now, self.draft.cell.driving.floor);
         // one that only just came in is as fresh as looks get
         let is_fresh = |seen: &NodesObservation| {
@@ -192,11 +192,55 @@ impl Executor<'_> {
             return Some(Ok(args_of(&row.args)));
         }
         let filled = self.fill(run, at, &action.args, &[])?;
-        let filled = filled.map_err(|error| format!("{} is not known", missing(&error)));
+        let filled = filled.map_err(|error| self.unknown(&error));
         let checked = filled.and_then(|args| {
             arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)
         });
         Some(checked.map_err(|wrong| Failure::new(ErrorKind::Invalid, wrong)))
+    }
+
+    /// Explains why an expression has no value, and where to look.
+    pub(super) fn unknown(&self, error: &EvalError) -> String {
+        let (reading, cluster) = (missing(error), self.draft.cell.name());
+        if !matches!(error, EvalError::Unknown { .. }) {
+            reading
+        } else if reads_the_cluster(&reading) || reads_nodes(&reading) {
+            let cause = self.why_unknown();
+            format!(
+                "quorate could not observe `{reading}`{cause}. Run `quorate clusters {cluster}` to see every reading"
+            )
+        } else {
+            format!(
+                "`{reading}` has no value, because an earlier step was skipped or did not provide it"
+            )
+        }
+    }
+
+    /// The message of an `expect` step that is false. `None`: come again.
+    pub(super) fn refusal(&mut self, run: &Run, at: &At<'_>, message: &Template) -> Option<String> {
+        Some(match self.text(run, at, message)? {
+            Ok(text) => text.to_text().unwrap_or_default(),
+            Err(error) => format!("the step's condition is false, and {}", self.unknown(&error)),
+        })
+    }
+
+    /// The reason for a timeout: the playbook's message, or else the condition itself.
+    pub(super) fn timeout_reason(
+        &self,
+        run: &Run,
+        at: Option<&At<'_>>,
+        (condition, message): (&Expr, Option<&Template>),
+    ) -> String {
+        let Some(message) = message else {
+            return format!("`{}` did not become true", condition.source());
+        };
+        let scope = at.map_or_else(Path::root, At::scope);
+        let cluster = self.draft.cell.inventory().clone();
+        let mut values = values::names_for(run, &scope, message.source());
+        values.insert("cluster".into(), bindings::cluster_value(&cluster));
+        let text = message.fill(&Bindings { values, cluster, now: self.draft.now });
+        let text = text.ok().and_then(|text| text.to_text());
+        text.as_deref().unwrap_or(message.source()).trim_end_matches('.').to_owned()
     }
 
     /// Fills one template in; `None`: come again.

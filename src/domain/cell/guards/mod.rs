@@ -78,6 +78,7 @@ pub(super) fn decision_beside(
     let playbook =
         rung.as_ref().and_then(|(_, rung)| cell.setup.rules.playbooks.get(&rung.playbook));
     let params = rung.as_ref().and_then(|(_, rung)| params(rung, &bindings).ok());
+    let observed = rung.as_ref().filter(|(_, rung)| rung.mode == Some(Mode::Observe));
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
     let facts = Facts {
         now,
@@ -107,7 +108,8 @@ pub(super) fn decision_beside(
             guards
         }),
         observes: observes(cell, rung.as_ref().map(|(_, rung)| rung.playbook.as_str()))
-            .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads())),
+            .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
+            .or_else(|| observed.map(|(_, rung)| rung.playbook.to_string())),
     };
     let decision = decision::decide(&facts);
     (rung, decision)

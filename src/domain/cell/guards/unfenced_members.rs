@@ -98,6 +98,16 @@ impl Cell {
         by_journal.chain(by_hosts).filter(counts).collect()
     }
 
+    /// Where the data is that earlier runs have moved aside and not put back.
+    pub(in crate::cell) fn unread_locations(&self) -> BTreeSet<String> {
+        let left = self.look().into_iter().flat_map(|look| self.not_put_back(look));
+        let locations = left.filter_map(|Left { member, run, place }| {
+            let member = self.inventory().member(member)?;
+            Some(format!("{}:{}/.quorate/{run}/{place}", member.host, member.data_dir.display()))
+        });
+        locations.collect()
+    }
+
     fn how_to_put_back(&self, left: Left<'_>) -> String {
         let then = match self.state.runs.get(&left.run) {
             None => UNKNOWN,

@@ -56,7 +56,7 @@ impl IncidentHandler<'_> {
         {
             return;
         }
-        let rebuilt = cell.state.losses.values().map(|loss| loss.at).max();
+        let rebuilt = cell.state.rebuild_losses().map(|loss| loss.at).max();
         let due = cell.inventory().schedule.iter().find_map(|(name, every)| {
             let last = cell.state.routines.get(name);
             let playbook = cell.setup.rules.playbooks.get(name).filter(|playbook| {

@@ -213,7 +213,9 @@ impl Observer<'_> {
         sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
+        self.check_history(&look);
         self.observe(&mut look);
+        self.check_old_majority(&look);
         look.weigh(self.draft.cell.known()); // This probe may show the write cutoff.
         if !looked.is_shallow {
             let late = self.too_late(asked, looked.began);

@@ -3,6 +3,7 @@
 mod etcd;
 mod health;
 mod hosts;
+mod losses;
 pub(super) mod nodes;
 mod preflight;
 

@@ -42,6 +42,9 @@ pub struct Loss {
     /// Who was connected to the voters while they had a quorum: some may know what is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub clients: Vec<String>,
+    /// Where unread data is kept that may hold the missing writes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub locations: BTreeSet<String>,
 }
 
 /// The most that can be lost, in revisions.
@@ -83,6 +86,12 @@ pub enum Unbound {
     RateRefuted,
     /// The clock was set: quorate may have been away for any time.
     ClockSet,
+    /// Data that an earlier run moved aside was not read.
+    UnreadData,
+    /// The majority that a rebuild replaced had a leader afterwards.
+    OldMajority,
+    /// The voters elected a leader that may lack acknowledged writes.
+    LostHistory,
 }
 
 /// A span of time; an end that is missing is not known.
@@ -149,7 +158,8 @@ impl Loss {
         let clients = clients.into_iter().cloned().collect();
         let ahead = row.learners.iter().filter(|(_, revision)| **revision > kept.revision);
         let ahead = ahead.map(|(name, revision)| (name.clone(), *revision)).collect();
-        Self { lower, upper, window, closed, last_seen: highest, unread, ahead, clients }
+        let locations = BTreeSet::new();
+        Self { lower, upper, window, closed, last_seen: highest, unread, ahead, clients, locations }
     }
 
     /// The loss of a survivor whose cluster was never seen: nothing is known of it.
@@ -163,6 +173,7 @@ impl Loss {
             unread: Vec::new(),
             ahead: BTreeMap::new(),
             clients: Vec::new(),
+            locations: BTreeSet::new(),
         }
     }
 
@@ -271,15 +282,14 @@ impl LossState {
     }
 }
 
-/// The record of what a recovery may have lost: written once, when the rebuilt member is first
-/// healthy and its own leader, and kept for ever.
+/// A record of writes that may be lost. It is kept for ever. A rebuild writes one when its restored member first leads.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LossRecord {
     /// Its id.
     pub id: LossId,
     /// The cluster.
     pub cluster: ClusterName,
-    /// The run that recovered it.
+    /// The rebuild that it belongs to. The nil id if no run was involved.
     pub run: RunId,
     /// The member whose data was kept.
     pub survivor: MemberName,
@@ -290,6 +300,9 @@ pub struct LossRecord {
     /// The revision that the store went on with; `None` where it is not known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_revision: Option<i64>,
+    /// The term of the last entry in the survivor's WAL. A later term in an old member's WAL shows a later leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retained_term: Option<u64>,
     /// Raft term of the rebuilt member.
     pub raft_term: u64,
     /// Raft index of the rebuilt member.
@@ -323,6 +336,12 @@ impl LossRecord {
                 self.loss.last_seen
             ),
         })
+    }
+
+    /// Whether a rebuild or restore wrote it.
+    #[doc(hidden)]
+    pub fn is_of_rebuild(&self) -> bool {
+        !matches!(self.loss.upper, Upper::Unknown(Unbound::OldMajority | Unbound::LostHistory))
     }
 
     /// Whether nobody acknowledged it yet.

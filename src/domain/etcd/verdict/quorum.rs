@@ -147,7 +147,7 @@ fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
     format!(
         "a cluster answers that takes writes at revision {}, and {} was seen: {what}, not \
          believed, and not to be stopped before somebody knows whose it is. What was acknowledged up to there \
-         may be missing in it, and no loss is recorded. If it was restored on purpose, or is to be kept, \
+         may be missing in it. If it was restored on purpose, or is to be kept, \
          say so: `quorate attest` each of the members last seen ({})",
         other.revision,
         row.voters.revision,

@@ -4,4 +4,6 @@ pub mod arguments;
 pub mod model;
 pub mod params;
 pub mod parse;
+#[doc(hidden)]
+pub mod phases;
 pub mod traits;

@@ -17,6 +17,7 @@ use crate::{
         action::{Changes, ErrorKind, Failure},
         expr::{EvalError, Expr, Template, Type, Value, Variables, stored::exact},
     },
+    safety::Check,
 };
 
 /// How long `verify` is waited for after the last step.
@@ -51,7 +52,9 @@ pub struct Playbook {
     pub steps: Vec<Step>,
     /// Must come true (within 60 s) after the last step.
     pub verify: Option<Expr>,
-    /// The YAML document it was read from, and those of the playbooks it calls.
+    /// The reason that is reported if `verify` does not hold.
+    pub verify_message: Option<Template>,
+    /// Its YAML document, followed by those of its phases, its hooks and the playbooks that it calls.
     pub text: String,
     /// SHA-256 of [`Playbook::text`], hex.
     pub digest: String,
@@ -68,7 +71,10 @@ impl Playbook {
                 StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => {
                     steps.iter().all(reads)
                 }
-                StepKind::Wait { .. } | StepKind::Expect { .. } | StepKind::RecordNote(_) => true,
+                StepKind::Wait { .. }
+                | StepKind::Expect { .. }
+                | StepKind::Require { .. }
+                | StepKind::RecordNote(_) => true,
                 StepKind::RecordLoss { .. } | StepKind::Approve(_) => false,
             }
         }
@@ -113,6 +119,7 @@ pub fn calls(steps: &[Step]) -> Vec<&ActionCall> {
             }
             StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordNote(_)
             | StepKind::RecordLoss { .. }
             | StepKind::Approve(_) => {}
@@ -130,7 +137,7 @@ pub fn needs_no_survivor(steps: &[Step]) -> bool {
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub struct Outline {
-    /// Its own document.
+    /// Its own document, followed by those of its phases and hooks.
     pub document: Arc<str>,
     /// The documents of all that it calls, by name.
     pub called: BTreeMap<PlaybookName, Arc<str>>,
@@ -188,6 +195,9 @@ pub struct Step {
     /// Whether a failure ends the run (for `foreach`: whether a failed item does).
     #[serde(default)]
     pub on_error: OnError,
+    /// The title of the phase or hook that it comes from. Only top-level steps have one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<String>,
 }
 
 /// What a failed step means.
@@ -375,6 +385,9 @@ pub enum StepKind {
         /// Between two looks.
         #[serde(with = "time::duration")]
         poll: Duration,
+        /// The reason that is reported after a timeout.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        message: Option<Template>,
     },
     /// A condition that must hold now; unknown is read again until the step's timeout.
     Expect {
@@ -394,4 +407,12 @@ pub enum StepKind {
     RecordNote(Template),
     /// Where the run asks.
     Approve(Vec<Show>),
+    /// Evaluates a safety check earlier than the engine would.
+    Require {
+        /// The check.
+        check: Check,
+        /// `member`, `node` and `database`, as far as they are given.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        args: BTreeMap<String, Arg>,
+    },
 }

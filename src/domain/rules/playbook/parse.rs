@@ -15,7 +15,8 @@ use crate::{
         action::Catalogue,
         codes,
         document::Head,
-        expr::{Expr, Schema, Type, types::RETIRED_PERMANENCE},
+        expr::{Expr, Schema, Template, Type, types::RETIRED_PERMANENCE},
+        hook::Hook,
         vocabulary,
         yaml::{
             Kind, Node, ScalarValue,
@@ -27,6 +28,7 @@ use crate::{
 pub mod call;
 mod control;
 pub mod grammar;
+mod include;
 mod laws;
 mod params;
 mod scope;
@@ -56,6 +58,18 @@ pub fn playbook(
     callees: &Callees,
     sink: &mut Sink<'_>,
 ) -> Option<Playbook> {
+    with_hooks(head, document, catalogue, callees, &mut [], sink)
+}
+
+/// Like [`playbook`], and adds the steps of the hooks that apply to it.
+pub(crate) fn with_hooks(
+    head: &Head<'_>,
+    document: &str,
+    catalogue: &Catalogue,
+    callees: &Callees,
+    hooks: &mut [Hook<'_>],
+    sink: &mut Sink<'_>,
+) -> Option<Playbook> {
     let mut fields = Fields::of(head.spec, sink)?;
     let destroys = fields.get("destroys");
     let declared = fields.get("params");
@@ -73,19 +87,29 @@ pub fn playbook(
     let params = declared.map(|node| params::declared(node, sink)).unwrap_or_default();
     let outer = Scope::new(vocabulary::playbook_schema(params::record(declared, &params)));
     let mut scope = outer.clone();
-    let (laws, called) = (Laws::default(), BTreeMap::new());
-    let mut parser =
-        Parser { catalogue, callees, sink, destroys: kind, laws, called, calls_unread: false };
-    let steps = steps.map(|node| parser.list(node, &mut scope, Around::default()));
-    let Parser { mut laws, called, calls_unread, .. } = parser;
+    let mut parser = Parser {
+        catalogue,
+        callees,
+        sink,
+        destroys: kind,
+        laws: Laws::default(),
+        called: BTreeMap::new(),
+        included: vec![document.to_owned()],
+        calls_unread: false,
+    };
+    let steps = steps.map(|node| parser.top_level(&head.name, node, &mut scope, hooks));
+    let Parser { mut laws, called, included, calls_unread, .. } = parser;
     // without steps, what it lacks and what `verify` names would only say so again
     let steps = steps?;
     laws.check(destroys.as_ref(), &params, verify.is_some(), sink);
-    let verify = verify.and_then(|node| condition(node, &scope.schema(), sink));
+    laws.check_fencing(&steps, &head.name_span, sink);
+    let verify = verify.filter(|_| !laws.has_phase_error);
+    let (verify, verify_message) = verify.and_then(|node| read_verify(node, &scope, sink)).unzip();
     if calls_unread {
         return None;
     }
-    let parts = std::iter::once(document).chain(called.values().map(|text| &**text));
+    let document = included.join("\n---\n");
+    let parts = std::iter::once(document.as_str()).chain(called.values().map(|text| &**text));
     let text = parts.collect::<Vec<_>>().join("\n---\n");
     Some(Playbook {
         name: PlaybookName::from(head.name.as_str()),
@@ -95,6 +119,7 @@ pub fn playbook(
         timeout: timeout.unwrap_or(TIMEOUT),
         steps,
         verify,
+        verify_message: verify_message.flatten(),
         digest: digest(&text),
         text,
         outline: Outline {
@@ -112,6 +137,19 @@ pub fn playbook(
             refusal: laws.refusal,
         },
     })
+}
+
+/// Reads `verify`: a condition, or a map with the condition and a message.
+fn read_verify(
+    node: &Node,
+    scope: &Scope,
+    sink: &mut Sink<'_>,
+) -> Option<(Expr, Option<Template>)> {
+    if matches!(node.kind, Kind::Map(_)) {
+        let (that, message) = control::condition_with_message(node, scope, sink)?;
+        return Some((that, Some(message)));
+    }
+    Some((condition(node, &scope.schema(), sink)?, None))
 }
 
 /// SHA-256 of a text, hex.
@@ -170,6 +208,8 @@ struct Parser<'s, 't> {
     laws: Laws,
     /// The documents of all playbooks that are called, also by called ones.
     called: BTreeMap<PlaybookName, Arc<str>>,
+    /// The documents that the steps come from: the playbook's, then those of its phases and hooks.
+    included: Vec<String>,
     /// Whether it calls one whose problem was told in its own file.
     calls_unread: bool,
 }
@@ -185,15 +225,21 @@ struct Around {
 impl Parser<'_, '_> {
     /// Reads a list of steps.
     fn list(&mut self, node: &Node, scope: &mut Scope, around: Around) -> Vec<Step> {
-        let Some(items) = list(node, self.sink) else { return Vec::new() };
+        let items = self.items(node);
+        let mut steps = Vec::with_capacity(items.len()); // each is large, and they are kept
+        steps.extend(items.iter().filter_map(|item| self.step(item, scope, around)));
+        steps
+    }
+
+    /// The items of a list of steps.
+    fn items<'n>(&mut self, node: &'n Node) -> &'n [Node] {
+        let Some(items) = list(node, self.sink) else { return &[] };
         if items.is_empty() || items.len() > STEPS_MAX {
             let message = format!("a list of steps holds 1 to {STEPS_MAX} of them");
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
         self.laws.steps += items.len();
-        let mut steps = Vec::with_capacity(items.len()); // each is large, and they are kept
-        steps.extend(items.iter().filter_map(|item| self.step(item, scope, around)));
-        steps
+        items
     }
 
     /// Notes a point of no return.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use super::{About, Approval, Grace, Quarantine, Response, Role, Rung};
+use super::{About, Approval, Grace, Guards, Quarantine, Response, Role, Rung};
 use crate::{
     alert::labels::Matchers,
     base::id::{PlaybookName, ResponseName},
@@ -27,7 +27,7 @@ use crate::{
 };
 
 pub mod grammar;
-mod guards;
+pub(in crate::rules) mod guards;
 
 /// Everything up to a week: what is longer is a mistyped unit.
 pub(super) const SPAN: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(7 * 24);
@@ -101,13 +101,14 @@ fn read(
     let watch = fields.get("watch").and_then(|node| boolean(node, sink));
     let memory = fields.get("memory").and_then(|node| duration(node, &SPAN, sink));
     let stale_after = fields.get("stale_after").and_then(|node| duration(node, &SPAN, sink));
-    let grace = fields.need("grace", sink).and_then(|node| grace(node, sink));
+    let grace = fields.need("grace", sink).and_then(|node| grace(node, None, sink));
     let confirm = fields.need("confirm", sink);
     let inhibits = fields.get("inhibits").map(|node| inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
-    let guards = fields.get("guards").and_then(|node| guards::read(node, sink));
+    let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
     let ladder = fields.need("ladder", sink);
-    let approval = fields.get("approval").and_then(|node| approval(node, sink));
+    let approval =
+        fields.get("approval").and_then(|node| approval(node, Approval::default(), sink));
     fields.finish(sink);
 
     let names = || signals.keys().map(String::as_str);
@@ -221,17 +222,24 @@ pub fn matchers(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
     }
 }
 
-fn grace(node: &Node, sink: &mut Sink<'_>) -> Option<Grace> {
+/// Reads `grace`. Without a `base`, every key is required.
+pub(in crate::rules) fn grace(
+    node: &Node,
+    base: Option<Grace>,
+    sink: &mut Sink<'_>,
+) -> Option<Grace> {
     let mut fields = Fields::of(node, sink)?;
-    let r#for = fields.need("for", sink).and_then(|node| duration(node, &GRACE, sink));
-    let samples = fields.need("samples", sink).and_then(|node| count(node, &SAMPLES, sink));
-    let gap = fields.need("max_gap", sink);
-    let max_gap = gap.and_then(|node| duration(node, &GRACE, sink));
+    let [length, samples, gap] = ["for", "samples", "max_gap"]
+        .map(|key| if base.is_some() { fields.get(key) } else { fields.need(key, sink) });
     fields.finish(sink);
+    let r#for = length.map_or(base.map(|base| base.r#for), |node| duration(node, &GRACE, sink));
+    let samples = samples.map_or(base.map(|base| base.samples), |node| count(node, &SAMPLES, sink));
+    let max_gap = gap.map_or(base.map(|base| base.max_gap), |node| duration(node, &GRACE, sink));
     let grace = Grace { r#for: r#for?, samples: samples?, max_gap: max_gap? };
     if grace.max_gap > grace.r#for {
         let message = "`max_gap` is longer than the grace itself: two samples would be enough";
-        sink.add(&codes::OUT_OF_RANGE, &gap?.span, message);
+        let help = "set `max_gap` to less than `for`";
+        sink.add_help(&codes::OUT_OF_RANGE, &gap.or(length)?.span, message, help);
     }
     Some(grace)
 }
@@ -263,9 +271,13 @@ fn quarantine(node: &Node, schema: &Schema, sink: &mut Sink<'_>) -> Option<Quara
     Some(Quarantine { until: until?, at_least, at_most: at_most? })
 }
 
-fn approval(node: &Node, sink: &mut Sink<'_>) -> Option<Approval> {
+/// Reads `approval`. Omitted keys keep the values given.
+pub(in crate::rules) fn approval(
+    node: &Node,
+    mut approval: Approval,
+    sink: &mut Sink<'_>,
+) -> Option<Approval> {
     let mut fields = Fields::of(node, sink)?;
-    let mut approval = Approval::default();
     let words = Role::ALL.map(Role::label);
     let role = fields.get("role").and_then(|node| word(node, &words, sink)).and_then(Role::parse);
     approval.role = role.unwrap_or(approval.role);

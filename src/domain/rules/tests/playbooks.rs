@@ -230,7 +230,7 @@ fn what_is_taken_down_can_be_taken_back() {
 
 #[test]
 fn a_playbook_that_builds_a_cluster_cannot_say_that_it_destroys_nothing() {
-    steps("    - {name: a, etcd.build: {}}\n", &[("Q216", 8, 17)]);
+    steps("    - {name: a, etcd.build: {}}\n", &[("Q228", 3, 18), ("Q216", 8, 17)]);
     steps("    - {name: a, finally: [{etcd.build: {}}], etcd.look: {}}\n", &[("Q216", 8, 28)]);
 }
 

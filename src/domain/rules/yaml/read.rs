@@ -90,6 +90,11 @@ impl<'t> Sink<'t> {
         }
     }
 
+    /// Adds the problems that another sink has collected for the same file.
+    pub(crate) fn append(&mut self, other: Sink<'_>) {
+        self.found.extend(other.found);
+    }
+
     /// How many problems were noted so far.
     pub fn count(&self) -> usize {
         self.found.len()

@@ -76,7 +76,17 @@ fn a_question_shows_what_the_step_lists_and_no_more() {
     let (upper, window) = (Upper::Unknown(Unbound::NoRate), Window { from: None, until: None });
     let (closed, unread, clients) = (Vec::new(), Vec::new(), Vec::new());
     let (lower, last_seen, ahead) = (1, 2, [].into());
-    let loss = Some(Loss { lower, upper, window, closed, last_seen, unread, ahead, clients });
+    let loss = Some(Loss {
+        lower,
+        upper,
+        window,
+        closed,
+        last_seen,
+        unread,
+        ahead,
+        clients,
+        locations: [].into(),
+    });
     let whole = Ask { loss, evidence: vec!["e".into()], commands: vec!["c".into()], ..*ask };
     let whole = Ask { gist: Some(crate::run::event::Gist::default()), ..whole };
     let shown = |show: &[Show]| {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::harness::{QUORUM, Setup, TestBed, said, three};
+use crate::harness::{QUORUM, SWAPPED, Setup, TestBed, said, three};
 use quorate_domain::{
     cell::commands::types::ByHand,
     inventory::Mode,
@@ -245,13 +245,14 @@ async fn a_survivor_that_was_written_to_behind_the_fence_keeps_its_data() {
     bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     let run = bed.runs().await.swap_remove(0);
     assert!(run.past_return.is_none(), "{}", run.state());
-    assert!(run.step("still_unmoved").is_some_and(|step| step.stage.is_broken()));
+    let end = format!("{:?}", run.finished);
+    assert!(end.contains("m1 was written to") && end.contains("`logs-unchanged`"), "{end}");
     assert_eq!(target.data("m1"), Some((cluster, revision + 17)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_recorded() {
-    for step in ["swap_in", "last_look", "rebuild.swap_in"] {
+    for (step, is_stopped) in [("swap_in", false), ("swap_in", true), ("rebuild.swap_in", false)] {
         println!("behind {step}");
         let (whole, before, journal) = if step.starts_with("rebuild.") {
             forced().await
@@ -264,7 +265,7 @@ async fn what_people_have_started_on_the_restored_data_stays_and_its_loss_is_rec
         let bed = start_on(whole, before, &journal[..=last.unwrap()], None).await;
         let run = bed.until_rest(3600).await;
         assert!(run.parked.is_some(), "{}", run.state());
-        if step == "last_look" {
+        if is_stopped {
             bed.target.set("m1", State::Stopped); // the others serve what it began
         }
         bed.pass(30).await;
@@ -339,13 +340,20 @@ async fn a_run_that_is_parked_in_a_backup_is_abandoned_without_harm() {
 /// Rows: E22.
 #[tokio::test(start_paused = true)]
 async fn the_point_of_no_return_is_not_passed_on_what_the_hosts_showed_before_a_long_break() {
-    for (away, end) in [(5, "succeeded"), (120, "cancelled")] {
+    for has_data in [false, true] {
         let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
-        bed.gate.shut_after_record(r#""step":"last_look""#);
+        bed.gate.shut_after_record(SWAPPED);
         bed.lose_majority().await;
         bed.gate.shuts().await;
-        let bed = bed.crash_for(away).await;
-        assert_eq!(bed.until_rest(900).await.state(), end);
+        if has_data {
+            bed.target.set("m3", State::Old);
+            bed.target.set("m3", State::Stopped);
+        }
+        let run = bed.crash_for(120).await.until_rest(900).await;
+        assert_eq!(run.past_return.is_some(), !has_data);
+        let why = format!("{:?}", run.unwind);
+        assert_eq!(why.contains("m3 was fenced but has data"), has_data, "{why}");
+        assert_eq!(run.state() == "succeeded", !has_data);
     }
 }
 

@@ -17,9 +17,9 @@ use quorate_domain::{
     base::time::Time,
     cell::commands::types::Terms,
     incident::{Closed, Incident},
-    inventory::{Cluster, Endpoint, Kubernetes, LossBudget, Mode, sample},
+    inventory::{Cluster, Endpoint, Kubernetes, LossBudget, Mode, Service, StatefulSet, sample},
     journal::{cluster::ClusterState, record::Attribution},
-    rules::{self, Rules},
+    rules::{self, Rules, playbook::phases},
     run::state::Run,
 };
 use quorate_engine::{
@@ -39,8 +39,13 @@ const FIRST: [&str; 3] = [
     "playbooks/etcd-rebuild-hosts.yaml",
 ];
 
-/// The rules as they are shipped.
+/// The shipped rules with their phases inlined, so that a test can edit any step.
 pub(super) fn shipped() -> Vec<(String, String)> {
+    as_shipped().into_iter().map(|(name, text)| (name, phases::inline(&text))).collect()
+}
+
+/// The rules as they are shipped.
+pub(super) fn as_shipped() -> Vec<(String, String)> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../rules");
     let names = ["responses", "playbooks"].into_iter().flat_map(|kind| {
         let entries = std::fs::read_dir(root.join(kind)).unwrap();
@@ -63,6 +68,9 @@ fn load(files: &[(String, String)]) -> Rules {
 
 /// The alert that opens most incidents.
 pub(super) const QUORUM: &str = "etcdInsufficientMembers";
+
+/// Part of the last record before a rebuild's point of no return.
+pub(super) const SWAPPED: &str = r#""event":"step_done","step":"swap_in""#;
 
 /// Who says something, and why.
 pub(super) fn said() -> Attribution {
@@ -92,6 +100,8 @@ pub(super) struct Setup {
     pub(super) names_first: bool,
     /// How many steps may act at once.
     pub(super) runs_concurrent: usize,
+    /// Whether the members are the pods of a `StatefulSet`.
+    pub(super) on_pods: bool,
 }
 
 impl Setup {
@@ -112,6 +122,7 @@ impl Setup {
             others: Vec::new(),
             names_first: true,
             runs_concurrent: 4,
+            on_pods: false,
         }
     }
 }
@@ -172,7 +183,7 @@ impl TestBed {
     ) -> Self {
         static SHIPPED: OnceLock<Rules> = OnceLock::new();
         let loaded = match &setup.rules {
-            None => SHIPPED.get_or_init(|| load(&shipped())).clone(),
+            None => SHIPPED.get_or_init(|| load(&as_shipped())).clone(),
             Some(files) => load(files),
         };
         let settings = Settings {
@@ -193,6 +204,11 @@ impl TestBed {
         let kubernetes = target.has_nodes().then_some(Kubernetes::InCluster);
         let mut cluster = Cluster { kubernetes, ..cluster(&setup) };
         target.place_hosts(&mut cluster);
+        for member in cluster.etcd.members.iter_mut().filter(|_| setup.on_pods) {
+            let [namespace, name, agent_image] = ["etcd", "etcd", "quorate"].map(String::from);
+            let set = StatefulSet { namespace, name, container: None, agent_image };
+            member.service = Service::StatefulSet(Box::new(set));
+        }
         let first = (Arc::new(cluster), gated as Arc<dyn Target>);
         let others = setup.others.iter().map(|other| {
             let loss_budget = Some(LossBudget::Revisions(setup.budget));

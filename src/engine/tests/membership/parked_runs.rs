@@ -135,7 +135,7 @@ async fn a_join_keeps_no_voter_down_that_ends_meanwhile() {
 /// Rows: E11, E21.
 #[tokio::test(start_paused = true)]
 async fn a_join_whose_promotion_may_count_is_left_to_a_person_and_ends_at_once_on_their_word() {
-    let bed = lost_after("one_cluster", "promote").await;
+    let bed = lost_after("runs", "promote").await;
     let run = bed.until_rest(3600).await;
     bed.pass(300).await;
     assert_eq!((bed.target.runs("m2"), held(&bed)), (false, 1));

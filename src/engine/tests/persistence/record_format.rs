@@ -20,8 +20,19 @@ fn sample(kind: &str) -> String {
 fn every_kind_reads_back_and_is_written_as_it_was() {
     for kind in kinds() {
         let body = sample(kind);
-        let record = Record::decode(kind, VERSION, &body).unwrap();
+        let record = Record::decode(kind, 1, &body).unwrap();
         assert_eq!((record.kind(), record.encode().unwrap()), (kind, body));
+    }
+}
+
+/// The other kinds are the same in both versions.
+#[test]
+fn version_2_reads_back_unchanged() {
+    for (kind, body) in [
+        ("run_started", include_str!("../../../../tests/fixtures/journal/v2/run_started.json")),
+        ("loss_recorded", include_str!("../../../../tests/fixtures/journal/v2/loss_recorded.json")),
+    ] {
+        assert_eq!(Record::decode(kind, 2, body).unwrap().encode().unwrap(), body.trim_end());
     }
 }
 

@@ -177,7 +177,8 @@ async fn a_step_that_failed_long_before_the_way_back_keeps_its_time() {
         "{name: w, wait: {until: 'true', for: 1m, timeout: 5m}}",
         LAST,
     ];
-    let target = three().fail("etcd.snapshot", 1, ErrorKind::Tool).fail(ROOM, 1, ErrorKind::Tool);
+    // The first reading of free space is the engine's own, before the snapshot.
+    let target = three().fail("etcd.snapshot", 1, ErrorKind::Tool).fail(ROOM, 2, ErrorKind::Tool);
     let run = begun(target, Mode::Auto, &steps).await.until_rest(900).await;
     let (failed, waited) = (run.step("a").unwrap(), run.step("w").unwrap());
     assert!(failed.asked && failed.at < waited.at, "{failed:?}");

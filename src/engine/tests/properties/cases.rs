@@ -115,7 +115,8 @@ impl Case {
 
     /// The same, with further clusters.
     pub(super) async fn begin_among(self, target: FakeTarget, others: Vec<FakeTarget>) -> Life {
-        let setup = Setup { others, ..Setup::new(self.mode) };
+        let on_pods = self.playbook.ends_with("-statefulset");
+        let setup = Setup { others, on_pods, ..Setup::new(self.mode) };
         let target = if OF_NODES.contains(&self.playbook) {
             target.nodes(["n1", "n2", "n3"]).planes(["h-m1", "h-m2"])
         } else {

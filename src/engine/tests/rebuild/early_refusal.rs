@@ -58,7 +58,7 @@ async fn no_survivor_is_stopped_for_a_yes_that_has_become_void() {
 async fn silent_at_the_hold() -> TestBed {
     let bed = TestBed::seen(three(), waiting_before(&["hold"], Mode::Auto)).await;
     bed.lose_majority().await;
-    until_done(&bed, "nothing_new").await;
+    until_done(&bed, "unmoved").await;
     bed.target.set("m3", State::Unreachable);
     bed.pass(12).await;
     assert!(!was_called(&bed, "host.service.stop", "m1"));
@@ -109,7 +109,7 @@ async fn a_member_that_was_blocked_and_freed_is_neither_held_nor_fenced() {
     bed.target.set("m1", State::Silent);
     bed.alert(QUORUM, &[], true).await;
     for (step, answers) in
-        [("blank.each[m3].stays_down", false), ("all_read", true), ("space_enough", false)]
+        [("blank.none_missed", false), ("accounted", true), ("space_enough", false)]
     {
         until_done(&bed, step).await;
         bed.target.set_managed("m3", answers);
@@ -119,7 +119,7 @@ async fn a_member_that_was_blocked_and_freed_is_neither_held_nor_fenced() {
     assert!(format!("{:?}", run.ask).contains("powered off before you approve"), "{:?}", run.ask);
     bed.approve(&run, None).await.unwrap();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("Not fenced: m3 on h-m3"), "{end}");
+    assert!(end.contains("m3 is not fenced, and its host h-m3 answered"), "{end}");
 }
 
 /// A restore on m1 that was approved.
@@ -134,15 +134,17 @@ async fn restoring(setup: Setup) -> TestBed {
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
 async fn a_mask_that_was_skipped_is_no_fence() {
-    let bed = restoring(waiting_before(&["fence"], Mode::Propose)).await;
+    let bed = restoring(waiting_before(&["fence", "fenced"], Mode::Propose)).await;
     let late = Wrong::Late(Duration::from_secs(10));
-    bed.target.add_fault(Fault::new(Ask::Act, "host.service.look", late).from(1));
+    bed.target.add_fault(Fault::new(Ask::Act, "etcd.data_out", late).from(1));
     until_done(&bed, "fence[m2].fence_mask").await;
     bed.target.add_fault(Fault::look(Wrong::Fails(ErrorKind::Timeout)).from(1));
-    until_done(&bed, "fence[m3].fence_proof").await;
+    let is_skipped =
+        async |bed: &TestBed| bed.runs().await[0].step("fence[m3].fence_data").is_some();
+    bed.until(300, "m3 is passed over", is_skipped).await;
     bed.target.heal_looks();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("m3 was not seen to be gone for good"), "{end}");
+    assert!(end.contains("m3 is not fenced: it is not masked"), "{end}");
     assert!(!was_called(&bed, "etcd.restore", "m1"));
 }
 
@@ -186,7 +188,7 @@ async fn a_join_that_failed_at_its_add_looks_for_data_again_when_it_is_resumed()
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.pass(5).await;
     let parked = format!("{:?}", bed.until_rest(900).await.parked);
-    assert!(parked.contains("m3 has data again") && !bed.target.runs("m3"), "{parked}");
+    assert!(parked.contains("`joiner-empty`") && !bed.target.runs("m3"), "{parked}");
 }
 
 /// Rows: E7, E21.
@@ -215,6 +217,6 @@ async fn a_learner_that_would_force_a_new_cluster_is_not_promoted() {
     bed.target.set("m3", State::Gone);
     bed.alert("etcdMembersDown", &[], true).await;
     let parked = format!("{:?}", bed.until_rest(900).await.parked);
-    assert!(parked.contains("m3 was not promoted: it has --force-new-cluster"), "{parked}");
+    assert!(parked.contains("again.promote: m3 has --force-new-cluster"), "{parked}");
     assert_eq!(bed.target.effects_of("etcd.member_promote"), 0);
 }

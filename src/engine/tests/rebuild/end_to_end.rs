@@ -34,6 +34,6 @@ async fn conditions_that_follow_each_other_share_a_look_and_none_sees_one_from_b
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
     let at = |step: &str| run.step(&format!("rejoin[m2].join.{step}")).unwrap().at;
-    assert_eq!(at("caught_up"), at("one_cluster"));
+    assert_eq!(at("caught_up"), at("runs"));
     assert!(at("settled").since(at("promote")).as_secs() >= 1);
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::harness::{QUORUM, TestBed, let_pass, said, three};
+use crate::harness::{QUORUM, SWAPPED, TestBed, let_pass, said, three};
 use quorate_domain::{
     inventory::Mode,
     run::{
@@ -130,7 +130,7 @@ async fn about_to_start() -> TestBed {
     }
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
-    bed.gate.shut_after_record(r#""step":"last_look""#);
+    bed.gate.shut_after_record(SWAPPED);
     bed.approve(&run, None).await.unwrap();
     bed.gate.shuts().await;
     bed

@@ -208,7 +208,7 @@ async fn a_second_question_is_not_answered_by_the_first_yes() {
 /// A step of which nobody could tell whether it is wanted is not wanted because somebody resumed.
 #[tokio::test(start_paused = true)]
 async fn a_resumed_step_whose_when_is_unknown_is_not_carried_out() {
-    let others = "    # 6. The others come back one at a time";
+    let others = "    # Add the other members one at a time";
     let extra = "    - name: extra\n      when: 'etcd.members[\"m2\"].revision < 0'\n      host.service.mask: {member: \"m1\"}\n\n";
     let files = edited(others, &format!("{extra}{others}"));
     let bed = TestBed::with(three(), rules(files, Mode::Auto)).await;
@@ -216,7 +216,7 @@ async fn a_resumed_step_whose_when_is_unknown_is_not_carried_out() {
     bed.lose_majority().await;
     let run = bed.until_rest(600).await;
     let why = run.parked.clone().expect("parked").why;
-    assert!(why.contains("`when` cannot be evaluated"), "{why}");
+    assert!(why.contains("cannot tell whether the step is needed"), "{why}");
     let masks = bed.target.effects_of("host.service.mask");
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     let run = bed.until_rest(1200).await;

@@ -61,7 +61,7 @@ async fn a_member_on_other_data_is_not_restarted() {
     bed.pass(60).await;
     run_with(&bed, "etcd-restart-member", &[("member", "m3")], &[]).await.unwrap();
     let steps = format!("{:?}", bed.until_rest(900).await.steps);
-    assert!(steps.contains("m3 is not restarted: "), "{steps}");
+    assert!(steps.contains("m3 must not vote: "), "{steps}");
     assert_eq!(bed.target.effects(), []);
 }
 
@@ -138,8 +138,8 @@ async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_qu
             bed.target.set("m2", State::Gone);
             bed.target.set("m3", State::Gone);
             let fails = Fault::new(Ask::Act, "host.service.look", Wrong::Fails(ErrorKind::Tool));
-            bed.target.add_fault(Fault { calls: 1..=2, ..fails.clone() });
-            bed.target.add_fault(fails.from(4));
+            bed.target.add_fault(Fault { calls: 1..=4, ..fails.clone() });
+            bed.target.add_fault(fails.from(7));
         }
         bed.alert(QUORUM, &[], true).await;
         assert_void_without_m3(&bed).await;
@@ -150,11 +150,15 @@ async fn no_survivor_is_stopped_where_an_attested_host_falls_silent_after_the_qu
 /// Rows: E7, E19.
 #[tokio::test(start_paused = true)]
 async fn no_backup_is_restored_where_an_attested_host_falls_silent_after_the_question() {
-    for fails_from in [3, u32::MAX] {
+    for disk_dies in [true, false] {
         let bed = TestBed::seen(three(), Setup::new(Mode::Propose)).await;
         bed.target.back_up("m1");
         bed.stop_majority(3600).await;
-        drop(bed.target.clone().fail_from("host.service.look", fails_from, ErrorKind::Tool));
+        // Calls 1, 2 and 5 read m1. The others read the attested members.
+        for calls in [3..=4, 6..=u32::MAX].into_iter().filter(|_| disk_dies) {
+            let fails = Fault::new(Ask::Act, "host.service.look", Wrong::Fails(ErrorKind::Tool));
+            bed.target.add_fault(Fault { calls, ..fails });
+        }
         order_restore(&bed).await;
         assert_void_without_m3(&bed).await;
         assert!(!was_called(&bed, "etcd.restore", "m1"));
@@ -184,7 +188,7 @@ async fn no_backup_is_restored_on_a_member_that_was_not_fenced() {
     bed.target.set("m2", State::Unreachable);
     bed.approve(&run, None).await.unwrap();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("m2, where the backup would be restored"), "{end}");
+    assert!(end.contains("m2 is not fenced, and its host h-m2 answered"), "{end}");
 }
 
 pub(super) async fn order_restore(bed: &TestBed) {
@@ -202,13 +206,14 @@ async fn assert_void_without_m3(bed: &TestBed) {
     bed.target.set("m3", State::Unreachable);
     bed.approve(&run, None).await.unwrap();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("Hosts that answered in this run"), "{end}");
-    assert!(end.contains("m3 on h-m3"), "{end}");
+    assert!(end.contains("m3 is not fenced, and its host h-m3 answered"), "{end}");
 }
 
 /// The rebuild of a set, whose looks have shown nothing for some seconds when its first pod is to be stopped.
 async fn blind_at_the_fence() -> TestBed {
-    let bed = slow("kubernetes.pause_gitops").await;
+    let late = Fault::new(Ask::Act, "kubernetes.pause_gitops", Wrong::Late(Duration::from_secs(5)));
+    let setup = Setup { on_pods: true, ..Setup::new(Mode::Auto) };
+    let bed = TestBed::seen(three().fault(late.from(1)), setup).await;
     bed.target.set("m2", State::Gone);
     bed.target.set("m3", State::Gone);
     look_at(&bed).await;

@@ -17,6 +17,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// `etcd.keep_backup`.
@@ -114,6 +115,7 @@ impl Take {
             is_shown: true,
             timeout: BULK,
             keeps: Some(Keeps::Copy),
+            role: Some(Role::TakeBackup),
             ..ActionSpec::new(
                 "etcd.take_backup",
                 Changes::OwnFiles,

@@ -22,6 +22,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// The largest database of which the newest key is looked for: etcd loads every key to sort them.
@@ -73,6 +74,7 @@ impl Compare {
             ]),
             proves: true,
             timeout: BULK,
+            role: Some(Role::Compare),
             ..ActionSpec::new(
                 "etcd.compare",
                 Changes::Nothing,

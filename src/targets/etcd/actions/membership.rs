@@ -30,6 +30,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// `etcd.member_add_learner`.
@@ -42,6 +43,7 @@ impl AddLearner {
             args: vec![member(), peers_arg()],
             output: Type::record([("id", ID), ("initial_cluster", Type::Str)]),
             undo: Some("etcd.member_remove"),
+            role: Some(Role::AddLearner),
             ..ActionSpec::new(
                 "etcd.member_add_learner",
                 Changes::Membership,
@@ -102,6 +104,7 @@ impl Promote {
             output: Type::record([("voters", Type::Int)]),
             promotes: true,
             undo: Some("etcd.member_remove"),
+            role: Some(Role::Promote),
             ..ActionSpec::new(
                 "etcd.member_promote",
                 Changes::Membership,

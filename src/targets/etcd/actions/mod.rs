@@ -9,6 +9,7 @@ mod diagnose;
 pub mod force;
 mod leader;
 pub(crate) mod membership;
+mod prepare;
 mod rehearse;
 mod restore;
 mod scratch;
@@ -43,6 +44,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(rehearse::Drill::new()),
         Box::new(force::MayForce::new()),
         Box::new(turn::MayStart::new()),
+        Box::new(prepare::Prepare::new()),
+        Box::new(prepare::Discard::new()),
         Box::new(restore::RestoreSnapshot::new()),
         Box::new(membership::AddLearner::new()),
         Box::new(membership::Promote::new()),

@@ -1,8 +1,10 @@
 //! `etcd.restore`: a snapshot becomes a one-member data directory beside the old one.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{force, peers, peers_arg};
+use serde::{Deserialize, Serialize};
+
+use super::{force, peers, peers_arg, prepare};
 use crate::{
     dispatch::action::{Action, Doing, ID, On, arg, member, optional},
     etcd::{
@@ -19,11 +21,15 @@ use crate::{
     },
 };
 use quorate_domain::{
-    inventory::Member,
+    base::id::EtcdId,
+    inventory::{Cluster, Member},
     rules::{
-        action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
+        action::{
+            ActionSpec, ArgSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume,
+        },
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// `etcd.restore`.
@@ -35,13 +41,9 @@ impl RestoreSnapshot {
         Self(ActionSpec {
             args: vec![
                 member(),
-                arg("snapshot", ArgType::Path, "A snapshot that etcd.snapshot took."),
+                snapshot_arg(),
                 arg("to", ArgType::Place, "new."),
-                arg(
-                    "bump",
-                    ArgType::Int,
-                    "Added to the revision, so that no client's cache is ahead.",
-                ),
+                bump_arg(),
                 peers_arg(),
                 optional(
                     "by",
@@ -58,6 +60,7 @@ impl RestoreSnapshot {
             builds: true,
             timeout: BULK,
             keeps: Some(Keeps::Data),
+            role: Some(Role::Restore),
             ..ActionSpec::new(
                 "etcd.restore",
                 Changes::OwnFiles,
@@ -95,6 +98,76 @@ impl Action for RestoreSnapshot {
             bump: on.call.int("bump"),
         };
         vec![format!("{} {}", on.cluster.etcd.tools.etcdutl.display(), restore.words().join(" "))]
+    }
+}
+
+pub(super) fn snapshot_arg() -> ArgSpec {
+    arg("snapshot", ArgType::Path, "A snapshot that etcd.snapshot took.")
+}
+
+pub(super) fn bump_arg() -> ArgSpec {
+    arg("bump", ArgType::Int, "Added to the revision, so that no client's cache is ahead.")
+}
+
+/// Everything that determines the result of restoring a snapshot.
+#[derive(Debug, Serialize)]
+pub(super) struct Source {
+    pub(super) snapshot: PathBuf,
+    name: String,
+    peers: Vec<String>,
+    token: String,
+    bump: i64,
+}
+
+/// The member ID, cluster ID and revision of a restored directory.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Restored(EtcdId, EtcdId, i64);
+
+impl Source {
+    pub(super) async fn of(on: On<'_>) -> Result<Self, Failure> {
+        let (member, call) = (on.member()?, on.call);
+        let snapshot = PathBuf::from(call.text("snapshot").unwrap_or_default());
+        let bump = call.int("bump").filter(|bump| *bump >= 0);
+        let bump = bump
+            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "bump is not a number of revisions"))?;
+        own_snapshot(&on.places()?, &snapshot).await?;
+        let peers = peers(on, member).into_iter().map(str::to_owned).collect();
+        Ok(Self {
+            snapshot,
+            name: member.name.to_string(),
+            peers,
+            token: call.run.to_string(),
+            bump,
+        })
+    }
+
+    /// Restores the snapshot into the place `to`, which must not exist.
+    pub(super) async fn restore(
+        &self,
+        cluster: &Cluster,
+        places: &Paths,
+        to: &str,
+    ) -> Result<Restored, Failure> {
+        let bump = etcdutl::bumps(cluster).await?.then_some(self.bump).filter(|bump| *bump > 0);
+        let held = etcdutl::snapshot_status(cluster, &self.snapshot).await?;
+        let (data, wal) = (places.beside(to), places.wal_beside(to));
+        let parents: Vec<_> = [&data]
+            .into_iter()
+            .chain(&wal)
+            .filter_map(|dir| dir.parent().map(Path::to_owned))
+            .collect();
+        blocking(move |_| parents.iter().try_for_each(|dir| files::make_dir(dir))).await?;
+        let restore = Restore {
+            snapshot: &self.snapshot,
+            name: &self.name,
+            peers: &self.peers.iter().map(String::as_str).collect::<Vec<_>>(),
+            token: &self.token,
+            data: &data,
+            wal: wal.as_deref(),
+            bump,
+        };
+        let (member_id, cluster_id) = etcdutl::restore(cluster, &restore).await?;
+        Ok(Restored(member_id, cluster_id, held.revision.saturating_add(bump.unwrap_or(0))))
     }
 }
 
@@ -152,39 +225,23 @@ async fn restore(on: On<'_>) -> Result<Done, Failure> {
     let member = on.member()?;
     let to = place(call, "to", &["new"])?;
     let places = on.places()?;
-    let snapshot = Path::new(call.text("snapshot").unwrap_or_default()).to_owned();
-    let bump = call.int("bump").filter(|bump| *bump >= 0);
-    let bump =
-        bump.ok_or_else(|| Failure::new(ErrorKind::Invalid, "bump is not a number of revisions"))?;
     must_be_gone(member).await?;
-    own_snapshot(&places, &snapshot).await?;
-    let bump = if is_forced(on) {
+    let source = Source::of(on).await?;
+    if is_forced(on) {
         etcdutl::may_force(cluster).await?;
         force::end(&places, member.name.as_str()).await?;
-        None
-    } else {
-        etcdutl::bumps(cluster).await?.then_some(bump).filter(|bump| *bump > 0)
-    };
-    let held = etcdutl::snapshot_status(cluster, &snapshot).await?;
-
+    }
     let (dir, wal) = (places.beside(to), places.wal_beside(to));
     make_data_dir(member).await?; // a backup may be restored to a new disk
     empty(member, &places, to).await?;
-    let (member_id, cluster_id, revision) = if is_forced(on) {
-        force::make(on, &places, held.revision).await?
+    let Restored(member_id, cluster_id, revision) = if is_forced(on) {
+        let held = etcdutl::snapshot_status(cluster, &source.snapshot).await?;
+        let (member_id, cluster_id, revision) = force::make(on, &places, held.revision).await?;
+        Restored(member_id, cluster_id, revision)
+    } else if let Some(prepared) = prepare::adopt(&source, &places, to).await? {
+        prepared
     } else {
-        let token = call.run.to_string();
-        let restore = Restore {
-            snapshot: &snapshot,
-            name: member.name.as_str(),
-            peers: &peers(on, member),
-            token: &token,
-            data: &dir,
-            wal: wal.as_deref(),
-            bump,
-        };
-        let (member_id, cluster_id) = etcdutl::restore(cluster, &restore).await?;
-        (member_id, cluster_id, held.revision.saturating_add(bump.unwrap_or(0)))
+        source.restore(cluster, &places, to).await?
     };
     let (made, made_wal, home) = (dir.clone(), wal, places.data_dir.clone());
     blocking(move |stop| {

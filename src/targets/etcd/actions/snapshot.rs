@@ -36,6 +36,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// How long the stream may pause.
@@ -62,6 +63,7 @@ impl Snapshot {
             timeout: BULK,
             keeps: Some(Keeps::Copy),
             size_in: Some("bytes"),
+            role: Some(Role::Snapshot),
             ..ActionSpec::new(
                 "etcd.snapshot",
                 Changes::OwnFiles,

@@ -16,6 +16,7 @@ use quorate_domain::{
         action::{ActionSpec, Changes, Done, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// How long a metrics listener may take.
@@ -29,6 +30,7 @@ impl Space {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             output: Type::record([("bytes", Type::Int), ("used", Type::Int), ("quota", Type::Int)]),
+            role: Some(Role::ReadDatabase),
             ..ActionSpec::new(
                 "etcd.space",
                 Changes::Nothing,

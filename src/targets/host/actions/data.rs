@@ -8,7 +8,7 @@ mod tests;
 use std::{path::PathBuf, sync::atomic::AtomicBool};
 
 use crate::{
-    dispatch::action::{Action, Doing, On, arg, member},
+    dispatch::action::{Action, Doing, On, arg, member, optional},
     host::{
         process::command::BULK,
         service::must_be_gone,
@@ -28,6 +28,7 @@ use quorate_domain::{
         },
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 use self::restored::{must_be_unused_since, record_log, unlooked};
@@ -52,7 +53,15 @@ pub(super) struct DataCopy(ActionSpec);
 impl DataCopy {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), place_argument("to", "scratch or backup.")],
+            args: vec![
+                member(),
+                place_argument("to", "scratch or backup."),
+                optional(
+                    "from",
+                    ArgType::Word(&["old"]),
+                    "Copies the data that this run has moved to `old` instead. The member may run meanwhile.",
+                ),
+            ],
             output: Type::record([
                 ("path", Type::Str),
                 ("files", Type::Int),
@@ -61,6 +70,7 @@ impl DataCopy {
             ]),
             timeout: BULK,
             keeps: Some(Keeps::Copy),
+            role: Some(Role::CopyData),
             ..ActionSpec::new(
                 "etcd.data_copy",
                 Changes::OwnFiles,
@@ -83,18 +93,20 @@ impl Action for DataCopy {
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let (places, to) = (on.places()?, place(on.call, "to", &COPIES)?);
+            let from = on.call.text("from").map(|_| "old");
             // One pod of a set cannot be stopped by itself. What it writes meanwhile fails the comparison.
-            if on.cluster.etcd.stateful_set().is_none() || to != "scratch" {
+            if from.is_none() && (on.cluster.etcd.stateful_set().is_none() || to != "scratch") {
                 must_be_gone(on.member()?).await?;
             }
-            blocking(move |stop| data_copy(&places, to, stop)).await
+            blocking(move |stop| data_copy(&places, from, to, stop)).await
         })
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let Ok(places) = on.places() else { return Vec::new() };
         let to = places.copied_data(on.call.text("to").unwrap_or("<place>"));
-        vec![format!("cp -a {} {}", places.data_dir.display(), to.display())]
+        let from = on.call.text("from").map_or(places.data_dir.clone(), |from| places.beside(from));
+        vec![format!("cp -a {} {}", from.display(), to.display())]
     }
 }
 
@@ -115,6 +127,7 @@ impl DataOut {
             quiesces: true,
             fences: true,
             keeps: Some(Keeps::Data),
+            role: Some(Role::MoveOut),
             ..ActionSpec::new(
                 "etcd.data_out",
                 Changes::Data,
@@ -188,6 +201,7 @@ impl DataIn {
             output: Type::record([("path", Type::Str)]),
             undo: Some("etcd.data_out"),
             quiesces: true,
+            role: Some(Role::MoveIn),
             ..ActionSpec::new(
                 "etcd.data_in",
                 Changes::Data,
@@ -405,14 +419,27 @@ fn taken(path: &std::path::Path) -> Failure {
     Failure::new(ErrorKind::Conflict, message)
 }
 
-fn data_copy(places: &Paths, to: &str, stop: &AtomicBool) -> Result<Done, Failure> {
-    if files::state(places)? != DataState::Present {
-        let message = format!("{} holds no data to copy", places.data_dir.display());
+fn data_copy(
+    places: &Paths,
+    from: Option<&str>,
+    to: &str,
+    stop: &AtomicBool,
+) -> Result<Done, Failure> {
+    let (data, wal, has_data) = match from {
+        Some(from) => (places.beside(from), places.wal_beside(from), exists(&places.wal_in(from))?),
+        None => (
+            places.data_dir.clone(),
+            places.wal_dir.clone(),
+            files::state(places)? == DataState::Present,
+        ),
+    };
+    if !has_data {
+        let message = format!("{} holds no data to copy", data.display());
         return Err(Failure::new(ErrorKind::NotFound, message));
     }
     let target = places.backups().join(to);
-    let wal = places.wal_dir.clone().map(|dir| (dir, "wal"));
-    let parts: Vec<_> = std::iter::once((places.data_dir.clone(), "data")).chain(wal).collect();
+    let parts: Vec<_> =
+        std::iter::once((data, "data")).chain(wal.map(|dir| (dir, "wal"))).collect();
     let (copied, changed) = copy(&parts, &target, stop)?;
     let output = Value::map([
         ("path", Value::str(target.to_string_lossy())),

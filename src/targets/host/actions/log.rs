@@ -13,6 +13,7 @@ use quorate_domain::rules::{
     action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
     expr::{Type, Value},
 };
+use quorate_domain::safety::Role;
 
 /// `etcd.log`.
 #[derive(Debug)]
@@ -27,6 +28,7 @@ impl Log {
                 ("term", Type::Int),
                 ("member_id", Type::Str),
             ]),
+            role: Some(Role::ReadWal),
             ..ActionSpec::new(
                 "etcd.log",
                 Changes::Nothing,

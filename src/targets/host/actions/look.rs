@@ -38,6 +38,7 @@ use quorate_domain::{
         expr::{Type, Value},
         vocabulary::DATA,
     },
+    safety::Role,
 };
 
 /// How long a port may take to be open: what is silent for longer is not.
@@ -81,6 +82,7 @@ impl ServiceLook {
                 ("repointed", Type::Str),
                 ("failed", Type::Str),
             ]),
+            role: Some(Role::ReadService),
             ..ActionSpec::new(
                 "host.service.look",
                 Changes::Nothing,

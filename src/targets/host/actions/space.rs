@@ -1,5 +1,6 @@
 //! `host.file.free_space`.
 
+use quorate_domain::safety::Role;
 use std::path::Path;
 
 use crate::{
@@ -41,6 +42,7 @@ impl FreeSpace {
                 ("lacks", Type::Str),
             ]),
             size_in: Some("data_bytes"),
+            role: Some(Role::ReadSpace),
             ..ActionSpec::new(
                 "host.file.free_space",
                 Changes::Nothing,

@@ -39,6 +39,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume, Probed},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// How long a process may take to appear after its start command ended.
@@ -88,6 +89,7 @@ impl Start {
             output: Type::record([("pid", Type::Int), ("started_at", Type::Time)]),
             undo: Some("host.service.stop"),
             releases: true,
+            role: Some(Role::Start),
             ..ActionSpec::new(
                 "host.service.start",
                 Changes::Service,

@@ -8,6 +8,7 @@ use std::{
 };
 
 use quorate::http::auth::local_token;
+use quorate_domain::rules::playbook::phases;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -204,7 +205,7 @@ impl Setup {
     pub(crate) fn edit_rules(self, kind: &str, edit: impl Fn(&str) -> String) -> Self {
         for entry in fs::read_dir(self.dir.join("rules").join(kind)).unwrap().flatten() {
             let text = fs::read_to_string(entry.path()).unwrap();
-            fs::write(entry.path(), edit(&text)).unwrap();
+            fs::write(entry.path(), edit(&phases::inline(&text))).unwrap();
         }
         self
     }

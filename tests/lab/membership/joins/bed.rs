@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
+use quorate_domain::rules::playbook::phases;
 use serde_json::{Value, json};
 
 use crate::{
@@ -208,7 +209,8 @@ fn prepare(shell: &Shell, planes: &Planes) {
 /// Puts a step that may fail after each one of a playbook, and of those that it calls; their names.
 fn inject(dir: &Path, playbook: &str) -> Vec<String> {
     let file = dir.join(format!("{playbook}.yaml"));
-    let mut all: Value = serde_yaml::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
+    let mut all: Value =
+        serde_yaml::from_str(&phases::inline(&fs::read_to_string(&file).unwrap())).unwrap();
     all["spec"]["params"]["fail"] = json!({"type": "string", "default": ""});
     let names = inject_among(dir, &mut all["spec"]["steps"]);
     fs::write(file, serde_yaml::to_string(&all).unwrap()).unwrap();

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use quorate_domain::rules::playbook::phases;
 use serde_json::{Value, json};
 
 use super::{
@@ -20,7 +21,8 @@ const OPEN: &str = "go-on";
 /// Puts a gate before a step of a playbook.
 fn put_gate(bed: &mut Bed<'_>, playbook: &str, before: &str) {
     let file = bed.quorate.path(&format!("rules/playbooks/{playbook}.yaml"));
-    let mut all: Value = serde_yaml::from_str(&fs::read_to_string(&file).unwrap()).unwrap();
+    let mut all: Value =
+        serde_yaml::from_str(&phases::inline(&fs::read_to_string(&file).unwrap())).unwrap();
     let steps = all["spec"]["steps"].as_array_mut().unwrap();
     let at = steps.iter().position(|step| step["name"] == before).unwrap();
     let wait = json!({"until": format!("'{OPEN}' in nodes"), "timeout": "20m"});

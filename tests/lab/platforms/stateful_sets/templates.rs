@@ -73,6 +73,7 @@ fn a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild() {
         eventually(GENEROUS, "they are not believed", || {
             cluster(&quorate)["reason"].to_string().contains("vote under their old ids")
         });
+        crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
         cli(
             &quorate,
             &["attest", CLUSTER, "etcd-1", "--gone", "--despite-data", "--reason", "it is kept"],

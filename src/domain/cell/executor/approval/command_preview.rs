@@ -211,11 +211,13 @@ impl<'a> Listing<'a> {
         let [cluster, params] = ["cluster", "params"]
             .map(|name| self.bindings.values.get(name).cloned().unwrap_or(Value::Null));
         let is_out = |when: &Expr| bindings::rule_out(&cluster, &params, when);
+        let mut phase = None;
         for step in steps.iter().filter(|step| !step.when.as_ref().is_some_and(is_out)) {
             let path = scope.step(step.name.as_str());
             if self.run.is_some_and(|run| run.steps.contains_key(&path)) {
                 continue; // done, or the question itself
             }
+            let (start, is_new_phase) = (self.out.len(), phase != step.phase.as_ref());
             match &step.kind {
                 StepKind::Foreach { item, steps, items, .. } => {
                     match self.run.filter(|run| run.items.contains_key(&path)) {
@@ -244,9 +246,16 @@ impl<'a> Listing<'a> {
                 StepKind::Expect { that, .. } => {
                     self.comment(&path, &format!("expect {}", one_line(that.source())));
                 }
+                StepKind::Require { check, .. } => {
+                    self.comment(&path, &format!("safety check {}", check.name()));
+                }
                 StepKind::RecordLoss { .. } => self.comment(&path, "record the loss"),
                 StepKind::RecordNote(_) => self.comment(&path, "record a note"),
                 StepKind::Approve(_) => self.comment(&path, "a person is asked"),
+            }
+            if is_new_phase && self.out.len() > start {
+                phase = step.phase.as_ref();
+                self.out.splice(start..start, phase.map(|title| format!("## {title}")));
             }
         }
     }

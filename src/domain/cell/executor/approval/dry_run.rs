@@ -48,6 +48,9 @@ pub struct Foreseen {
     pub conditions: Vec<Condition>,
     /// What its arguments lack until the run.
     pub holes: BTreeSet<String>,
+    /// The title of its phase or hook, if it is a top-level step of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<String>,
 }
 
 /// An expression, with what it comes to now.
@@ -87,7 +90,7 @@ pub fn steps(plan: &Plan, cell: &Cell, now: Time) -> Vec<Foreseen> {
 impl Foreseen {
     fn new(path: String, depth: usize, does: String) -> Self {
         let (outcome, conditions, holes) = ("runs".into(), Vec::new(), BTreeSet::new());
-        Self { path, depth, does, outcome, irreversible: false, conditions, holes }
+        Self { path, depth, does, outcome, irreversible: false, conditions, holes, phase: None }
     }
 }
 
@@ -123,6 +126,7 @@ impl Walk {
             let path = scope.step(step.name.as_str());
             let mut told = Foreseen::new(path.to_string(), depth, does(&step.kind));
             told.irreversible = step.irreversible;
+            told.phase.clone_from(&step.phase);
             let place = self.out.len();
             if self.is_reached(step, &mut told) {
                 self.step(step, &path, told);
@@ -193,6 +197,7 @@ impl Walk {
                 self.out.push(told);
                 return self.call(with, params, steps, path, depth);
             }
+            StepKind::Require { .. } => told.outcome = "open".into(),
             StepKind::RecordLoss { .. } | StepKind::RecordNote(_) | StepKind::Approve(_) => {}
         }
         self.out.push(told);
@@ -292,6 +297,7 @@ fn does(kind: &StepKind) -> String {
         StepKind::Call { playbook, .. } => format!("calls {playbook}"),
         StepKind::Wait { .. } => "wait".into(),
         StepKind::Expect { .. } => "expect".into(),
+        StepKind::Require { check, .. } => format!("require {}", check.name()),
         StepKind::RecordLoss { .. } | StepKind::RecordNote(_) => "record".into(),
         StepKind::Approve(_) => "approve".into(),
     }

@@ -25,7 +25,7 @@ use crate::{
         },
         recovery::{
             digest::{self, Survivor},
-            loss::Loss,
+            loss::{Loss, Unbound, Upper},
         },
         verdict::Judgement,
     },
@@ -350,11 +350,17 @@ impl Executor<'_> {
     /// What going on with what was chosen loses, as far as it is known now.
     pub(super) fn loss_of(&self, chosen: Option<&Choice>) -> Option<Loss> {
         let Choice { kept, may_be_foreign, .. } = chosen?;
-        if *may_be_foreign {
-            Some(Loss::untold(kept))
-        } else {
-            self.draft.cell.known().expect_loss(kept)
+        let cell = &self.draft.cell;
+        let mut loss =
+            if *may_be_foreign { Loss::untold(kept) } else { cell.known().expect_loss(kept)? };
+        // Fencing hides that data from later probes, so the approval request is consulted too.
+        let requested = cell.state.open_run().and_then(|run| run.ask.as_ref()?.1.loss.as_ref());
+        loss.locations = cell.unread_locations();
+        loss.locations.extend(requested.into_iter().flat_map(|loss| loss.locations.clone()));
+        if !loss.locations.is_empty() {
+            loss.upper = Upper::Unknown(Unbound::UnreadData);
         }
+        Some(loss)
     }
 
     /// What an approval is bound to, as it is now.
@@ -436,6 +442,7 @@ fn always_asks(step: &Step) -> bool {
             | StepKind::Action(_)
             | StepKind::Wait { .. }
             | StepKind::Expect { .. }
+            | StepKind::Require { .. }
             | StepKind::RecordLoss { .. }
             | StepKind::RecordNote(_) => false,
         }

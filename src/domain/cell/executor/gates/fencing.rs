@@ -9,7 +9,6 @@ use crate::{
             Executor, approval::asks_later, cancel::gives_back, in_flight::Need,
             observation_retry::is_missed,
         },
-        variables::missing,
     },
     etcd::probe::{evidence::MemberEvidence, observation::Observation, reading::Cause},
     inventory::Member,
@@ -46,16 +45,15 @@ impl Gates<'_, '_> {
                 .ok_or(Blocked::Waiting)?
             {
                 Ok(true) => None,
-                Ok(false) => Some("holds no more".to_owned()),
+                Ok(false) => Some("its `when` no longer holds".to_owned()),
                 Err(error) => {
-                    Some(format!("cannot be evaluated ({} is not known)", missing(&error)))
+                    Some(format!("its `when` is unknown: {}", self.executor.unknown(&error)))
                 }
             };
             if let Some(why) = why {
                 let text = format!(
-                    "it was begun and is not done again, for its `when` {why}: {}. Look at the cluster: people \
-                     may have done the rest",
-                    when.source()
+                    "the interrupted step is not repeated, because {why}. Check whether someone else has repaired the \
+                     cluster"
                 );
                 self.executor.fail_unstarted(
                     run,

@@ -5,6 +5,7 @@
 mod fencing;
 mod no_return;
 mod revalidate;
+mod safety;
 
 use super::{
     Executor,
@@ -17,6 +18,7 @@ use crate::{
     inventory::Mode,
     rules::{
         action::{Call, Changes},
+        expr::Value,
         playbook::model::{ActionCall, Destroys, Show},
     },
     run::{state::Run, todo::At},
@@ -39,6 +41,8 @@ pub(super) struct Clearance {
     pub(super) stale_at: Option<Time>,
     /// The last readings of the member that the step takes down.
     pub(super) quiesced: Option<(MemberName, Box<MemberEvidence>)>,
+    /// The WAL position of the member whose data the step copies, if the playbook did not read it.
+    pub(super) wal: Option<Value>,
 }
 
 /// The gates of one action step.
@@ -64,13 +68,14 @@ impl Gates<'_, '_> {
     pub(super) fn before_start(mut self, call: &Call, since: Time) -> Result<Clearance, Blocked> {
         // Reading the target may have taken long.
         self.check_wanted().inspect_err(|_| self.forget_call())?;
-        let begin_by = self.check_final_probe(since)?;
         self.check_weak_guard(call)?;
         let stale_at = self.check_freshness()?;
+        let wal = self.check_safety(call)?;
+        let begin_by = self.check_final_probe(since)?;
         let Self { executor, run, at, action } = self;
         let quiesced =
             if action.traits.quiesces { executor.quiesced_by(run, at, call)? } else { None };
-        Ok(Clearance { begin_by, stale_at, quiesced })
+        Ok(Clearance { begin_by, stale_at, quiesced, wal })
     }
 
     /// Drops the call that was prepared for this step.

@@ -11,14 +11,18 @@ use crate::{
     },
     rules::{
         action::{Changes, ErrorKind, Failure},
-        expr::Value,
         playbook::model::{Step, StepKind},
     },
     run::{
         state::{Stage, StepRun},
         todo::At,
     },
+    safety::Check,
 };
+
+/// The `require` steps that are repeated after an interruption. They guard fences, which no gate checks for them.
+const REPEATED: [Check; 4] =
+    [Check::QuorumStillLost, Check::NotAVoter, Check::SingleCluster, Check::QuorumPreserved];
 
 /// The maximum age of host readings when a resumed run passes its point of no return. Given more time, operators may
 /// have built a cluster on those hosts.
@@ -29,8 +33,8 @@ const TOO_OLD: &str = "the host checks are out of date because quorate was down 
 const ANEW_MAX: u8 = 3;
 
 impl Gates<'_, '_> {
-    /// After an interruption, repeats the `expect` steps since the last change. Earlier ones may no longer hold because
-    /// of the run's own work. This applies before the first change and before a fence.
+    /// After an interruption, repeats the `expect` and `require` steps since the last change. Earlier ones may no
+    /// longer hold because of the run's own work. This applies before the first change and before a fence.
     pub(super) fn check_expectations(&mut self) -> Result<(), Blocked> {
         let Self { run, at, action, .. } = *self;
         let changes = |step: &Step| matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster());
@@ -71,24 +75,13 @@ impl Gates<'_, '_> {
             .fold(self.executor.fresh(), Time::max)
             .min(self.executor.draft.now);
         for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
-            let (StepKind::Expect { that, message }, Stage::Done { .. }) = (&step.kind, &row.stage)
+            let earlier = At { path: path.clone(), step };
+            let Some(said) = row.output().map_or(Ok(None), |_| self.repeat(&earlier, fresh))?
             else {
                 continue;
             };
-            let expected = At { path: path.clone(), step };
-            let truth = self
-                .executor
-                .truth(run, Some(&expected), that, fresh, &[])
-                .ok_or(Blocked::Waiting)?;
-            if truth == Ok(true) {
-                continue;
-            }
-            let said = self.executor.text(run, &expected, message).ok_or(Blocked::Waiting)?.ok();
-            let said = said.as_ref().and_then(Value::as_str).filter(|_| truth == Ok(false));
             let why = format!(
-                "what step {path} had found is not so any more, or not known. \
-                 Look at the cluster: people may have done the rest{}",
-                said.map(|said| format!(". {said}")).unwrap_or_default()
+                "step {path} no longer holds. Check whether someone else has repaired the cluster. {said}"
             );
             if run.past_return.is_none() {
                 self.executor.cancel(run.id, &why);
@@ -98,6 +91,26 @@ impl Gates<'_, '_> {
             return Err(Blocked::Changed);
         }
         Ok(())
+    }
+
+    /// Evaluates an earlier step again. Returns the reason if it no longer holds.
+    fn repeat(&mut self, at: &At<'_>, fresh: Time) -> Result<Option<String>, Blocked> {
+        let (executor, run) = (&mut *self.executor, self.run);
+        if let StepKind::Expect { that, message } = &at.step.kind {
+            return Ok(
+                match executor.truth(run, Some(at), that, fresh, &[]).ok_or(Blocked::Waiting)? {
+                    Ok(true) => None,
+                    Ok(false) => Some(executor.refusal(run, at, message).ok_or(Blocked::Waiting)?),
+                    Err(error) => Some(executor.unknown(&error)),
+                },
+            );
+        }
+        let StepKind::Require { check, args } = &at.step.kind else { return Ok(None) };
+        if !REPEATED.contains(check) {
+            return Ok(None);
+        }
+        let result = executor.evaluate_step(run, at, *check, args).ok_or(Blocked::Waiting)?;
+        Ok(result.err().map(|failure| failure.message))
     }
 
     /// Treats a stall of quorate or its disk as an interruption, so that no member is fenced on an old probe. Returns

@@ -307,6 +307,7 @@ proptest! {
 #[test]
 fn a_loss_record_reads_back() {
     let record = LossRecord {
+        retained_term: None,
         id: LossId(uuid::Uuid::nil()),
         cluster: "c1".into(),
         run: RunId(uuid::Uuid::nil()),

@@ -14,6 +14,14 @@ impl Loss {
         if let Upper::Read { most: 0, .. } = self.upper {
             return "nothing is lost: every acknowledged write is kept".into();
         }
+        if let Upper::Unknown(cause @ (Unbound::OldMajority | Unbound::LostHistory)) = self.upper {
+            let least = (self.lower > 0).then(|| format!(" (at least {} revisions)", self.lower));
+            return format!(
+                "writes may be lost{}, because {}",
+                least.unwrap_or_default(),
+                cause.in_words()
+            );
+        }
         let revisions = match (self.lower, self.upper.most()) {
             (0, Some(most)) => format!("up to {most} revisions may be lost"),
             (0, None) => "revisions may be lost, how many is not known".into(),
@@ -82,12 +90,16 @@ impl Loss {
         if self.is_nothing() {
             return vec![self.most_rests_on()];
         }
+        if matches!(self.upper, Upper::Unknown(Unbound::OldMajority | Unbound::LostHistory)) {
+            return [self.most_rests_on()].into_iter().chain(self.unread_data()).collect();
+        }
         let mut lines = vec![self.least_rests_on(), self.most_rests_on()];
         lines.extend(self.window.from.map(|from| {
             format!("from {from}: a majority answered a read then, and all that it found is kept")
         }));
         lines.push(self.end_rests_on(self.window.until));
         lines.extend(self.not_read());
+        lines.extend(self.unread_data());
         lines
     }
 
@@ -99,6 +111,12 @@ impl Loss {
             lines.extend(self.not_read());
         }
         lines
+    }
+
+    fn unread_data(&self) -> impl Iterator<Item = String> {
+        self.locations
+            .iter()
+            .map(|location| format!("unread data that may hold these writes: {location}"))
     }
 
     fn not_read(&self) -> Option<String> {
@@ -158,6 +176,11 @@ impl Unbound {
             Self::NoRate => "`etcd.write_rate_max` is not set",
             Self::NoEnd => "nothing shows when the last write was made",
             Self::ClockSet => "the clock was set, and so does not tell how long quorate was away",
+            Self::UnreadData => "data that an earlier run moved aside was not read",
+            Self::OldMajority => {
+                "the replaced members formed a cluster again after the rebuild, and could accept writes"
+            }
+            Self::LostHistory => "most voters lost their data and then elected a leader",
             Self::RateRefuted => "more was written than `etcd.write_rate_max` allows: raise it",
         }
     }

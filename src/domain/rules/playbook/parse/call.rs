@@ -17,10 +17,11 @@ use crate::{
             arguments,
             model::{Arg, OnError, Outline, Playbook, Retry, Step, StepKind, VERIFY_TIMEOUT},
             params::Param,
+            phases::written_steps,
         },
         unread::Unread,
         yaml::{
-            Kind, Node,
+            Node,
             read::{Fields, Names, suggest},
         },
     },
@@ -48,18 +49,13 @@ pub struct Callees {
 
 /// The names of the playbooks that a spec calls, told without reading it.
 pub fn called(spec: &Node) -> Vec<PlaybookName> {
-    let mut found = Vec::new();
-    collect(spec.get("steps"), &mut found);
-    found
+    called_in(spec.get("steps"))
 }
 
-fn collect(steps: Option<&Node>, found: &mut Vec<PlaybookName>) {
-    let Some(Kind::Seq(steps)) = steps.map(|node| &node.kind) else { return };
-    for step in steps {
-        let name = step.get("call").and_then(|call| call.get("playbook")?.as_str());
-        found.extend(name.map(PlaybookName::from));
-        collect(step.get("foreach").and_then(|looped| looped.get("do")), found);
-    }
+/// The names of the playbooks that a list of steps calls, including through its phases.
+pub(crate) fn called_in(steps: Option<&Node>) -> Vec<PlaybookName> {
+    let calls = written_steps(steps).into_iter().filter_map(|step| step.get("call"));
+    calls.filter_map(|call| call.get("playbook")?.as_str()).map(PlaybookName::from).collect()
 }
 
 impl Parser<'_, '_> {
@@ -143,7 +139,7 @@ impl Parser<'_, '_> {
         (self.sink.count() == before).then_some(given)
     }
 
-    fn given(&mut self, node: &Node, scope: &Scope) -> Option<Arg> {
+    pub(super) fn given(&mut self, node: &Node, scope: &Scope) -> Option<Arg> {
         if let Some(source) = node.as_str() {
             let compiled = Template::compile(source, &scope.schema());
             return match compiled {
@@ -245,11 +241,12 @@ pub fn missing(params: &[Param], given: impl Fn(&str) -> bool) -> impl Iterator<
 /// The called steps, and after them what must come true at their end.
 fn with_verify(callee: &Playbook) -> Vec<Step> {
     let mut steps = callee.steps.clone();
-    steps.extend(callee.verify.clone().map(|until| verify_step(until, &steps)));
+    let message = callee.verify_message.clone();
+    steps.extend(callee.verify.clone().map(|until| verify_step(until, message, &steps)));
     steps
 }
 
-fn verify_step(until: Expr, steps: &[Step]) -> Step {
+fn verify_step(until: Expr, message: Option<Template>, steps: &[Step]) -> Step {
     let mut name = "verify".to_owned();
     while steps.iter().any(|step| step.name == name) {
         name.push('_');
@@ -257,7 +254,7 @@ fn verify_step(until: Expr, steps: &[Step]) -> Step {
     let (r#for, timeout, poll) = (Duration::ZERO, VERIFY_TIMEOUT, VERIFY_POLL);
     Step {
         name,
-        kind: StepKind::Wait { until, r#for, timeout, poll },
+        kind: StepKind::Wait { until, r#for, timeout, poll, message },
         when: None,
         timeout,
         retry: Retry::default(),
@@ -266,5 +263,6 @@ fn verify_step(until: Expr, steps: &[Step]) -> Step {
         finally: Vec::new(),
         irreversible: false,
         on_error: OnError::Fail,
+        phase: None,
     }
 }

@@ -1,17 +1,18 @@
 //! The control keys: what a step can be besides an action.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{Around, Parser, SPAN, condition, expression, scope::Scope, steps::Gives};
 use crate::rules::{
     codes,
-    expr::{Template, Type},
+    expr::{Expr, Template, Type},
     playbook::model::{Show, StepKind},
     yaml::{
         Kind, Node,
         read::{Bounds, Fields, Sink, count, duration, list, text, word},
     },
 };
+use crate::safety::Check;
 
 /// Loops inside each other: two are enough for members of zones.
 pub(super) const LOOPS_MAX: usize = 2;
@@ -114,7 +115,7 @@ impl Parser<'_, '_> {
     }
 
     /// An expression that gives a list of names.
-    fn names(&mut self, node: &Node, scope: &Scope) -> Option<crate::rules::expr::Expr> {
+    fn names(&mut self, node: &Node, scope: &Scope) -> Option<Expr> {
         let expr = expression(node, &scope.schema(), self.sink)?;
         let fits = match expr.ty() {
             Type::Any => true,
@@ -145,6 +146,7 @@ impl Parser<'_, '_> {
         let timeout =
             timeout.and_then(|node| duration(node, &SPAN, self.sink).map(|span| (span, node)));
         let poll = fields.get("poll").and_then(|node| duration(node, &POLL, self.sink));
+        let message = fields.get("message").and_then(|node| template(node, scope, self.sink));
         fields.finish(self.sink);
         let until = until.and_then(|node| condition(node, &scope.schema(), self.sink));
         let r#for = r#for.unwrap_or(Duration::ZERO);
@@ -155,17 +157,40 @@ impl Parser<'_, '_> {
             let help = "make `timeout` longer than `for` and `poll` together";
             self.sink.add_help(&codes::OUT_OF_RANGE, &place.span, message, help);
         }
-        Some(StepKind::Wait { until: until?, r#for, timeout, poll })
+        Some(StepKind::Wait { until: until?, r#for, timeout, poll, message })
     }
 
     pub(super) fn expect(&mut self, node: &Node, scope: &Scope) -> Option<StepKind> {
-        let mut fields = Fields::of(node, self.sink)?;
-        let that = fields.need("that", self.sink);
-        let message = fields.need("message", self.sink);
-        fields.finish(self.sink);
-        let that = that.and_then(|node| condition(node, &scope.schema(), self.sink));
-        let message = message.and_then(|node| template(node, scope, self.sink));
-        Some(StepKind::Expect { that: that?, message: message? })
+        let (that, message) = condition_with_message(node, scope, self.sink)?;
+        Some(StepKind::Expect { that, message })
+    }
+
+    /// Reads `require: CHECK` or `require: {check: CHECK, member: …}`.
+    pub(super) fn require(&mut self, node: &Node, scope: &Scope) -> Option<StepKind> {
+        let name = if matches!(node.kind, Kind::Map(_)) { node.get("check") } else { Some(node) };
+        let check = name.and_then(|name| word(name, &Check::ALL.map(Check::name), self.sink));
+        let check = check.and_then(Check::parse);
+        let mut args = BTreeMap::new();
+        if matches!(node.kind, Kind::Map(_)) {
+            let mut fields = Fields::of(node, self.sink)?;
+            fields.need("check", self.sink);
+            for key in ["member", "node", "database"] {
+                let Some(value) = fields.get(key) else { continue };
+                if let Some(check) = check.filter(|check| !check.arguments().contains(&key)) {
+                    let message = format!("the check `{}` takes no `{key}`", check.name());
+                    self.sink.add_help(&codes::NOT_HERE, &value.span, message, "remove it");
+                }
+                args.extend(self.given(value, scope).map(|arg| (key.to_owned(), arg)));
+            }
+            fields.finish(self.sink);
+        }
+        let check = check?;
+        if let Some(key) = check.subject().filter(|key| node.get(key).is_none()) {
+            let message = format!("the check `{}` needs a `{key}`", check.name());
+            let help = format!("write `require: {{check: {}, {key}: …}}`", check.name());
+            self.sink.add_help(&codes::MISSING_KEY, &node.span, message, help);
+        }
+        Some(StepKind::Require { check, args })
     }
 
     pub(super) fn record(&mut self, node: &Node, scope: &Scope) -> Option<StepKind> {
@@ -220,6 +245,21 @@ impl Parser<'_, '_> {
         self.laws.questions.push((node.span.clone(), show.clone()));
         Some(StepKind::Approve(show))
     }
+}
+
+/// Reads a map with the keys `that` and `message`.
+pub(super) fn condition_with_message(
+    node: &Node,
+    scope: &Scope,
+    sink: &mut Sink<'_>,
+) -> Option<(Expr, Template)> {
+    let mut fields = Fields::of(node, sink)?;
+    let that = fields.need("that", sink);
+    let message = fields.need("message", sink);
+    fields.finish(sink);
+    let that = that.and_then(|node| condition(node, &scope.schema(), sink));
+    let message = message.and_then(|node| template(node, scope, sink));
+    that.zip(message)
 }
 
 fn template(node: &Node, scope: &Scope, sink: &mut Sink<'_>) -> Option<Template> {

@@ -6,10 +6,12 @@ use super::{SPAN, STEPS_MAX, TIMEOUT, control, steps};
 use crate::rules::{
     action::{ActionSpec, ArgType, Catalogue, ErrorKind},
     form::{Form, Grammar, Key, key, need, one_of},
-    playbook::{model::Destroys, params::ParamType},
+    playbook::{model::Destroys, params::ParamType, phases},
     vocabulary::PLACES,
     yaml::read::Names,
 };
+
+use crate::safety::Check;
 
 const LIMIT: Form = Form::Duration(SPAN);
 const INT: Form = Form::Int(i64::MIN..=i64::MAX);
@@ -23,19 +25,37 @@ pub fn grammar(catalogue: &Catalogue) -> Grammar {
         key("destroys", Form::words(&Destroys::ALL.map(Destroys::label)), "What it may destroy: that decides which guards hold. Required where a step is irreversible.").or(Destroys::Nothing.label()),
         key("params", Form::named(Names::Snake, Form::Keys(param())), "What a rung, a call or a person gives it, by name."),
         key("timeout", LIMIT, "Limit of a whole run, without waiting for approval, undo and finalizers.").or_span(TIMEOUT),
-        need("steps", step_list(), "What is done, in order. A failure before the point of no return is undone; after it the run parks."),
-        key("verify", Form::Condition, "Must come true within a minute after the last step. Required where something is destroyed."),
+        need("steps", Form::List(Box::new(Form::Either(vec![Form::Part("step"), phase()])), 1..=STEPS_MAX), "The steps and phases, in order. A failure before the point of no return is undone; after it the run parks."),
+        key("verify", Form::Either(vec![Form::Condition, Form::Keys(expect())]), "Must come true within a minute after the last step. Required where something is destroyed."),
     ];
+    Grammar::of_rules("Playbook", spec, step_parts(catalogue))
+}
+
+fn phase() -> Form {
+    let names: Vec<_> = phases::all().iter().map(|phase| phase.name).collect();
+    let about = "Includes the steps of a built-in phase. `quorate explain PHASE` prints them.";
+    Form::Keys(vec![one_of("use", Form::words(&names), about)])
+}
+
+/// The named parts that a list of steps refers to.
+pub(in crate::rules) fn step_parts(catalogue: &Catalogue) -> Vec<(&'static str, Form)> {
     let actions = || catalogue.values().map(|row| one_of(row.name, Form::Part(row.name), row.help));
     let step = beside().into_iter().chain(actions()).chain(controls());
     let entry = entry().into_iter().chain(actions());
     let own = [("step", step.collect()), ("entry", entry.collect()), ("retry", retry())];
     let own = own.into_iter().map(|(name, keys)| (name, Form::Keys(keys)));
-    let parts = own.chain(catalogue.values().map(|row| (row.name, arguments(row))));
-    Grammar::of_rules("Playbook", spec, parts.collect())
+    own.chain(catalogue.values().map(|row| (row.name, arguments(row)))).collect()
 }
 
-fn step_list() -> Form {
+#[rustfmt::skip]
+fn expect() -> Vec<Key> {
+    vec![
+        need("that", Form::Condition, "The condition. An unknown result is evaluated again until the timeout."),
+        need("message", Form::TEMPLATE, "The reason that is reported if it is false."),
+    ]
+}
+
+pub(in crate::rules) fn step_list() -> Form {
     Form::List(Box::new(Form::Part("step")), 1..=STEPS_MAX)
 }
 
@@ -55,9 +75,9 @@ fn param() -> Vec<Key> {
 fn beside() -> Vec<Key> {
     let entries = || Form::list(Form::Part("entry"));
     vec![
-        need("name", Form::name(Names::Snake), "Unique in the playbook; `steps.NAME` in expressions. Beside it stands one action, or one of `foreach`, `wait`, `expect`, `record`, `approve` and `call`."),
+        need("name", Form::name(Names::Snake), "Unique in the playbook; `steps.NAME` in expressions. Beside it stands one action, or one of `foreach`, `wait`, `expect`, `require`, `record`, `approve` and `call`."),
         key("when", Form::Condition, "False: the step is skipped. Unknown: it fails. What stops, masks or empties a member is asked again before each further try, and fails unless it is true still."),
-        key("timeout", LIMIT, "Limit of one try of an action, which has its own otherwise; of `expect`, how long an unknown is read again."),
+        key("timeout", LIMIT, "Limit of one try of an action, which has its own otherwise; of `expect` and `require`, how long an unknown is read again."),
         key("retry", Form::Part("retry"), "Further tries of an action that failed."),
         key("register", Form::name(Names::Snake), "A second name for the output of an action, a loop or a call."),
         key("undo", entries(), "What takes an action back where the run fails before its point of no return: the last step first, the entries of one in their order."),
@@ -82,11 +102,15 @@ fn controls() -> Vec<Key> {
         key("for", Form::Duration(control::FOR), "How long it must hold without a break.").or_span(Duration::ZERO),
         need("timeout", LIMIT, "Then the step fails. No shorter than `for` and `poll` together."),
         key("poll", Form::Duration(control::POLL), "Between two looks.").or_span(control::POLL_DEFAULT),
+        key("message", Form::TEMPLATE, "The reason that is reported after the timeout. It can read parameters and step outputs."),
     ];
-    let expect = vec![
-        need("that", Form::Condition, "False fails at once; unknown is read again until the step's `timeout`."),
-        need("message", Form::TEMPLATE, "What a person reads where it does not hold."),
-    ];
+    let check = || Form::words(&Check::ALL.map(Check::name));
+    let require = Form::Keys(vec![
+        need("check", check(), "The safety check."),
+        key("member", Form::TEMPLATE, "The member to check."),
+        key("node", Form::TEMPLATE, "The node to check."),
+        key("database", Form::Either(vec![INT, HOLE]), "The size of the database that the member will receive, in bytes."),
+    ]);
     let loss = vec![
         need("survivor", HOLE, "The output of the step that chose the survivor."),
         need("rebuilt", HOLE, "The output of the step that restored its data."),
@@ -103,7 +127,8 @@ fn controls() -> Vec<Key> {
     vec![
         one_of("foreach", Form::Keys(foreach), "Runs steps once for each item of a list."),
         one_of("wait", Form::Keys(wait), "Waits until a condition holds."),
-        one_of("expect", Form::Keys(expect), "Fails unless a condition holds now."),
+        one_of("expect", Form::Keys(expect()), "Fails unless a condition holds now."),
+        one_of("require", Form::Either(vec![check(), require]), "Evaluates a safety check early. The engine enforces it anyway before the action that it protects."),
         one_of("record", Form::Keys(record), "Writes into the journal."),
         one_of("approve", Form::Keys(vec![show]), "Where the run asks a person; in mode `auto` it passes if the guards do. Its `output.reachable` lists the members whose hosts answered at the question or at the yes."),
         one_of("call", Form::Keys(call), "Runs the steps of another playbook, and waits for its `verify`."),

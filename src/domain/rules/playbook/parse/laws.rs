@@ -3,9 +3,10 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use crate::rules::{
+    action::Changes,
     codes::{self, Code},
     playbook::{
-        model::{Destroys, Show},
+        model::{ActionCall, Destroys, Show, Step, StepKind, calls},
         params::Param,
     },
     yaml::read::Sink,
@@ -27,6 +28,8 @@ pub(super) struct Laws {
     pub(super) questions: Vec<(Range<usize>, Vec<Show>)>,
     /// Whether a step could not be read: it may be the one that asks, chooses or cannot be taken back.
     pub(super) has_gap: bool,
+    /// Whether a phase has an error. Later problems in phases would only be its consequences.
+    pub(super) has_phase_error: bool,
     pub(super) chose_survivor: bool,
     pub(super) recorded_loss: bool,
     /// Loops inside each other, those of called playbooks too.
@@ -82,6 +85,25 @@ impl Laws {
             Destroys::Nothing => {}
             Destroys::Member => member(params, span, sink),
             Destroys::Data => self.data(span, sink),
+        }
+    }
+
+    /// Warns about a rebuild that never takes down a member other than the restored one.
+    pub(super) fn check_fencing(&self, steps: &[Step], span: &Range<usize>, sink: &mut Sink<'_>) {
+        let own = |step: &&Step| matches!(&step.kind, StepKind::Action(call) if call.traits.builds);
+        let Some(StepKind::Action(restore)) = steps.iter().find(own).map(|step| &step.kind) else {
+            return;
+        };
+        let before_start = steps.split(|step| step.irreversible).next().unwrap_or_default();
+        let fences_other = |call: &&ActionCall| {
+            let moves_data = call.traits.fences && call.traits.changes == Changes::Data;
+            moves_data && call.args.get("member") != restore.args.get("member")
+        };
+        let has_errors = self.has_gap || self.has_phase_error;
+        if !has_errors && !calls(before_start).iter().any(fences_other) {
+            let message = "this rebuild does not fence the other members, so it is refused if one of them has data or can start";
+            let help = "mask and stop each other member and move its data aside, as the phase `fence-others` does";
+            sink.add_help(&codes::MISSING_SAFETY_STEP, span, message, help);
         }
     }
 

@@ -23,7 +23,8 @@ use crate::rules::{
 };
 
 /// Keys that make a step something else than an action.
-pub(super) const CONTROL: &[&str] = &["foreach", "wait", "expect", "record", "approve", "call"];
+pub(super) const CONTROL: &[&str] =
+    &["foreach", "wait", "expect", "record", "approve", "call", "require"];
 
 /// Tries of one step: at the shortest useful delay of 500 ms a thousand take 8 minutes.
 pub(super) const ATTEMPTS: Bounds<u32> = 1..=1000;
@@ -66,6 +67,11 @@ impl Gives {
 impl Parser<'_, '_> {
     /// Reads one step and gives its output to `scope`.
     pub(super) fn step(&mut self, node: &Node, scope: &mut Scope, around: Around) -> Option<Step> {
+        if let Some(phase) = node.get("use") {
+            let message = "`use` is allowed only at the top level of a playbook";
+            self.sink.add(&codes::NOT_HERE, &phase.span, message);
+            return None;
+        }
         let mut fields = Fields::of(node, self.sink)?;
         let name = fields.need("name", self.sink);
         let beside = Beside {
@@ -196,6 +202,7 @@ impl Parser<'_, '_> {
             finally,
             irreversible,
             on_error,
+            phase: None,
         })
     }
 
@@ -303,6 +310,7 @@ impl Parser<'_, '_> {
             finally: Vec::new(),
             irreversible: false,
             on_error,
+            phase: None,
         })
     }
 
@@ -335,6 +343,7 @@ impl Parser<'_, '_> {
             "foreach" => self.foreach(&beside.name, value, scope, around),
             "wait" => (self.wait(value, scope), None),
             "expect" => (self.expect(value, scope), None),
+            "require" => (self.require(value, scope), Some(Gives::new(Type::record([]), []))),
             "record" => {
                 let kind = self.record(value, scope);
                 self.laws.has_gap |= kind.is_none();

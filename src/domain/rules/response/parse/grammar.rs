@@ -39,7 +39,7 @@ pub fn grammar() -> Grammar {
 }
 
 #[rustfmt::skip]
-fn grace() -> Vec<Key> {
+pub(in crate::rules) fn grace() -> Vec<Key> {
     vec![
         need("for", Form::Duration(GRACE), "How long."),
         need("samples", Form::count(SAMPLES), "In so many samples at least."),
@@ -57,7 +57,7 @@ fn quarantine() -> Vec<Key> {
 }
 
 #[rustfmt::skip]
-fn guards() -> Vec<Key> {
+pub(in crate::rules) fn guards() -> Vec<Key> {
     let usual = Guards::default();
     let backoff = vec![
         key("initial", Form::Duration(guards::INITIAL), "After the first failure.").or_span(usual.backoff.initial),
@@ -96,7 +96,7 @@ fn rung() -> Vec<Key> {
 }
 
 #[rustfmt::skip]
-fn approval() -> Vec<Key> {
+pub(in crate::rules) fn approval() -> Vec<Key> {
     let usual = Approval::default();
     vec![
         key("role", Form::words(&Role::ALL.map(Role::label)), "The weakest role that may.").or(usual.role.label()),

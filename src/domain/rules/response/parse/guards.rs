@@ -23,27 +23,31 @@ pub(super) const NODES: Bounds<u32> = 0..=100_000;
 /// The window attempts are counted in.
 pub(super) const WINDOW: Bounds<Duration> = Duration::from_mins(1)..=Duration::from_hours(30 * 24);
 
-pub(super) fn read(node: &Node, sink: &mut Sink<'_>) -> Option<Guards> {
+/// Reads `guards`. Omitted keys keep their `defaults`.
+pub(in crate::rules) fn read(
+    node: &Node,
+    defaults: &Guards,
+    sink: &mut Sink<'_>,
+) -> Option<Guards> {
     let mut fields = Fields::of(node, sink)?;
-    let defaults = Guards::default();
     let tolerance = fields.get("tolerance").and_then(|node| duration(node, &SPAN, sink));
     let cooldown = fields.get("cooldown").and_then(|node| duration(node, &SPAN, sink));
-    let backoff = fields.get("backoff").and_then(|node| backoff(node, sink));
-    let attempts = fields.get("attempts").and_then(|node| attempts(node, sink));
-    let unhealthy = fields.get("max_unhealthy_nodes").map(|node| unhealthy(node, sink));
+    let backoff = fields.get("backoff").and_then(|node| backoff(node, defaults.backoff, sink));
+    let attempts = fields.get("attempts").and_then(|node| attempts(node, defaults.attempts, sink));
+    let limits = defaults.max_unhealthy_nodes;
+    let unhealthy = fields.get("max_unhealthy_nodes").map(|node| unhealthy(node, limits, sink));
     fields.finish(sink);
     Some(Guards {
         tolerance: tolerance.unwrap_or(defaults.tolerance),
         cooldown: cooldown.unwrap_or(defaults.cooldown),
         backoff: backoff.unwrap_or(defaults.backoff),
         attempts: attempts.unwrap_or(defaults.attempts),
-        max_unhealthy_nodes: unhealthy.unwrap_or_default(),
+        max_unhealthy_nodes: unhealthy.unwrap_or(limits),
     })
 }
 
-fn backoff(node: &Node, sink: &mut Sink<'_>) -> Option<Backoff> {
+fn backoff(node: &Node, defaults: Backoff, sink: &mut Sink<'_>) -> Option<Backoff> {
     let mut fields = Fields::of(node, sink)?;
-    let defaults = Backoff::default();
     let initial = fields.get("initial").and_then(|node| duration(node, &INITIAL, sink));
     let factor = fields.get("factor").and_then(|node| number(node, &FACTOR, sink));
     let most = fields.get("max");
@@ -62,9 +66,8 @@ fn backoff(node: &Node, sink: &mut Sink<'_>) -> Option<Backoff> {
     Some(backoff)
 }
 
-fn attempts(node: &Node, sink: &mut Sink<'_>) -> Option<Attempts> {
+fn attempts(node: &Node, defaults: Attempts, sink: &mut Sink<'_>) -> Option<Attempts> {
     let mut fields = Fields::of(node, sink)?;
-    let defaults = Attempts::default();
     let max = fields.get("max").and_then(|node| count(node, &ATTEMPTS, sink));
     let per = fields.get("per").and_then(|node| duration(node, &WINDOW, sink));
     if let Some(then) = fields.get("then") {
@@ -75,7 +78,7 @@ fn attempts(node: &Node, sink: &mut Sink<'_>) -> Option<Attempts> {
 }
 
 /// One limit for the cluster and each zone, or `{cluster, zone}`.
-fn unhealthy(node: &Node, sink: &mut Sink<'_>) -> MaxUnhealthy {
+fn unhealthy(node: &Node, defaults: MaxUnhealthy, sink: &mut Sink<'_>) -> MaxUnhealthy {
     if !matches!(node.kind, Kind::Map(_)) {
         let most = most(node, sink);
         return MaxUnhealthy { cluster: most, zone: most };
@@ -84,7 +87,7 @@ fn unhealthy(node: &Node, sink: &mut Sink<'_>) -> MaxUnhealthy {
     let cluster = fields.get("cluster").and_then(|node| most(node, sink));
     let zone = fields.get("zone").and_then(|node| most(node, sink));
     fields.finish(sink);
-    MaxUnhealthy { cluster, zone }
+    MaxUnhealthy { cluster: cluster.or(defaults.cluster), zone: zone.or(defaults.zone) }
 }
 
 /// `3`, or `40%`.

@@ -3,6 +3,7 @@
 //! SIGKILL can lose a recently acknowledged entry. It is used only on a member that the repair does not need, and never
 //! on one that is still making progress.
 
+use quorate_domain::safety::Role;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -35,6 +36,7 @@ impl Kill {
             undo: Some("host.service.start"),
             quiesces: true,
             fences: true,
+            role: Some(Role::Stop),
             ..ActionSpec::new(
                 "host.service.kill",
                 Changes::Service,

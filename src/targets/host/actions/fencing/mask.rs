@@ -25,6 +25,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgSpec, ArgType, Changes, Done, Failure, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 pub(crate) use crate::host::service::masked;
@@ -41,6 +42,7 @@ impl Mask {
             undo: Some("host.service.unmask"),
             quiesces: true,
             fences: true,
+            role: Some(Role::Mask),
             ..ActionSpec::new(
                 "host.service.mask",
                 Changes::Service,
@@ -70,6 +72,7 @@ impl Mask {
                 hung(),
             ],
             undo: Some("host.service.mask"),
+            role: Some(Role::Unmask),
             ..ActionSpec::new(
                 "host.service.unmask",
                 Changes::Service,

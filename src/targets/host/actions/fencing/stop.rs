@@ -24,6 +24,7 @@ use quorate_domain::{
         action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume, Probed},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// How long a process may take to go after its stop command ended.
@@ -46,6 +47,7 @@ impl Stop {
             fences: true,
             repeats: true, // who was told to end is told once more
             timeout: Duration::from_secs(90),
+            role: Some(Role::Stop),
             ..ActionSpec::new(
                 "host.service.stop",
                 Changes::Service,

@@ -3,6 +3,7 @@
 //! Deleting a machine has it replaced, if a controller manages it. Deleting a Node releases its pods, even those that
 //! still run. A new object with the same name is never deleted.
 
+use quorate_domain::safety::Role;
 use serde_json::Value as Json;
 
 use super::subject::{Subject, kubectl, node, uid, word};
@@ -40,6 +41,7 @@ impl Delete {
                     verbs: &["get", "delete"],
                 },
             ],
+            role: Some(Role::DeleteNode),
             ..ActionSpec::new(
                 "kubernetes.delete",
                 Changes::Nodes,

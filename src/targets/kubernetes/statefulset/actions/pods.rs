@@ -21,6 +21,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Changes, Done, Failure},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// How long a set is waited for to make a pod.
@@ -31,6 +32,7 @@ pub(super) fn all() -> Vec<Verb> {
         args: vec![member()],
         output: Type::record([("there", Type::Bool)]),
         undo: Some("statefulset.close"),
+        role: Some(Role::OpenVolume),
         ..row(
             "statefulset.open",
             Changes::OwnFiles,
@@ -42,6 +44,7 @@ pub(super) fn all() -> Vec<Verb> {
         undo: Some("statefulset.start"),
         quiesces: true,
         fences: true,
+        role: Some(Role::Stop),
         ..row(
             "statefulset.stop",
             Changes::Service,

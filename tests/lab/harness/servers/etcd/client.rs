@@ -218,6 +218,20 @@ impl Etcd {
         revision
     }
 
+    /// Adds this many megabytes in values of 10 kB, the size of a large Kubernetes object. Returns the revision.
+    pub(crate) fn put_megabytes(&self, name: &str, megabytes: u32) -> i64 {
+        use etcd_client::{Txn, TxnOp};
+        let value = "b".repeat(10_000);
+        let batch = |batch: u32| {
+            let puts =
+                (0..100).map(|n| TxnOp::put(format!("bulk{batch}/{n}"), value.as_str(), None));
+            let txn = Txn::new().and_then(puts.collect::<Vec<_>>());
+            let written = self.ask(name, async |mut client: Client| client.txn(txn).await);
+            written.unwrap().header().unwrap().revision()
+        };
+        (0..megabytes).map(batch).max().unwrap()
+    }
+
     /// Raises the alarm that a member's data is not what the others have.
     #[track_caller]
     pub(crate) fn call_corrupt(&self, name: &str) {

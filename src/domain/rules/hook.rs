@@ -1,0 +1,139 @@
+//! Hooks: a user's steps, added to a playbook before or after one of its phases.
+
+use std::ops::Range;
+
+use super::{
+    codes,
+    document::Head,
+    form::{Form, Grammar, key, need, one_of},
+    playbook::{
+        parse::grammar::{step_list, step_parts},
+        phases::{self, items},
+    },
+    yaml::{
+        Node,
+        read::{Fields, Names, Sink, suggest, text},
+    },
+};
+use crate::rules::action::Catalogue;
+
+/// Where a hook's steps go, relative to its anchor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    Before,
+    After,
+}
+
+/// A hook. Its steps are parsed once for each playbook that it applies to, because their types depend on the place.
+#[derive(Debug)]
+pub(crate) struct Hook<'d> {
+    pub(crate) name: String,
+    pub(crate) position: Position,
+    pub(crate) steps: &'d Node,
+    /// Its YAML document.
+    pub(crate) source: &'d str,
+    /// Collects the problems in its steps.
+    pub(crate) sink: Sink<'d>,
+    /// The index of its file.
+    pub(super) file: usize,
+    playbook: Option<(&'d str, Range<usize>)>,
+    anchor: (&'d str, Range<usize>),
+}
+
+impl<'d> Hook<'d> {
+    pub(super) fn parse(
+        head: &Head<'d>,
+        source: &'d str,
+        file: usize,
+        sink: &mut Sink<'d>,
+    ) -> Option<Self> {
+        let mut fields = Fields::of(head.spec, sink)?;
+        let playbook = fields.get("playbook");
+        let (before, after) = (fields.get("before"), fields.get("after"));
+        let steps = fields.need("steps", sink);
+        fields.finish(sink);
+        let (position, anchor) = match (before, after) {
+            (Some(anchor), None) => (Position::Before, anchor),
+            (None, Some(anchor)) => (Position::After, anchor),
+            (Some(_), Some(_)) | (None, None) => {
+                let message = "a hook needs either `before` or `after`";
+                let help = "name one phase, such as `before: fence-others`";
+                sink.add_help(&codes::MISSING_KEY, &head.name_span, message, help);
+                return None;
+            }
+        };
+        let playbook = match playbook {
+            Some(node) => Some((Names::Kebab.read(node, sink)?, node.span.clone())),
+            None => None,
+        };
+        Some(Self {
+            name: head.name.clone(),
+            position,
+            steps: steps?,
+            source,
+            sink: Sink::new(sink.file(), sink.text()),
+            file,
+            playbook,
+            anchor: (text(anchor, sink)?, anchor.span.clone()),
+        })
+    }
+
+    /// Whether it attaches to this top-level item of a playbook. A step is an anchor only in a named playbook.
+    pub(crate) fn attaches_to(&self, playbook: &str, item: &Node) -> bool {
+        let anchor = match &self.playbook {
+            Some((name, _)) if *name == playbook => anchor_name(item),
+            Some(_) => None,
+            None => item.get("use").and_then(Node::as_str),
+        };
+        anchor == Some(self.anchor.0)
+    }
+
+    /// Whether it attaches to any item of a playbook.
+    pub(super) fn applies_to(&self, playbook: &Head<'_>) -> bool {
+        items(playbook.spec.get("steps")).iter().any(|item| self.attaches_to(&playbook.name, item))
+    }
+
+    /// Reports a hook that attaches to none of the playbooks, because it would silently do nothing.
+    pub(super) fn check_anchor(&mut self, playbooks: &[&Head<'_>]) {
+        if playbooks.iter().any(|playbook| self.applies_to(playbook)) {
+            return;
+        }
+        let (anchor, span) = &self.anchor;
+        let Some((name, name_span)) = &self.playbook else {
+            let names: Vec<_> = phases::all().iter().map(|phase| phase.name).collect();
+            let (message, help) = if names.contains(anchor) {
+                let help = "add `builtin` to `rules`, or restore the playbook's `use` line";
+                (format!("no loaded playbook uses the phase `{anchor}`"), Some(help.to_owned()))
+            } else {
+                (format!("there is no phase `{anchor}`"), suggest(anchor, &names))
+            };
+            return self.sink.push(&codes::UNKNOWN_PHASE, span, message, help);
+        };
+        if let Some(playbook) = playbooks.iter().find(|playbook| playbook.name == *name) {
+            let names: Vec<_> =
+                items(playbook.spec.get("steps")).iter().filter_map(anchor_name).collect();
+            let message = format!("{name} has no phase or step `{anchor}`");
+            self.sink.push(&codes::UNKNOWN_PHASE, span, message, suggest(anchor, &names));
+        } else {
+            let names: Vec<_> = playbooks.iter().map(|playbook| playbook.name.as_str()).collect();
+            let message = format!("there is no playbook `{name}`");
+            self.sink.push(&codes::UNKNOWN_PLAYBOOK, name_span, message, suggest(name, &names));
+        }
+    }
+}
+
+fn anchor_name(item: &Node) -> Option<&str> {
+    item.get("use").or(item.get("name"))?.as_str()
+}
+
+/// The keys of a hook.
+#[rustfmt::skip]
+pub fn grammar(catalogue: &Catalogue) -> Grammar {
+    let spec = vec![
+        key("playbook", Form::name(Names::Kebab), "The playbook to extend. By default, every playbook that uses the phase."),
+        one_of("before", Form::TEXT, "The phase that the steps precede. With `playbook`, it can also be a top-level step."),
+        one_of("after", Form::TEXT, "The phase or top-level step that the steps follow."),
+        need("steps", step_list(), "The steps to add, written as in a playbook. They can read the outputs of earlier steps."),
+    ];
+    Grammar::of_rules("Hook", spec, step_parts(catalogue))
+}

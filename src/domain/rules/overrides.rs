@@ -1,0 +1,272 @@
+//! Overrides: changes to the settings of a response, for all clusters or for some.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    Rules, codes,
+    document::Head,
+    expr::Value,
+    form::{Form, Grammar, Key, key, need},
+    playbook::{
+        model::{Arg, Destroys, Playbook},
+        parse::{call::with_param, digest, literal},
+    },
+    response::{
+        Response,
+        parse::{self, grammar as response_keys, guards},
+    },
+    yaml::{
+        Node,
+        read::{Fields, Names, Sink, boolean, list, suggest, word},
+    },
+};
+use crate::{
+    base::id::{ClusterName, PlaybookName},
+    inventory::Mode,
+};
+
+/// What overrides add to the rules, apart from the responses that they change.
+#[derive(Clone, Debug, Default)]
+pub struct Overridden {
+    /// The rules of each cluster that an override names.
+    clusters: BTreeMap<ClusterName, Arc<Rules>>,
+    /// Parameter values, by playbook. They also apply to `quorate plan` and `quorate run`.
+    params: BTreeMap<PlaybookName, BTreeMap<String, Value>>,
+}
+
+impl Rules {
+    /// The rules of one cluster, with the overrides that name it.
+    #[must_use]
+    pub fn for_cluster(self: &Arc<Self>, cluster: &ClusterName) -> Arc<Self> {
+        self.overridden.clusters.get(cluster).unwrap_or(self).clone()
+    }
+
+    /// The clusters that have overrides of their own, and their rules.
+    #[doc(hidden)]
+    pub fn by_cluster(&self) -> impl Iterator<Item = (&ClusterName, &Arc<Self>)> {
+        self.overridden.clusters.iter()
+    }
+
+    /// The parameters of a manual run: the given ones, then those that overrides set.
+    #[doc(hidden)]
+    pub fn manual_params(
+        &self,
+        playbook: &PlaybookName,
+        given: BTreeMap<String, Value>,
+    ) -> BTreeMap<String, Value> {
+        let mut params = self.overridden.params.get(playbook).cloned().unwrap_or_default();
+        params.extend(given);
+        params
+    }
+}
+
+/// An override. Most of it is read when it is applied, because omitted settings come from the response.
+#[derive(Debug)]
+pub(super) struct Override<'d> {
+    /// The index of its file.
+    file: usize,
+    source: &'d str,
+    response: &'d Node,
+    /// Empty for all clusters.
+    clusters: Vec<ClusterName>,
+    is_disabled: bool,
+    playbook: Option<&'d Node>,
+    mode: Option<&'d Node>,
+    params: Option<&'d Node>,
+    grace: Option<&'d Node>,
+    guards: Option<&'d Node>,
+    approval: Option<&'d Node>,
+}
+
+impl<'d> Override<'d> {
+    pub(super) fn parse(
+        head: &Head<'d>,
+        source: &'d str,
+        file: usize,
+        sink: &mut Sink<'_>,
+    ) -> Option<Self> {
+        let mut fields = Fields::of(head.spec, sink)?;
+        let response = fields.need("response", sink);
+        let clusters = fields.get("clusters").map(|node| clusters(node, sink));
+        let is_disabled = fields.get("disabled").and_then(|node| boolean(node, sink));
+        let [playbook, mode, params, grace, guards, approval] =
+            ["playbook", "mode", "params", "grace", "guards", "approval"]
+                .map(|key| fields.get(key));
+        fields.finish(sink);
+        Names::Kebab.read(response?, sink)?;
+        Some(Self {
+            file,
+            source,
+            response: response?,
+            clusters: clusters.unwrap_or_default(),
+            is_disabled: is_disabled.unwrap_or(false),
+            playbook,
+            mode,
+            params,
+            grace,
+            guards,
+            approval,
+        })
+    }
+
+    fn response_name(&self) -> &'d str {
+        self.response.as_str().unwrap_or_default()
+    }
+
+    fn apply(&self, rules: &mut Rules, sink: &mut Sink<'_>) {
+        // It is missing if it has errors of its own, or if another override has disabled it.
+        let Some(response) = rules.responses.remove(self.response_name()) else { return };
+        let mut response = Arc::unwrap_or_clone(response);
+        let grace = self.grace.and_then(|node| parse::grace(node, Some(response.grace), sink));
+        response.grace = grace.unwrap_or(response.grace);
+        if let Some(new) = self.guards.and_then(|node| guards::read(node, &response.guards, sink)) {
+            response.guards = new;
+        }
+        let approval =
+            self.approval.and_then(|node| parse::approval(node, response.approval, sink));
+        response.approval = approval.unwrap_or(response.approval);
+        let playbooks = self.playbooks(&response, rules, sink);
+        self.set_mode(&mut response, &playbooks, sink);
+        self.set_params(&mut response, &playbooks, &mut rules.overridden, sink);
+        response.text = format!("{}\n---\n{}", response.text, self.source);
+        response.digest = digest(&response.text);
+        if !self.is_disabled {
+            rules.responses.insert(response.name.clone(), Arc::new(response));
+        }
+    }
+
+    /// The playbooks of the ladder that `mode` and `params` apply to.
+    fn playbooks(
+        &self,
+        response: &Response,
+        rules: &Rules,
+        sink: &mut Sink<'_>,
+    ) -> Vec<Arc<Playbook>> {
+        let mut names: Vec<_> = response.ladder.iter().map(|rung| rung.playbook.as_str()).collect();
+        if let Some(node) = self.playbook {
+            names = word(node, &names, sink).into_iter().collect();
+        }
+        names.into_iter().filter_map(|name| rules.playbooks.get(name).cloned()).collect()
+    }
+
+    fn set_mode(&self, response: &mut Response, playbooks: &[Arc<Playbook>], sink: &mut Sink<'_>) {
+        let Some(node) = self.mode else { return };
+        let mode = word(node, &Mode::ALL.map(Mode::label), sink).and_then(Mode::parse);
+        let destructive = playbooks.iter().find(|playbook| playbook.destroys != Destroys::Nothing);
+        if let Some(playbook) = destructive.filter(|_| mode == Some(Mode::Auto)) {
+            let message = format!("an override cannot remove the approval of {}", playbook.name);
+            let help = "only `mode: auto` on the cluster runs a destructive playbook without approval; \
+                        use `playbook` to select one that destroys nothing";
+            return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
+        }
+        for rung in &mut response.ladder {
+            if playbooks.iter().any(|playbook| playbook.name == rung.playbook) {
+                rung.mode = mode;
+            }
+        }
+    }
+
+    fn set_params(
+        &self,
+        response: &mut Response,
+        playbooks: &[Arc<Playbook>],
+        overridden: &mut Overridden,
+        sink: &mut Sink<'_>,
+    ) {
+        let Some(mut fields) = self.params.and_then(|node| Fields::of(node, sink)) else { return };
+        let declared = playbooks.iter().flat_map(|playbook| &playbook.params);
+        let mut names: Vec<_> = declared.map(|param| param.name.as_str()).collect();
+        names.sort_unstable();
+        names.dedup();
+        for (key, node) in fields.rest() {
+            if !names.contains(&key.name.as_str()) && !playbooks.is_empty() {
+                let message = format!("no selected playbook has a parameter `{}`", key.name);
+                sink.push(&codes::BAD_WITH, &key.span, message, suggest(&key.name, &names));
+            }
+            let Some(value) = literal(node) else {
+                sink.wanted(node, "a parameter's value");
+                continue;
+            };
+            let arg = Arg::Literal(value.clone());
+            let has_param = |playbook: &&Arc<Playbook>| {
+                playbook.params.iter().any(|param| param.name == key.name)
+            };
+            for playbook in playbooks.iter().filter(has_param) {
+                if let Err((message, help)) = with_param(playbook, &key.name, &arg) {
+                    sink.push(&codes::BAD_WITH, &node.span, message, help);
+                }
+                let rungs = response.ladder.iter_mut();
+                for rung in rungs.filter(|rung| rung.playbook == playbook.name) {
+                    rung.with.insert(key.name.clone(), arg.clone());
+                }
+                let params = overridden.params.entry(playbook.name.clone()).or_default();
+                params.insert(key.name.clone(), value.clone());
+            }
+        }
+    }
+}
+
+fn clusters(node: &Node, sink: &mut Sink<'_>) -> Vec<ClusterName> {
+    let Some(items) = list(node, sink) else { return Vec::new() };
+    if items.is_empty() {
+        let help = "name a cluster, or remove `clusters` to apply the override to all";
+        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "`clusters` is empty", help);
+    }
+    items.iter().filter_map(|item| Names::Kebab.read(item, sink)).map(ClusterName::from).collect()
+}
+
+/// Applies the overrides for all clusters in file order, then those for named clusters. `known` has the name of every
+/// response, including those with errors.
+pub(super) fn apply(
+    overrides: &[Override<'_>],
+    known: &[&str],
+    rules: &mut Rules,
+    sinks: &mut [Sink<'_>],
+) {
+    let mut by_cluster: BTreeMap<&ClusterName, Vec<usize>> = BTreeMap::new();
+    for (index, one) in overrides.iter().enumerate() {
+        let (name, sink) = (one.response_name(), &mut sinks[one.file]);
+        if !known.contains(&name) {
+            let message = format!("there is no response `{name}` to override");
+            sink.push(&codes::UNKNOWN_OVERRIDE, &one.response.span, message, suggest(name, known));
+        } else if one.clusters.is_empty() {
+            one.apply(rules, sink);
+        }
+        for cluster in &one.clusters {
+            by_cluster.entry(cluster).or_default().push(index);
+        }
+    }
+    // Clusters with the same overrides share one copy of the rules.
+    let mut shared: BTreeMap<Vec<usize>, Arc<Rules>> = BTreeMap::new();
+    let mut clusters = BTreeMap::new();
+    for (cluster, indexes) in by_cluster {
+        let own = shared.entry(indexes).or_insert_with_key(|indexes| {
+            let mut own = rules.clone();
+            for one in indexes.iter().map(|index| &overrides[*index]) {
+                one.apply(&mut own, &mut sinks[one.file]);
+            }
+            Arc::new(own)
+        });
+        clusters.insert(cluster.clone(), own.clone());
+    }
+    rules.overridden.clusters = clusters;
+}
+
+/// The keys of an override.
+#[rustfmt::skip]
+pub fn grammar() -> Grammar {
+    let name = || Form::name(Names::Kebab);
+    let optional = |keys: Vec<Key>| Form::Keys(keys.into_iter().map(|one| key(one.name, one.form, one.about)).collect());
+    let spec = vec![
+        need("response", name(), "The response to change. Settings that the override omits keep their values."),
+        key("clusters", Form::some(name()), "The clusters that it applies to. By default, all of them."),
+        key("disabled", Form::Bool, "Whether the response is turned off.").or(false),
+        key("playbook", name(), "The playbook of the ladder that `mode` and `params` apply to. By default, all of them."),
+        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing."),
+        key("params", Form::map(Form::Anything), "Parameter values. They also apply to `quorate plan` and `quorate run`."),
+        key("grace", optional(response_keys::grace()), "As in a response."),
+        key("guards", optional(response_keys::guards()), "As in a response."),
+        key("approval", optional(response_keys::approval()), "As in a response."),
+    ];
+    Grammar::of_rules("Override", spec, Vec::new())
+}

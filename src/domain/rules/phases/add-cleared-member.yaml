@@ -1,0 +1,54 @@
+title: Add the member
+after: [clear-member]
+steps:
+    # If the quorum is lost before the point of no return, the run gives way to the quorum repair.
+    - name: led_again
+      wait:
+        until: >-
+          etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)
+          || (!has(steps.remove.output) && etcd.verdict in ["lost", "single"] && !etcd.has_quorum)
+        timeout: 10m
+        poll: 1s
+        message: "No member became leader. Check the logs of the members and the network between them."
+    - name: still_up
+      expect:
+        that: '!has(etcd.has_quorum) || etcd.has_quorum || !(etcd.verdict in ["lost", "single"])'
+        message: "The cluster has lost its quorum meanwhile, and that goes first: ${params.member} was not added."
+
+    # A failed join is cleaned up, and `joined` reports it.
+    - name: join
+      on_error: continue
+      foreach:
+        in: '[params.member]'
+        as: m
+        do:
+          - name: again
+            call:
+              playbook: etcd-join-member
+              with:
+                member: "${m}"
+                source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
+                max_lag: "${params.max_lag}"
+                unmounted: "${m in steps.place_now.output.unmounted}"
+    - name: joined
+      expect:
+        that: 'params.member in etcd.voters'
+        message: "${params.member} did not join: ${steps.join.why[params.member]}. The cluster works without it."
+
+    # A new voter can be unresponsive for 7 seconds.
+    - name: compare
+      on_error: continue
+      etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
+      retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}
+
+    # A member whose data differs does not stay. This undo removes it, and the undo of the join does the rest.
+    - name: differs
+      when: 'has(steps.compare.output) && !steps.compare.output.equal && params.member in steps.join.output && !has(steps.remove.output)'
+      host.service.mask: {member: "${params.member}"}
+      undo:
+        - etcd.member_remove: {id: "${steps.join.output[params.member].again.add.id}"}
+          retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+        - host.service.unmask: {member: "${params.member}"}
+    - name: same
+      when: 'has(steps.compare.output)'
+      require: members-agree

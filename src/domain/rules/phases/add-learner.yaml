@@ -1,0 +1,136 @@
+title: Add the member as a learner
+before: [promote-learner]
+steps:
+    # A service manager may be about to restart a voter.
+    - name: quorum_back
+      when: 'has(etcd.verdict) && etcd.verdict == "lost" && !has(etcd.members[params.source].permanence)'
+      wait:
+        until: 'etcd.verdict != "lost"'
+        timeout: 30s
+        poll: 1s
+        message: "The quorum did not come back. Run `quorate clusters ${cluster.name}` to see every member."
+      on_error: continue
+
+    # Without a quorum, each later step would be retried for 15 minutes before anyone is notified.
+    - name: has_quorum
+      expect:
+        that: '!has(etcd.verdict) || etcd.verdict != "lost"'
+        message: "${params.member} was not added, for the quorum is lost: ${etcd.reason}. Start the voters that are down and have their data, and no other; or give this run up."
+
+    # Otherwise it would join on the disk below the mount point, and the next mount would hide its data.
+    - name: mounted
+      expect:
+        that: >-
+          params.unmounted || !has(etcd.members[params.member].unmounted)
+          || (has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
+        message: >-
+          ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Mount that volume, or the one
+          that takes its place. If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`
+
+    # etcd refuses to add a member until all voters have been connected for 5 seconds, and a stopped cluster names its
+    # leader for 2 more. The undo applies if the caller has no point of no return: it removes a new voter while that
+    # still votes, but keeps one that works or has another ID. The finalizer removes a leftover learner, which would
+    # block every later join.
+    - name: add
+      etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
+      retry: {attempts: 80, delay: 250ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
+      undo:
+        - etcd.member_remove: {id: "${self.output.id}"}
+          when: >-
+            has(self.output) && params.member in etcd.voters && etcd.members[params.member].id == self.output.id
+            && (params.on_trial || (has(etcd.members[params.member].follows) && !etcd.members[params.member].follows))
+          retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+        - host.service.mask: {member: "${params.member}"}
+          when: '!(params.member in etcd.voters)'
+        - host.service.stop: {member: "${params.member}"}
+          when: '!(params.member in etcd.voters)'
+          timeout: 90s
+        - etcd.data_out: {member: "${params.member}", to: failed}
+          when: '!(params.member in etcd.voters)'
+      finally:
+        - etcd.member_remove: {id: "${has(self.output) ? self.output.id : etcd.members[params.member].id}"}
+          when: 'etcd.members[params.member].learner'
+
+    # A learner keeps naming a leader that is gone, so it must be known as a learner before it starts.
+    - name: listed
+      wait:
+        until: 'has(etcd.members[params.member].started)'
+        timeout: 1m
+        poll: 250ms
+        message: "${params.member} did not appear in the member list. Run `quorate clusters ${cluster.name}` to see every member."
+
+    # The finalizer masks a member that did not join, because it would start as a separate cluster. Without a quorum,
+    # `voters` is unknown, and `learner` is known only after a promotion. A promoted member that has its data stays
+    # unmasked.
+    - name: args
+      host.service.set_args:
+        member: "${params.member}"
+        args:
+          initial-cluster-state: existing
+          initial-cluster: "${steps.add.output.initial_cluster}"
+      finally:
+        - host.service.mask: {member: "${params.member}"}
+          when: >-
+            !has(etcd.voters) && has(etcd.members[params.member].learner)
+              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
+            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
+            : !(params.member in etcd.voters)
+        - host.service.reset_args: {member: "${params.member}"}
+    - name: unmask
+      host.service.unmask: {member: "${params.member}"}
+      finally:
+        - host.service.mask: {member: "${params.member}"}
+          when: >-
+            !has(etcd.voters) && has(etcd.members[params.member].learner)
+              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
+            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
+            : !(params.member in etcd.voters)
+    - name: start_learner
+      host.service.start: {member: "${params.member}"}
+      timeout: 2m
+      finally:
+        - host.service.stop: {member: "${params.member}"}
+          when: 'etcd.members[params.member].learner'
+        - etcd.data_out: {member: "${params.member}", to: failed}
+          when: 'etcd.members[params.member].learner'
+
+    # A learner that receives a snapshot can be unresponsive for 7 seconds.
+    - name: caught_up
+      wait:
+        until: >-
+          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
+          || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+        timeout: 20m
+        poll: 500ms
+        message: "${params.member} did not catch up. Check the log of ${params.member} and its connection to ${params.source}."
+
+    # Allow for a host that is rebooting.
+    - name: stays_down
+      when: '[params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed) || (has(etcd.verdict) && etcd.verdict == "lost")'
+      wait:
+        until: >-
+          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (etcd.members[params.source].closed && hosts[hosts.of_member(params.source)].reachable)
+          || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+        for: 30s
+        timeout: 20m
+        poll: 1s
+        message: "${params.member} did not catch up. Check the log of ${params.member} and its connection to ${params.source}."
+    - name: source_lives
+      expect:
+        that: '!has(etcd.members[params.source].permanence)'
+        message: "${params.source}, from which ${params.member} gets its data, is gone for good, too: what the other voters hold is the cluster now. Give this run up; the next one starts from the best of them."
+    - name: source_runs
+      expect:
+        that: '(!has(etcd.members[params.source].closed) || !etcd.members[params.source].closed) && etcd.verdict != "lost"'
+        message: >-
+          ${etcd.members[params.source].closed
+          ? params.source + ", from which " + params.member + " gets its data, does not run any more. Start it."
+          : "The quorum was lost while " + params.member + " joined. Start the voters that are down and have their data, and no other; or give this run up."}
+    - name: runs
+      expect:
+        that: '!etcd.members[params.member].closed'
+        message: "${params.member} ended before it had caught up: its own log says why"

@@ -1,0 +1,53 @@
+title: Add the members back
+after: [retire-member]
+steps:
+    - name: led_again
+      wait:
+        until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'
+        timeout: 10m
+        poll: 1s
+        message: "No member became leader. Check the logs of the members and the network between them."
+
+    # A failed join is cleaned up, and `joined` reports it.
+    - name: join
+      on_error: continue
+      foreach:
+        in: '([params.member] + params.also).filter(m, m in steps.away.output)'
+        as: m
+        do:
+          - name: again
+            call:
+              playbook: etcd-join-member
+              with:
+                member: "${m}"
+                source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
+                max_lag: "${params.max_lag}"
+                unmounted: "${m in steps.units_now.output[m].place_now.unmounted}"
+    - name: joined
+      expect:
+        that: 'params.member in etcd.voters'
+        message: "${params.member} was taken out and did not join again: ${steps.join.why[params.member]}. The cluster works without it. Put that right and resume."
+    - name: joined_also
+      foreach:
+        in: 'params.also.filter(m, m in steps.away.output)'
+        as: m
+        do:
+          - name: joined_one
+            expect:
+              that: 'm in etcd.voters'
+              message: "${m} was taken out and did not join again: ${steps.join.why[m]}. The cluster works without it. Put that right and resume."
+    - name: left_out
+      foreach:
+        in: 'params.also.filter(m, m in steps.remove_also.output && !(m in steps.away.output) && !(m in etcd.voters))'
+        as: m
+        do:
+          - name: report
+            record:
+              note: "${m} was taken out of the cluster, and its host does not answer. When it is back, its old member ends by itself, and etcd-rejoin-member brings a new one in."
+
+    # A new voter can be unresponsive for 7 seconds.
+    - name: compare
+      etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
+      retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}
+    - name: same
+      require: members-agree

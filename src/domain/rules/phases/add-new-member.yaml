@@ -1,0 +1,33 @@
+title: Add the new member
+after: [retire-old-member]
+steps:
+    - name: led_again
+      wait:
+        until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'
+        timeout: 10m
+        poll: 1s
+        message: "No member became leader. Check the logs of the members and the network between them."
+
+    # A failed join is cleaned up, and `joined` reports it.
+    - name: join
+      on_error: continue
+      foreach:
+        in: '[params.member]'
+        as: m
+        do:
+          - name: again
+            call:
+              playbook: etcd-join-member
+              with:
+                member: "${m}"
+                source: "${etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)[0]}"
+                max_lag: "${params.max_lag}"
+    - name: joined
+      expect:
+        that: 'params.member in etcd.voters'
+        message: "${params.old} was taken out, and ${params.member} did not join: ${steps.join.why[params.member]}. The cluster works without it. Put that right and resume."
+
+    # A new voter can be unresponsive for 7 seconds.
+    - name: compare
+      etcd.compare: {members: "${etcd.voters.filter(v, has(etcd.members[v].alive) && etcd.members[v].alive)}"}
+      retry: {attempts: 15, delay: 1s, on: [moved, timeout, unavailable]}

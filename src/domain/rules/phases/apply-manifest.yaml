@@ -1,0 +1,77 @@
+title: Apply the manifest
+after: [check-manifest]
+needs_approval: true
+steps:
+    # The approval may have been pending for a long time.
+    - name: still_needed
+      expect:
+        that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
+        message: The nodes came back meanwhile, or others work on them by now. Nothing was applied.
+
+    # Health checks hold back while many nodes are unhealthy, and would then replace the last ones to recover.
+    - name: checks
+      kubernetes.pause_health_checks: {despite: "${params.despite}"}
+      finally: [{kubernetes.resume_health_checks: {}}]
+
+    # Only nodes that are excluded now. One that is cordoned later has not recovered.
+    - name: kept_away
+      foreach:
+        in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
+        as: node
+        do:
+          - name: not_waited_for
+            record: {note: "${node} is kept away by somebody else, and is not waited for."}
+
+    # Fails while Argo CD or Flux is rolling it out, or if that cannot be determined.
+    - name: gitops
+      when: 'size(steps.tried.output.namespaces) == 1'
+      kubernetes.pause_gitops:
+        kind: daemonset
+        namespace: "${steps.tried.output.namespaces.map(name, steps.tried.output.namespaces[name])[0]}"
+        name: "${steps.tried.output.namespaces.map(name, name)[0]}"
+      finally: [{kubernetes.resume_gitops: {}}]
+    - name: apply
+      kubernetes.apply:
+        file: "${params.file}"
+        sha256: "${params.sha256}"
+        conflicts: "${params.conflicts}"
+        diff: "${steps.tried.output.diff}"
+      retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
+
+    # Wait until all nodes are ready, or until the rest are few enough to be repaired one by one.
+    - name: helps
+      on_error: continue
+      wait:
+        until: >-
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        for: 10s
+        timeout: 10m
+        poll: 5s
+        message: "The nodes did not become ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
+
+    # Keep the health checks paused for the slowest nodes, even if the repair failed.
+    - name: last_ones
+      when: 'steps.checks.output.any'
+      on_error: continue
+      wait:
+        until: >-
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
+            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.apply.output.at)))
+        timeout: 10m
+        poll: 5s
+        message: "Some nodes are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
+
+    # A node that has become unreachable has not recovered.
+    - name: ready
+      expect:
+        that: >-
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
+            && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
+        message: >-
+          The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
+          are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
+          when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason …` does that.

@@ -1,0 +1,58 @@
+title: Confirm that the join has failed
+steps:
+    # A second voter that was added but never started costs the quorum, and its member list could never be read.
+    - name: leads_itself
+      when: 'params.datastore == "etcd" && etcd.verdict == "single"'
+      expect:
+        that: 'etcd.voters.all(m, has(etcd.members[m].follows) && etcd.members[m].follows)'
+        message: >-
+          The only voter that was seen, ${etcd.voters.join(", ")}, has no quorum. Of two voters one alone is none: was another one
+          added, and not as a learner? Nothing was changed. Either start that one (--initial-cluster-state=existing) and run this
+          again; or see that it stays off, copy the data of ${etcd.voters.join(", ")}, start it once with --force-new-cluster, and then without.
+    - name: quorum
+      when: 'params.datastore == "etcd"'
+      expect:
+        that: 'etcd.has_quorum'
+        message: >-
+          etcd has no quorum, and nobody can be taken out without one. Of two voters one alone is none. Nothing was changed.
+          Either start the one that was added (--initial-cluster-state=existing) and run this again, or give it up:
+          `quorate attest ${cluster.name} MEMBER --gone --reason …`, then
+          `quorate run etcd-rebuild-hosts --cluster ${cluster.name} --reason …`.
+    - name: found
+      kubernetes.node: {host: "${params.host}", name: "${params.node}"}
+      register: was
+    - name: failed_join
+      expect:
+        that: '!was.there || (was.on_host && !was.ready && age(was.made_at) <= params.max_age)'
+        message: "The node ${params.node} is ready, is older than `max_age`, or is not on ${params.host}: its join did not fail. Nothing was changed."
+
+    # The name may be mistyped, and the host may be a working node.
+    - name: no_other
+      expect:
+        that: '!nodes.exists(n, n != params.node && has(nodes[n].host) && nodes[n].host == params.host)'
+        message: "${params.host} is another node of this cluster. Nothing was changed."
+
+    # Its pod would be stopped and its certificates moved.
+    - name: no_voter
+      when: 'params.datastore != "etcd" && has(etcd.voters)'
+      expect:
+        that: '!etcd.voters.exists(m, etcd.members[m].host == params.host)'
+        message: "${params.host} has a voter of etcd, which only `datastore=etcd` takes out. Nothing was changed."
+    - name: member
+      foreach:
+        in: >-
+          params.datastore != "etcd" ? [] : etcd.members.filter(m, etcd.members[m].host == params.host && has(etcd.members[m].started))
+        as: m
+        do:
+          # Only its node shows that a voter that has served is new.
+          - name: new_member
+            expect:
+              that: 'was.there || etcd.members[m].learner || !etcd.members[m].started'
+              message: "${m} is a voter that has taken part, and there is no node that shows it to be new. Nothing was changed."
+          - name: arithmetic
+            expect:
+              that: >-
+                etcd.members[m].learner || (size(etcd.voters) > 1
+                && etcd.voters.filter(v, v != m && has(etcd.members[v].follows) && etcd.members[v].follows).size()
+                  >= quorum(size(etcd.voters) - 1))
+              message: "Without ${m} too few voters would be left. Nothing was changed."

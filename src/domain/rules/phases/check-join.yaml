@@ -1,0 +1,53 @@
+title: Check the host
+before: [join-node]
+steps:
+    # Keep a second quorate from repairing the same cluster. A parked run keeps its claim.
+    - name: claim
+      etcd.claim: {}
+      finally: [{etcd.unclaim: {}}]
+    - name: found
+      kubernetes.node: {host: "${params.host}", name: "${params.node}"}
+    - name: new
+      expect:
+        that: '!steps.found.output.there'
+        message: "There is a node ${params.node} already. Nothing was changed. If its join has failed: node-join-revert."
+    - name: no_other
+      expect:
+        that: '!nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
+        message: "${params.host} is a node of this cluster already, under another name. Nothing was changed."
+    - name: kubelet
+      host.service.diagnose: {host: "${params.host}", service: kubelet}
+    - name: at_rest
+      expect:
+        that: '!steps.kubelet.output.running'
+        message: "A kubelet runs on ${params.host} already, perhaps as another node. Nothing was changed."
+    - name: member
+      foreach:
+        in: 'etcd.members.filter(m, etcd.members[m].host == params.host && !(m in etcd.voters))'
+        as: m
+        do:
+          - name: room_for_it
+            expect:
+              that: >-
+                etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
+              message: "The cluster is unhealthy, or another member is joining: etcd takes one at a time. Nothing was changed."
+          - name: unit
+            host.service.look: {member: "${m}"}
+          # A static pod counts as running while its manifest is in place, but has no process without a kubelet.
+          - name: blank
+            expect:
+              that: >-
+                (cluster.etcd.layout == "static_pods" ? !has(steps.unit.output.pid) : !steps.unit.output.running)
+                && steps.unit.output.data != "present" && !has(steps.unit.output.unwritable)
+                && !has(etcd.members[m].taken)
+                && (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
+              message: "${m} runs, has data, cannot write any, or was masked by somebody. Nothing was changed. etcd-rejoin-member puts old data aside."
+          - name: joinable
+            expect:
+              that: '!has(steps.unit.output.unjoinable)'
+              message: "${m} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
+          - name: database
+            etcd.space: {}
+            retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
+          - name: its_room_enough
+            require: {check: enough-space, member: "${m}", database: "${steps.database.output.bytes}"}

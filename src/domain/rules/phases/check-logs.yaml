@@ -1,0 +1,63 @@
+title: Check the members' data
+before: [start-in-order]
+steps:
+    # Without a leader, the next election decides what the cluster holds. A voter whose data was replaced could elect
+    # one that lags. It must be stopped if it runs, or attested if it is down.
+    - name: remember
+      foreach:
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].replaced) && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"])
+            && !(has(etcd.members[m].permanence) && etcd.members[m].data == "present"))
+        as: m
+        do:
+          - name: remembers
+            require: {check: own-data, member: "${m}"}
+
+    # Find the members that hang, and those that a manual restore has pointed at another directory.
+    - name: units
+      on_error: continue
+      foreach:
+        in: >-
+          etcd.voters.filter(m, (has(etcd.members[m].data) || etcd.members[m].may_run) && !etcd.members[m].serving
+            && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"]))
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: next
+            host.service.look: {member: "${m}"}
+          - name: blank
+            when: 'steps.next.output.running && has(steps.next.output.data) && steps.next.output.data != "present"'
+            record:
+              note: "${m} has no data and is started again and again: it could elect a member that lacks writes, so only members that have them all are started. To have the others started, too: stop the service of ${m}, then run this again."
+    - name: same_places
+      expect:
+        that: >-
+          !steps.units.output.exists(m, has(steps.units.output[m].next.repointed)
+            && !(has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested"))
+        message: >-
+          Nobody was started, because of
+          ${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m, m + ": " + steps.units.output[m].next.repointed).join("; ")}.
+          If people are restoring the cluster, they start it when all hosts are done.
+
+    # A forced member's WAL would look like the best one. An operator must decide which cluster is meant.
+    - name: forced
+      foreach:
+        in: 'steps.units.output.filter(m, size(etcd.voters) > 1 && has(steps.units.output[m].next.lists) && !has(etcd.members[m].permanence))'
+        as: m
+        do:
+          - name: not_forced
+            require: {check: own-data, member: "${m}"}
+
+    # Lost data is not always visible, for example after a machine was rolled back. A write may then be in only one WAL.
+    - name: logs
+      on_error: continue
+      foreach:
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].data) && etcd.members[m].data == "present"
+            && !(has(etcd.verdict) && etcd.verdict in ["healthy", "degraded"]))
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: log
+            etcd.log: {member: "${m}"}
+            retry: {attempts: 2, on: [timeout, unavailable]}

@@ -1,0 +1,59 @@
+title: Check the replacement and take a snapshot
+steps:
+    # Keep a second quorate from repairing the same cluster. A parked run keeps its claim.
+    - name: claim
+      etcd.claim: {}
+      finally: [{etcd.unclaim: {}}]
+    - name: fit
+      expect:
+        that: >-
+          etcd.verdict == "degraded" && params.member in etcd.voters
+          && hosts[hosts.of_member(params.member)].reachable
+        message: "${params.member} is not a voter of a cluster that goes on without it, or its host does not answer. Nothing was changed."
+    - name: fit_also
+      expect:
+        that: 'params.also.all(v, v != params.member && v in etcd.voters)'
+        message: "`also` names somebody who is not another voter of this cluster. Nothing was changed."
+    - name: units
+      foreach:
+        in: >-
+          ([params.member] + params.also)
+          .filter(m, has(hosts[hosts.of_member(m)].reachable) && hosts[hosts.of_member(m)].reachable)
+        as: m
+        do:
+          - name: place
+            call: {playbook: etcd-check-place, with: {member: "${m}"}}
+
+    # etcd accepts no new member while another voter is down, so the removal would only reduce the cluster.
+    - name: others
+      expect:
+        that: >-
+          etcd.voters.all(v, v == params.member || v in params.also
+            || (has(etcd.members[v].alive) && etcd.members[v].alive))
+        message: >-
+          Another voter is down, too, and until all are there etcd takes no new member. Nothing was changed. Bring the
+          other one back first; if it is lost for good as well, say so by `quorate attest`: then all of them are replaced.
+    - name: led
+      wait:
+        until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'
+        timeout: 1m
+        poll: 1s
+        message: "No member became leader. Check the logs of the members and the network between them."
+
+    # Snapshot the leader, and check that each new member can hold the database.
+    - name: leader
+      foreach:
+        in: 'etcd.voters.filter(v, has(etcd.members[v].leader) && etcd.members[v].leader)'
+        as: m
+        do:
+          - name: save
+            etcd.snapshot: {member: "${m}"}
+            timeout: 10m
+            retry: {attempts: 2, delay: 1s, on: [timeout, unavailable, moved]}
+          - name: joining
+            foreach:
+              in: '([params.member] + params.also).filter(j, j in steps.units.output)'
+              as: j
+              do:
+                - name: its_room_enough
+                  require: {check: enough-space, member: "${j}", database: "${steps.save.output.bytes}"}

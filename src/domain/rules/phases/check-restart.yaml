@@ -1,0 +1,19 @@
+title: Check that the member can be restarted
+before: [restart-member]
+steps:
+    - name: state
+      host.service.look: {member: "${params.member}"}
+    - name: own_machine
+      expect:
+        that: >-
+          !has(steps.state.output.owner) || !has(etcd.members[params.member].id)
+          || steps.state.output.owner == etcd.members[params.member].id
+        message: "What runs on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was stopped. Look where its `address` leads."
+    - name: running
+      expect:
+        that: 'steps.state.output.running'
+        message: "${params.member} is no longer running, so there is nothing to restart. Check whether someone is working on it."
+    - name: own_data
+      require: {check: own-data, member: "${params.member}"}
+    - name: can_start
+      require: {check: restartable, member: "${params.member}"}

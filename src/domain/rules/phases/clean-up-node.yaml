@@ -1,0 +1,56 @@
+title: Clean up the node
+after: [remove-joined-member]
+steps:
+    # From here, a ready node is one that an operator has fixed. Each part is tried even if an earlier one failed.
+    - name: heard
+      on_error: continue
+      wait:
+        until: 'api.verdict in ["up", "degraded"]'
+        timeout: 2m
+        poll: 1s
+        message: "No API server answers, so the state of ${params.node} is unknown. Check the control plane."
+    - name: kubelet
+      when: >-
+        !was.keeps_services && !steps.again.output.keeps_services && has(api.verdict) && api.verdict in ["up", "degraded"]
+        && !(has(nodes[params.node].ready) && nodes[params.node].ready)
+      on_error: continue
+      host.service.halt: {host: "${params.host}", service: kubelet}
+
+    # Only after the kubelet has stopped, or it would register the node again.
+    - name: node
+      when: >-
+        has(steps.kubelet.output) && has(api.verdict) && api.verdict in ["up", "degraded"]
+        && !(has(nodes[params.node].ready) && nodes[params.node].ready)
+      on_error: continue
+      kubernetes.forget_node: {host: "${params.host}", name: "${params.node}"}
+      retry: {attempts: 5, delay: 2s, on: [conflict, timeout, unavailable]}
+
+    # Certificates are moved only after the kubelet has stopped.
+    - name: clear
+      on_error: continue
+      foreach:
+        in: 'params.datastore == "dqlite" ? ["1-pods", "2-certificates", "3-dqlite"] : ["1-pods", "2-certificates"]'
+        as: part
+        do:
+          - name: leave
+            when: >-
+              has(steps.kubelet.output) && has(api.verdict) && api.verdict in ["up", "degraded"]
+              && !(has(nodes[params.node].ready) && nodes[params.node].ready)
+            host.run: {host: "${params.host}", argv: [/etc/quorate/leave, "${part}", "${run.id}"], changes: data}
+            timeout: 5m
+    - name: not_mended
+      expect:
+        that: '!(has(nodes[params.node].ready) && nodes[params.node].ready)'
+        message: "${params.node} is ready by now: what was left of it is left alone. See above whether its member was taken out, then abandon this run."
+    - name: left
+      when: >-
+        steps.out.output.exists(m, !has(steps.out.output[m].data)) || size(steps.clear.failed) > 0 || !has(steps.node.output)
+        || steps.clear.output.exists(part, !has(steps.clear.output[part].leave))
+      record:
+        note: >-
+          Left to be done by hand: ${(steps.out.output.filter(m, !has(steps.out.output[m].data)).map(m, "stop " + m + " and move its data aside")
+          + (has(steps.kubelet.output) ? [] : ["stop the kubelet, then remove its certificates"])
+          + (has(steps.node.output) ? [] : ["kubectl delete node " + params.node])
+          + steps.clear.output.filter(part, has(steps.kubelet.output) && !has(steps.clear.output[part].leave))
+            .map(part, part + ": no API server told that the node is not ready")
+          + steps.clear.failed.map(part, part + ": " + steps.clear.why[part])).join("; ")}.

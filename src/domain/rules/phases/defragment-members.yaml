@@ -1,0 +1,75 @@
+title: Defragment the members and disarm the alarm
+after: [compact-history]
+steps:
+    # Defragmenting writes a new file beside the old one. Check every member before changing the first.
+    - name: room
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows)'
+        as: m
+        do:
+          - name: disk
+            host.file.free_space: {member: "${m}"}
+          - name: disk_enough
+            expect:
+              that: 'steps.disk.output.data_free_bytes > steps.live.output.used / 10 * 11'
+              message: >-
+                The disk of ${m} is full: ${steps.disk.output.data_free_bytes} bytes are free beside its data, and a
+                defragmented copy takes ${steps.live.output.used}. The history is compacted; nothing else was done. Make
+                room on that disk, but not in `member/`.
+
+    # A member that is being defragmented is slow. Alerts about members that are down stay active.
+    - name: quiet
+      alertmanager.silence:
+        alerts: [etcdGRPCRequestsSlow, etcdMemberCommunicationSlow, etcdHighCommitDurations, etcdHighFsyncDurations]
+      finally: [{alertmanager.expire: {}}]
+    - name: followers
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows && !etcd.members[m].leader)'
+        as: m
+        do:
+          - name: defragment
+            etcd.defragment: {member: "${m}"}
+          # Continue only when this member is back.
+          - name: follows
+            wait:
+              until: 'etcd.members[m].serving && etcd.members[m].follows'
+              timeout: 5m
+              poll: 1s
+              message: "${m} does not follow the leader after its defragmentation. Check its log."
+
+    # The leader goes last, with any member that has come back meanwhile.
+    - name: leader
+      foreach:
+        in: 'etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows && !(m in steps.followers.output))'
+        as: m
+        do:
+          - name: move
+            etcd.move_leader: {member: "${m}"}
+            retry: {attempts: 5, delay: 1s, on: [timeout, unavailable, other]}
+          - name: defragment_last
+            etcd.defragment: {member: "${m}"}
+          - name: follows_again
+            wait:
+              until: 'etcd.members[m].serving && etcd.members[m].follows'
+              timeout: 5m
+              poll: 1s
+              message: "${m} does not follow the leader after its defragmentation. Check its log."
+    - name: disarm
+      etcd.disarm_alarm: {alarm: NOSPACE}
+    - name: writable
+      etcd.try_write: {}
+      retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
+
+    # Warn early: once the keys alone fill the quota, this playbook cannot help.
+    - name: soon
+      when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
+      record:
+        note: "There is room again, but not for long: ${has(steps.compact_all.output) ? 'the keys alone take' : 'the keys and their last revisions (`--set keep=0` gives those up) take'} ${steps.live.output.used} of ${steps.live.output.quota} bytes. Find out who writes so much and delete what is not needed, or start every member, one after the other, with a larger --quota-backend-bytes (8 GiB at most)."
+    - name: left_out
+      foreach:
+        in: 'etcd.voters.filter(m, !(m in steps.followers.output) && !(m in steps.leader.output))'
+        as: m
+        do:
+          - name: report
+            record:
+              note: "${m} did not take part and was not defragmented: when it is back, its file may raise the alarm again. Then this is done again; or `etcdctl defrag` it at once."

@@ -1,0 +1,32 @@
+title: Diagnose the API servers
+before: [restart-api-servers]
+steps:
+    # A host that cannot be reached is reported at the end.
+    - name: found
+      foreach:
+        in: 'api.servers.filter(s, !has(s.ready) || !s.ready).map(s, s.host)'
+        as: h
+        do:
+          - name: look
+            host.service.diagnose: {host: "${h}", service: api_server}
+      on_error: continue
+    - name: etcd_first
+      expect:
+        that: 'etcd.has_quorum'
+        message: >-
+          etcd has no quorum (${etcd.verdict}), and without it no API server works: nothing was restarted. Once etcd is back, they come
+          back by themselves, a static pod within five minutes.
+    - name: any_down
+      expect:
+        that: 'size(steps.found.output) + size(steps.found.failed) > 0'
+        message: "No host with `control_plane: true` has an API server that is not ready, so nothing was restarted."
+    - name: helps
+      expect:
+        that: >-
+          steps.found.output.exists(h, steps.found.output[h].look.trouble
+            in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]
+            && !api.servers.exists(s, s.host == h && s.kept_away))
+        message: >-
+          A restart does not help, and nothing was restarted. ${(steps.found.output.map(h, h + ": "
+          + (api.servers.exists(s, s.host == h && s.kept_away) ? "its node is cordoned or being worked on" : steps.found.output[h].look.why))
+          + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join("; ")}.

@@ -1,0 +1,21 @@
+title: Diagnose the kubelet
+before: [restart-kubelet]
+steps:
+    - name: look
+      host.service.diagnose: {host: "${hosts.of_node(params.node)}", service: kubelet}
+    - name: helps
+      expect:
+        that: '!(steps.look.output.trouble in ["off", "disk_full", "certificate"])'
+        message: "A restart does not help ${params.node}, and nothing was restarted: ${steps.look.output.why}."
+
+    # A restarted kubelet ignores its static pods until it reaches an API server (kubernetes#105543).
+    - name: no_dead_plane
+      expect:
+        that: >-
+          !nodes[params.node].control_plane || (has(api.servers)
+            && api.servers.exists(s, s.host == hosts.of_node(params.node) && has(s.ready) && s.ready))
+        message: >-
+          ${params.node} is a control plane, and its own API server is not ready, or is not known to be: its kubelet is not
+          restarted. Mend the API server first (playbook api-server-restart), and mark its host `control_plane: true`.
+    - name: controllers
+      kubernetes.check_healers: {node: "${params.node}", despite: "${params.despite}"}

@@ -1,0 +1,42 @@
+title: Inspect the members
+steps:
+    - name: evidence
+      etcd.assess: {}
+
+    # Keep a second quorate from repairing the same cluster. A parked run keeps its claim.
+    - name: claim
+      etcd.claim: {}
+      finally: [{etcd.unclaim: {}}]
+
+    # A survivor that was restarted without a quorum must be stopped to be copied. Stop the members without data first.
+    # One probe may miss such a survivor, or find it between two starts.
+    - name: blank
+      when: >-
+        etcd.voters.exists(m, !has(etcd.members[m].quiet) ? !has(etcd.members[m].permanence)
+          : etcd.members[m].quiet && has(etcd.members[m].alive) && etcd.members[m].alive)
+        || (etcd.voters.all(m, !has(etcd.members[m].quiet) || etcd.members[m].quiet)
+          && etcd.voters.exists(m, has(etcd.members[m].data) && etcd.members[m].data == "present"))
+      call: {playbook: etcd-stop-blank-members}
+
+    # Read the service of each member that seems to have no data of this cluster.
+    - name: unread
+      on_error: continue
+      foreach:
+        in: >-
+          etcd.members.filter(m, etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable
+            && !(m in etcd.voters && has(etcd.members[m].data) && etcd.members[m].data == "present"))
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: lies
+            host.service.look: {member: "${m}"}
+    - name: accounted
+      require: data-accounted-for
+    - name: strangers
+      foreach:
+        in: 'etcd.voters.filter(m, has(steps.unread.output[m].lies.keys_of) && has(etcd.id) && steps.unread.output[m].lies.keys_of != etcd.id)'
+        as: m
+        do:
+          - name: other_keys
+            record:
+              note: "${m} held keys of another cluster (${steps.unread.output[m].lies.keys_of}). A fence puts them aside; they are compared with nothing, and are in no loss: ask whose they are."

@@ -1,0 +1,52 @@
+title: Promote the pod
+after: [add-learner-pod]
+steps:
+    # The pod template is shared, so it has the join flags only briefly. The pod is replaced while it is still a
+    # learner, so that no later rollout costs the quorum.
+    - name: joins_no_more
+      statefulset.reset_args: {}
+    - name: own_pod
+      statefulset.renew: {member: "${params.member}"}
+
+    # etcd would also promote a learner that is down.
+    - name: serves_again
+      wait:
+        until: >-
+          (etcd.members[params.member].serving && etcd.members[params.member].alive)
+          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        timeout: 5m
+        poll: 500ms
+        message: "${params.member} did not serve again after its pod was replaced. Check the pod ${params.member} and its log."
+
+    # An ordered set creates no pod after one that is not ready, and the learner is not ready without its source. If the
+    # source's pod was deleted, the learner keeps the cluster down.
+    - name: stays_down
+      when: 'has(etcd.members[params.source].alive) && !etcd.members[params.source].alive'
+      wait:
+        until: >-
+          (etcd.members[params.member].serving
+            && etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision)
+          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        for: 30s
+        timeout: 15m
+        poll: 1s
+        message: "${params.member} did not catch up. Check the pod ${params.member} and its log."
+
+    # Stops the learner in that case. Without a quorum, only now is it known not to be a voter.
+    - name: make_way
+      when: '(has(etcd.members[params.source].alive) && !etcd.members[params.source].alive) && !(has(etcd.voters) && params.member in etcd.voters)'
+      statefulset.open: {member: "${params.member}"}
+      finally: [{statefulset.stop: {member: "${params.member}"}}]
+    - name: source_lives
+      expect:
+        that: '!has(steps.make_way.output)'
+        message: "${params.source}, from which ${params.member} gets its data, has been down for half a minute. ${params.member} is stopped, so that the set can make that pod again"
+    - name: promote
+      etcd.member_promote: {id: "${steps.add.output.id}"}
+      retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}
+    - name: settled
+      wait:
+        until: 'params.member in etcd.voters && etcd.members[params.member].alive'
+        timeout: 60s
+        poll: 500ms
+        message: "${params.member} was promoted but is not a live voter. Check the pod ${params.member} and its log."

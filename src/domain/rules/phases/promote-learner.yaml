@@ -1,0 +1,87 @@
+title: Promote the learner
+after: [add-learner]
+steps:
+    # Restarts a static pod. That is harmless for a learner, but would cost the quorum of two voters.
+    - name: own_manifest
+      when: 'cluster.etcd.layout == "static_pods"'
+      host.service.reset_args: {member: "${params.member}"}
+
+    # etcd would also promote a learner that is down.
+    - name: serves_again
+      when: 'cluster.etcd.layout == "static_pods"'
+      wait:
+        until: 'etcd.members[params.member].serving'
+        for: 1s
+        timeout: 5m
+        poll: 500ms
+        message: "${params.member} did not serve again after its manifest was restored. Check its pod and its kubelet."
+    - name: promote
+      etcd.member_promote: {id: "${steps.add.output.id}"}
+      retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}
+
+    # If one of two voters exits now, the quorum is lost, and no other repair starts while this run lasts.
+    - name: votes
+      wait:
+        until: >-
+          has(etcd.members[params.member].permanence) || (has(etcd.members[params.source].permanence) && etcd.verdict == "lost")
+          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
+          || (params.member in etcd.voters && etcd.members[params.member].alive)
+        timeout: 60s
+        poll: 250ms
+        message: "${params.member} was promoted but is not a live voter. Check the log of ${params.member} and its connection to ${params.source}."
+    - name: not_lost
+      expect:
+        that: >-
+          !has(etcd.members[params.member].permanence)
+          && !(has(etcd.members[params.source].permanence) && has(etcd.verdict) && etcd.verdict == "lost")
+        message: >-
+          ${params.member} became a voter, and ${has(etcd.members[params.member].permanence) ? "is" : params.source + " is"} gone
+          for good. Give this run up; the next one starts from the voters that are left.
+    - name: ended
+      when: 'etcd.members[params.member].closed'
+      host.service.look: {member: "${params.member}"}
+
+    # With two voters, each has every write. With more, one that was rolled back could elect one that lags.
+    - name: company
+      when: 'has(steps.ended.output) && !has(etcd.voters) && hosts[hosts.of_member(params.source)].reachable'
+      host.service.look: {member: "${params.source}"}
+    - name: outvotes_nobody
+      when: 'has(steps.ended.output) && !steps.ended.output.running'
+      expect:
+        that: >-
+          has(etcd.voters)
+          || (steps.promote.output.voters == 2 && has(steps.company.output.lists) && size(steps.company.output.lists) <= 2)
+        message: >-
+          ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote
+          one that alone has a write. Start no member that has lost its data, or was forced or removed. Of the rest, start the other
+          voters first, and ${params.member} once those have a leader, or if ${params.source} is the only other voter. Then resume.
+
+    # Start it once, on the WAL that it was promoted with, unless an operator wants it off. `beside` refuses a member
+    # that was forced meanwhile, which would make the source exit.
+    - name: start_voter
+      when: >-
+        has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)
+        && has(steps.ended.output.owner) && steps.ended.output.owner == steps.add.output.id
+        && !(has(steps.ended.output.masked) && steps.ended.output.masked)
+        && (!has(etcd.voters) || params.member in etcd.voters)
+      host.service.start:
+        member: "${params.member}"
+        disabled: refuse
+        beside: ["${etcd.members[params.source].id}"]
+      timeout: 2m
+      on_error: continue
+    - name: runs_again
+      expect:
+        that: >-
+          !has(steps.ended.output) || steps.ended.output.running || has(steps.start_voter.output)
+          || !etcd.members[params.member].closed
+        message: >-
+          ${params.member} became a voter and has ended. Its start failed, or was not tried: somebody has masked, disabled, forced, repointed or
+          removed it, or its data is not what it was promoted with. Start it only if it has that data, was neither forced nor removed, and
+          nobody wants it off. Else give this run up, and say that it is lost: `quorate attest`.
+    - name: settled
+      wait:
+        until: 'params.member in etcd.voters && etcd.members[params.member].alive'
+        timeout: 60s
+        poll: 500ms
+        message: "${params.member} was promoted but is not a live voter. Check the log of ${params.member} and its connection to ${params.source}."

@@ -1,0 +1,23 @@
+title: Rehearse a rebuild on copies
+after: [check-rebuild-readiness]
+steps:
+    # Uses one member, and the leader only if there is no other.
+    - name: rehearsal
+      foreach:
+        in: >-
+          [(etcd.voters.filter(v, !(has(etcd.members[v].leader) && etcd.members[v].leader)) + etcd.voters)[0]]
+        as: m
+        do:
+          - name: room_for_all
+            expect:
+              that: >-
+                steps.hosts_fit.output[m].room.free_bytes
+                > (size(etcd.voters) + 2) * (steps.hosts_fit.output[m].room.data_bytes + 134217728)
+              message: "${m} lacks room for a copy of each voter and a snapshot."
+          - name: snapshot
+            etcd.snapshot: {member: "${m}"}
+            timeout: 10m
+            retry: {attempts: 3, delay: 1s, on: [timeout, unavailable, moved]}
+          - name: rebuild
+            etcd.drill: {member: "${m}", voters: "${size(etcd.voters)}"}
+            timeout: 30m

@@ -1,0 +1,65 @@
+title: Restart the member
+after: [check-restart]
+needs_approval: true
+steps:
+    # The approval may have been pending for an hour.
+    - name: now
+      host.service.look: {member: "${params.member}"}
+    - name: still_running
+      expect:
+        that: 'steps.now.output.running'
+        message: "${params.member} is no longer running, so there is nothing to restart. Check whether someone is working on it."
+    - name: as_it_was
+      require: {check: restartable, member: "${params.member}"}
+    - name: has_quorum
+      expect:
+        that: 'etcd.has_quorum'
+        message: "The cluster has no quorum, so ${params.member} is not stopped. Bring another member back first."
+    - name: others
+      require: {check: quorum-preserved, member: "${params.member}"}
+    - name: needed
+      expect:
+        that: 'has(etcd.members[params.member].follows) && !etcd.members[params.member].follows'
+        message: "${params.member} follows the leader again by itself, or nobody can tell. Nothing was stopped."
+
+    # A mask left by a forgotten run would keep it from starting.
+    - name: unblock
+      when: 'has(steps.state.output.left_by)'
+      host.service.unmask: {member: "${params.member}"}
+
+    # SIGKILL only for a process that a signal has stopped, because it ignores SIGTERM. A rollback only hands it to its
+    # service manager, since a parked run would block other repairs.
+    - name: kill
+      when: 'has(steps.now.output) ? steps.now.output.hangs : steps.state.output.hangs'
+      host.service.kill: {member: "${params.member}"}
+      undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
+    - name: killed
+      expect:
+        that: '!has(steps.kill.output) || !steps.kill.output.spared'
+        message: "${params.member} runs and hangs no more: it is not stopped."
+
+    # The condition is evaluated again after an interruption, because the quorum may depend on the member by then.
+    - name: stop
+      when: >-
+        etcd.voters.filter(v, v != params.member && has(etcd.members[v].follows) && etcd.members[v].follows).size()
+          >= quorum(size(etcd.voters))
+        && (has(steps.kill.output) || !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows))
+      host.service.stop: {member: "${params.member}"}
+      timeout: 3m
+      undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
+    - name: stopped
+      expect:
+        that: 'has(steps.stop.output)'
+        message: "${params.member} follows the leader by now, or the others are no quorum without it any more: it is not restarted."
+    - name: start
+      host.service.start: {member: "${params.member}"}
+      timeout: 2m
+
+    # It reads its database and then catches up. A lost quorum ends the wait.
+    - name: serves
+      wait:
+        until: 'etcd.members[params.member].serving && etcd.members[params.member].follows || etcd.verdict in ["lost", "leaderless_alive"]'
+        for: 3s
+        timeout: 10m
+        poll: 1s
+        message: "${params.member} does not follow the leader after its restart. Check its log. If its data is damaged, it must be replaced."

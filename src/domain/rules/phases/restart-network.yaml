@@ -1,0 +1,88 @@
+title: Restart the pod network
+after: [find-network]
+needs_approval: true
+steps:
+    # The approval may have been pending for a long time.
+    - name: still_needed
+      expect:
+        that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
+        message: The nodes came back meanwhile, or others work on them by now. Nothing was restarted.
+
+    # Health checks hold back while many nodes are unhealthy, and would then replace the last ones to recover.
+    - name: checks
+      kubernetes.pause_health_checks: {despite: "${params.despite}"}
+      finally: [{kubernetes.resume_health_checks: {}}]
+
+    # Only nodes that are excluded now. One that is cordoned later has not recovered.
+    - name: kept_away
+      foreach:
+        in: 'nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "excluded")'
+        as: node
+        do:
+          - name: not_waited_for
+            record: {note: "${node} is kept away by somebody else, and is not waited for."}
+
+    # Changes to nodes after this time are attributed to this run.
+    - name: begun
+      kubernetes.network: {also: "${params.also}"}
+
+    # Stops when a node becomes unreachable, when all are ready, or when the rest are few enough to be repaired one by
+    # one.
+    - name: parts
+      foreach:
+        in: '["plugin", "proxy"]'
+        as: part
+        until: >-
+          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
+          || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        do:
+          - name: restart
+            foreach:
+              in: 'steps.network.output.names.filter(name, (name == "kube-proxy") == (part == "proxy"))'
+              as: name
+              do:
+                # Fails while Argo CD or Flux is rolling it out, or if that cannot be determined.
+                - name: gitops
+                  kubernetes.pause_gitops: {kind: daemonset, namespace: "${steps.network.output.namespaces[name]}", name: "${name}"}
+                  finally: [{kubernetes.resume_gitops: {}}]
+                - name: rollout
+                  kubernetes.rollout_restart: {kind: daemonset, namespace: "${steps.network.output.namespaces[name]}", name: "${name}"}
+                - name: helps
+                  on_error: continue
+                  wait:
+                    until: >-
+                      nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
+                      || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
+                      || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
+                        && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+                    for: 10s
+                    timeout: 10m
+                    poll: 5s
+                    message: "The nodes did not become ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
+
+    # Keep the health checks paused for the slowest nodes, even if the repair failed.
+    - name: last_ones
+      when: 'steps.checks.output.any'
+      on_error: continue
+      wait:
+        until: >-
+          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
+            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.begun.output.at)))
+        timeout: 10m
+        poll: 5s
+        message: "Some nodes are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
+    - name: not_worse
+      expect:
+        that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)'
+        message: Nodes are silent that were not known to be before, and nothing more was restarted. Look at their way to the API.
+    - name: ready
+      expect:
+        that: >-
+          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
+          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
+            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        message: >-
+          The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still
+          not ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.

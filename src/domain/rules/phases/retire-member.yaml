@@ -1,0 +1,59 @@
+title: Remove the lost members
+after: [check-replacement]
+before: [add-member]
+needs_approval: true
+steps:
+    - name: units_now
+      foreach:
+        in: 'steps.units.output.map(m, m)'
+        as: m
+        do:
+          - name: place_now
+            call:
+              playbook: etcd-check-place
+              with: {member: "${m}", database: "${(steps.leader.output.map(v, steps.leader.output[v].save.bytes) + [0])[0]}"}
+
+    # With an empty directory it would start as a separate cluster. If it cannot be masked, nothing is removed.
+    - name: hold
+      when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
+      host.service.mask: {member: "${params.member}"}
+      undo: [{host.service.unmask: {member: "${params.member}"}}]
+
+    # The point of no return. The member is removed by the ID that it was seen with, unless that would cost the quorum.
+    - name: remove
+      irreversible: true
+      etcd.member_remove: {id: "${etcd.members[params.member].id}", live: refuse}
+      retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
+
+    # Other lost voters must go too before etcd accepts a new member. One that has come back stays.
+    - name: remove_also
+      foreach:
+        in: 'params.also.filter(m, !(has(etcd.members[m].alive) && etcd.members[m].alive))'
+        as: m
+        do:
+          - name: remove_one
+            when: '!(has(etcd.members[m].alive) && etcd.members[m].alive)'
+            etcd.member_remove: {id: "${etcd.members[m].id}", live: refuse}
+            retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
+    - name: away
+      foreach:
+        in: '([params.member] + params.also.filter(m, m in steps.remove_also.output && !(m in etcd.voters))).filter(m, m in steps.units.output)'
+        as: m
+        do:
+          # From here, a voter of this name is one that an operator has added back.
+          - name: still_out
+            require: {check: not-a-voter, member: "${m}"}
+          - name: hold_also
+            when: 'm != params.member && ((!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters))'
+            host.service.mask: {member: "${m}"}
+          - name: stop
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+          - name: old_data
+            when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
+            etcd.data_out: {member: "${m}", to: old}
+          - name: kept
+            when: 'has(steps.units_now.output[m].place_now.unit.data) && steps.units_now.output[m].place_now.unit.data == "present"'
+            record:
+              note: "The old data of ${m} is kept in ${steps.old_data.output.path}; the cluster does not need it."

@@ -1,0 +1,172 @@
+title: Snapshot the survivors
+after: [inspect-members]
+steps:
+    # Snapshot each survivor. One that cannot be read is reported and left out.
+    - name: save
+      foreach:
+        in: 'etcd.voters.filter(m, (etcd.members[m].alive || (has(etcd.members[m].data) && etcd.members[m].data == "present")))'
+        as: m
+        do:
+          # Read it before sending any signal, because a member that hangs is left as it is.
+          - name: state
+            host.service.look: {member: "${m}"}
+          - name: goes_on
+            expect:
+              that: '!steps.state.output.hangs'
+              message: "it hangs: ${steps.state.output.why}."
+          - name: room_enough
+            require: {check: enough-space, member: "${m}"}
+          - name: comes_back
+            when: '!etcd.members[m].serving'
+            require: {check: restartable, member: "${m}"}
+          # A process that has not opened its data yet cannot be identified.
+          - name: known
+            when: 'steps.state.output.crashing'
+            wait:
+              until: 'has(etcd.members[m].quiet)'
+              timeout: 30s
+              poll: 100ms
+              message: "${m} keeps crashing, so its state is unknown. Check its log."
+          # A member that was restarted without a quorum serves no client (`quiet`). It is stopped only while its data
+          # is copied, so that a returning majority finds it running. The mask keeps other units from starting it.
+          - name: quiet_mask
+            when: 'etcd.members[m].quiet && steps.state.output.running && steps.state.output.on_demand && !steps.state.output.crashing'
+            host.service.mask: {member: "${m}"}
+            undo: [{host.service.unmask: {member: "${m}", whose: ours}}]
+            finally:
+              - host.service.unmask: {member: "${m}", whose: ours}
+              - host.service.start: {member: "${m}"}
+          # SIGTERM only, never SIGKILL.
+          - name: quiet_stop
+            when: 'etcd.members[m].quiet && steps.state.output.running'
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+            undo:
+              - host.service.start: {member: "${m}", ended_by: "${has(self.output.ended_by) ? self.output.ended_by : 'term'}"}
+            finally:
+              - host.service.unmask: {member: "${m}", whose: ours}
+                when: 'has(steps.quiet_mask.output)'
+              - host.service.start: {member: "${m}", ended_by: "${has(self.output.ended_by) ? self.output.ended_by : 'term'}"}
+          # `logs-unchanged` compares against this position.
+          - name: log
+            etcd.log: {member: "${m}"}
+          # An attestation also covers a member that its host has never shown, such as one whose disk was moved.
+          - name: quiet_copy
+            when: >-
+              (has(etcd.members[m].permanence) && !steps.state.output.running && !steps.state.output.answers)
+              || etcd.members[m].quiet || has(steps.quiet_stop.output)
+            etcd.data_copy: {member: "${m}", to: scratch}
+            timeout: 10m
+            finally: [{etcd.scratch_stop: {member: "${m}"}}]
+          - name: quiet_unmask
+            when: 'has(steps.quiet_mask.output)'
+            host.service.unmask: {member: "${m}", whose: ours}
+          - name: quiet_start
+            when: 'has(steps.quiet_stop.output)'
+            host.service.start: {member: "${m}", ended_by: "${steps.quiet_stop.output.ended_by}"}
+          # The copy runs in its own network namespace, and is deleted afterwards.
+          - name: scratch
+            when: 'has(steps.quiet_copy.output)'
+            etcd.scratch_start: {member: "${m}"}
+            finally: [{etcd.scratch_stop: {member: "${m}"}}]
+          - name: snapshot
+            etcd.snapshot: {member: "${m}", of: "${has(steps.quiet_copy.output) ? 'scratch' : 'member'}"}
+            timeout: 10m
+            retry: {attempts: 2, delay: 1s, on: [timeout, unavailable]}
+      on_error: continue
+
+    # Unmask the members without data while the approval is pending, if another member is known to answer them.
+    - name: blank_free
+      foreach:
+        in: 'etcd.members.filter(b, has(steps.blank.output.each[b].blank_mask))'
+        as: b
+        do:
+          - name: blank_unmask
+            when: '!has(steps.blank.output.each[b].blank_mask.blank) || steps.blank.output.each[b].blank_mask.blank in ["answered", "silent"]'
+            host.service.unmask:
+              member: "${b}"
+              whose: "${steps.blank.output.each[b].tries.on_demand ? 'ours' : 'any'}"
+              blank: answered
+            retry: {attempts: 15, delay: 1s, on: [refused_by_guard]}
+          - name: blank_kept
+            when: '!has(steps.blank_unmask.output)'
+            record:
+              note: "${b} has no data, and no other member was shown to answer it: started, it could begin an empty cluster. It is masked until it joins or this run is taken back."
+    - name: saved
+      expect:
+        that: 'has(steps.save.output)'
+        message: "Of some voter it is not known whether it lives: `quorate clusters ${cluster.name}` has every reading. Nobody was fenced."
+
+    # With etcd authentication, nobody can log in without a quorum, and from 3.6 not even the status is readable. After
+    # a separate approval, such a member is stopped and copied. The copy accepts the password.
+    - name: denied
+      foreach:
+        in: >-
+          steps.save.failed.filter(m, steps.save.kind[m] == "denied" && (etcd.members[m].serving
+            || (has(etcd.members[m].alive) && etcd.members[m].alive && has(etcd.members[m].quiet) && !etcd.members[m].quiet)))
+        as: m
+        do:
+          - name: denied_state
+            host.service.look: {member: "${m}"}
+          - name: denied_comes_back
+            require: {check: restartable, member: "${m}"}
+          - name: may_stop
+            approve: {show: [evidence, loss, commands]}
+          - name: denied_blank
+            call: {playbook: etcd-stop-blank-members}
+          - name: denied_mask
+            when: 'steps.denied_state.output.on_demand'
+            host.service.mask: {member: "${m}"}
+            undo: [{host.service.unmask: {member: "${m}", whose: ours}}]
+            finally:
+              - host.service.unmask: {member: "${m}", whose: ours}
+              - host.service.start: {member: "${m}"}
+          - name: denied_stop
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+            undo: [{host.service.start: {member: "${m}"}}]
+            finally:
+              - host.service.unmask: {member: "${m}", whose: ours}
+                when: 'has(steps.denied_mask.output)'
+              - host.service.start: {member: "${m}"}
+          - name: denied_log
+            etcd.log: {member: "${m}"}
+          - name: denied_copy
+            etcd.data_copy: {member: "${m}", to: scratch}
+            timeout: 10m
+            finally: [{etcd.scratch_stop: {member: "${m}"}}]
+          - name: denied_unmask
+            when: 'has(steps.denied_mask.output)'
+            host.service.unmask: {member: "${m}", whose: ours}
+          - name: denied_start
+            host.service.start: {member: "${m}"}
+          - name: denied_scratch
+            etcd.scratch_start: {member: "${m}"}
+            finally: [{etcd.scratch_stop: {member: "${m}"}}]
+          - name: denied_snapshot
+            etcd.snapshot: {member: "${m}", of: scratch}
+            timeout: 10m
+            retry: {attempts: 2, delay: 1s, on: [timeout, unavailable]}
+      on_error: continue
+    - name: denied_free
+      when: 'size(steps.denied.output) + size(steps.denied.failed) > 0'
+      foreach:
+        in: 'etcd.voters.filter(m, etcd.members[m].held && hosts[hosts.of_member(m)].reachable)'
+        as: m
+        do:
+          # After a failed copy, it is not known whether another member answers it.
+          - name: denied_blank_unmask
+            when: >-
+              (has(etcd.members[m].data) && etcd.members[m].data == "present")
+              || steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask)
+                && (!has(steps.denied.output[d].denied_blank.each[m].blank_mask.blank)
+                  || steps.denied.output[d].denied_blank.each[m].blank_mask.blank in ["answered", "silent"]))
+            host.service.unmask:
+              member: "${m}"
+              whose: "${steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask) && !steps.denied.output[d].denied_blank.each[m].tries.on_demand) ? 'any' : 'ours'}"
+              blank: answered
+            retry: {attempts: 15, delay: 1s, on: [refused_by_guard]}
+          - name: denied_blank_kept
+            when: '!has(steps.denied_blank_unmask.output) && (!(m in steps.blank_free.output) || has(steps.blank_free.output[m].blank_unmask))'
+            record:
+              note: "${m} has no data, and it is not known that another member answers it. It is kept down until it joins or this run is taken back."

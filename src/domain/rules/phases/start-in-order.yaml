@@ -1,0 +1,138 @@
+title: Start the members
+after: [check-logs]
+steps:
+    # Members start in parallel, because a start command may wait for a quorum. Attested members are not started.
+    - name: start
+      on_error: continue
+      foreach:
+        in: >-
+          etcd.voters.filter(m, has(etcd.members[m].alive) && !etcd.members[m].alive
+            && has(etcd.members[m].data) && etcd.members[m].data == "present"
+            && !has(etcd.members[m].permanence)
+            && (size(params.members) == 0 || m in params.members))
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: own_data
+            require: {check: own-data, member: "${m}"}
+          - name: unit
+            host.service.look: {member: "${m}"}
+          # An operator's mask is theirs to remove.
+          - name: not_masked
+            expect:
+              that: '!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by)'
+              message: "${m} is masked: somebody wants it off. Ask who did it and why; unmasked, it is started."
+          # Without a quorum, a rebuild may have left it out on purpose.
+          - name: not_held
+            expect:
+              that: '!has(steps.unit.output.left_by) || etcd.verdict == "degraded"'
+              message: >-
+                ${m} was blocked by ${steps.unit.output.left_by}, and that may have built the cluster anew without it: started,
+                the old one would come back beside that. `quorate runs` tells, or, of another quorate's run, who ran it;
+                `quorate doctor ${cluster.name}` gives the command that takes the block away.
+          - name: not_disabled
+            expect:
+              that: '!has(steps.unit.output.disabled) || !steps.unit.output.disabled'
+              message: "The unit of ${m} is disabled, so no boot starts it: somebody may want it off. If not, `systemctl enable` it; then it is started."
+          # A member whose WAL lags waits until it cannot outvote the best one. Each retry uses a new probe. `running`
+          # includes members that were just started or that restart without data. `heeded` omits a host that is off,
+          # unless a majority is alive or a member without data could vote.
+          - name: outvoted
+            etcd.may_start:
+              member: "${m}"
+              voters: "${etcd.voters}"
+              logs: "${steps.logs.output}"
+              running: "${etcd.voters.filter(v, etcd.members[v].may_run
+                  || (v in steps.units.output && steps.units.output[v].next.running
+                    && has(steps.units.output[v].next.data) && steps.units.output[v].next.data != 'present')
+                  || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
+              serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
+              hanging: "${steps.units.output.filter(v, steps.units.output[v].next.hangs)}"
+              down: "${etcd.voters.filter(v, (v in steps.logs.output || v in steps.logs.failed)
+                  && !(v in steps.start.failed) && !(v in steps.start.output)
+                  && has(etcd.members[v].alive) && !etcd.members[v].alive && !has(etcd.members[v].permanence)
+                  && (size(params.members) == 0 || v in params.members))}"
+              whole: "${etcd.voters.filter(v, !has(etcd.committed) || (has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
+                  || (has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
+                  || (v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
+                    && steps.logs.output[v].log.term >= etcd.committed.term))}"
+              heeded: "${etcd.voters.filter(v, !has(etcd.members[v].permanence)
+                  && !(has(etcd.verdict) && etcd.verdict in ['healthy', 'degraded'])
+                  && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
+                    || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')
+                    || steps.units.output.exists(b, b != v && steps.units.output[b].next.running
+                      && has(steps.units.output[b].next.data) && steps.units.output[b].next.data != 'present')))}"
+            retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
+          # It may have waited for its turn or for an approval.
+          - name: still_wanted
+            expect:
+              that: '!has(etcd.members[m].permanence) && etcd.members[m].data == "present"'
+              message: "${m} is not started: it was given up meanwhile, or its data was replaced."
+          # Removes a mask left by a forgotten run.
+          - name: unblock
+            when: 'has(steps.unit.output.left_by)'
+            host.service.unmask: {member: "${m}"}
+          # After an interruption, operators may have rebuilt the cluster without it.
+          - name: process
+            when: 'm in etcd.voters'
+            host.service.start:
+              member: "${m}"
+              disabled: refuse
+              beside: "${etcd.voters.filter(v, v != m && has(etcd.members[v].id)).map(v, etcd.members[v].id)}"
+            timeout: 90s
+    - name: any_down
+      expect:
+        that: 'size(steps.start.output) + size(steps.start.failed) > 0'
+        message: No member is known to be down with its data in place, so there is nobody to start.
+    - name: not_outvoted
+      expect:
+        that: >-
+          !steps.start.failed.exists(m, steps.start.kind[m] == "conflict")
+          || etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output).size() >= quorum(size(etcd.voters))
+        message: >-
+          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Who is down for good is given up by
+          `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason …`; give up nobody else. Then:
+          `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason …`.
+    - name: any_started
+      expect:
+        that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
+        message: >-
+          No member could be started. ${size(steps.start.failed) == 0 ? "Those that were down are no voters any more."
+          : steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ") + ". Put that right and start them by hand."}
+    - name: enough_started
+      when: 'size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))'
+      expect:
+        that: >-
+          size(etcd.voters.filter(m, !has(etcd.members[m].permanence)
+            && !(m in steps.start.failed && steps.start.kind[m] == "tool" && !etcd.members[m].may_run))) >= quorum(size(etcd.voters))
+        message: >-
+          There is no quorum without those that did not start.
+          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Put that right and start them by hand.
+
+    # Also ends when too few members can come back for a quorum.
+    - name: quorum
+      wait:
+        until: >-
+          etcd.has_quorum
+            || size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) < quorum(size(etcd.voters))
+        timeout: 2m
+        poll: 1s
+        message: "The started members did not form a quorum. Check their logs and the network between them."
+    - name: enough
+      expect:
+        that: >-
+          etcd.verdict in ["healthy", "degraded"]
+            || size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))
+        message: >-
+          Those that could be started run, and they cannot be a quorum:
+          ${size(etcd.voters.filter(m, has(etcd.members[m].permanence)))} of ${size(etcd.voters)} voters will not
+          come back. What runs stays up, for a rebuild to choose from.
+    - name: joined
+      when: 'params.all'
+      wait:
+        until: >-
+          steps.start.output.all(m, has(etcd.members[m].follows) && etcd.members[m].follows)
+          || etcd.verdict in ["lost", "leaderless_alive"]
+        timeout: 5m
+        poll: 1s
+        message: "Not every started member follows the leader. Check their logs."

@@ -1,0 +1,76 @@
+title: Stop the members without data
+steps:
+    # A member whose host misses one probe would be overlooked.
+    - name: all_seen
+      on_error: continue
+      wait:
+        until: >-
+          etcd.voters.all(m, etcd.members[m].serving || etcd.members[m].host == ""
+            || ((has(etcd.members[m].data) || has(etcd.members[m].permanence)) && hosts[etcd.members[m].host].reachable))
+        timeout: 10s
+        poll: 500ms
+        message: "Some hosts did not answer. Run `quorate clusters ${cluster.name}` to see every member."
+
+    # A member that is still reading its database is as unresponsive as one that hangs.
+    - name: hung
+      on_error: continue
+      foreach:
+        in: 'etcd.members.filter(m, !etcd.members[m].serving && etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable)'
+        as: m
+        mode: {parallel: 9}
+        do:
+          - name: seen
+            host.service.look: {member: "${m}"}
+
+    # This includes a member whose volume is not mounted, because etcd would start on the empty mount point.
+    - name: each
+      foreach:
+        in: >-
+          etcd.voters.filter(m, !(has(etcd.members[m].data) && etcd.members[m].data == "present")
+            && !etcd.members[m].serving && etcd.members[m].host != "" && hosts[hosts.of_member(m)].reachable)
+        as: m
+        do:
+          - name: tries
+            host.service.look: {member: "${m}"}
+          # The poll interval is chosen not to coincide with its restarts.
+          - name: between_tries
+            when: '(steps.tries.output.running || steps.tries.output.maskable) && !steps.tries.output.hangs'
+            on_error: continue
+            wait:
+              until: 'has(etcd.members[m].quiet)'
+              timeout: 30s
+              poll: 300ms
+              message: "The state of ${m} is unknown, because it keeps restarting. Check its log."
+          # A dependent unit, a socket or a supervisor would start it again.
+          - name: blank_mask
+            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            host.service.mask:
+              member: "${m}"
+              hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
+            undo:
+              - host.service.unmask:
+                  member: "${m}"
+                  whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}"
+                  blank: "${has(self.output.blank) ? self.output.blank : 'any'}"
+                  hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
+                when: 'hosts[hosts.of_member(m)].reachable'
+          # Also stops a member that started between the reading and the mask.
+          - name: blank_stop
+            when: 'etcd.members[m].quiet && (steps.tries.output.running || has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            host.service.stop: {member: "${m}"}
+            timeout: 90s
+            undo:
+              - host.service.unmask:
+                  member: "${m}"
+                  whose: "${steps.tries.output.on_demand ? 'ours' : 'any'}"
+                  blank: "${has(steps.blank_mask.output.blank) ? steps.blank_mask.output.blank : 'any'}"
+                  hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
+                when: 'has(steps.blank_mask.output) && hosts[hosts.of_member(m)].reachable'
+              - host.service.start: {member: "${m}"}
+                when: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
+          - name: blank_stopped
+            when: 'has(steps.blank_stop.output) && steps.tries.output.running'
+            record:
+              note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and this run does not start it until it joins, also where it is taken back."
+    - name: none_missed
+      require: no-empty-bootstrap

@@ -1,0 +1,211 @@
+//! Reads a playbook's top-level steps, and includes the steps of its phases and hooks.
+
+use std::{collections::BTreeMap, mem::take, ops::Range};
+
+use super::{Around, Parser, scope::Scope};
+use crate::rules::{
+    codes,
+    diagnostic::Severity,
+    hook::{Hook, Position},
+    playbook::{
+        model::Step,
+        phases::{self, Phase, items, written_steps},
+    },
+    yaml::{
+        Node,
+        read::{Fields, Sink, suggest, text},
+    },
+};
+
+impl Parser<'_, '_> {
+    /// Reads the `steps` of the playbook `name`.
+    pub(super) fn top_level(
+        &mut self,
+        name: &str,
+        list: &Node,
+        scope: &mut Scope,
+        hooks: &mut [Hook<'_>],
+    ) -> Vec<Step> {
+        let written = self.items(list);
+        let mut steps = Vec::new();
+        for (index, item) in written.iter().enumerate() {
+            for position in [Position::Before, Position::After] {
+                if position == Position::After && item.get("use").is_some() {
+                    steps.extend(self.phase(item, written.split_at(index), scope));
+                } else if position == Position::After {
+                    steps.extend(self.step(item, scope, Around::default()));
+                }
+                let attached = hooks
+                    .iter_mut()
+                    .filter(|hook| hook.position == position && hook.attaches_to(name, item));
+                for hook in attached {
+                    steps.extend(self.hook(hook, (name, list), &item.span, scope));
+                }
+            }
+        }
+        steps.shrink_to_fit(); // Steps are large, and every plan has a copy.
+        steps
+    }
+
+    /// Reads `use: NAME`. Problems inside the phase are reported at that line.
+    fn phase(&mut self, item: &Node, around: (&[Node], &[Node]), scope: &mut Scope) -> Vec<Step> {
+        let Some((phase, span)) = self.find_phase(item) else {
+            self.laws.has_gap = true;
+            return Vec::new();
+        };
+        let errors = self.sink.errors();
+        self.check_order(phase, &span, around);
+        let mut used = step_names(&phase.steps).map(|(name, _)| name);
+        if let Some(name) = used.find(|name| self.laws.names.contains_key(*name)) {
+            let message = format!("the phase `{}` has a step `{name}` too", phase.name);
+            let help = "use each phase once, and give your own steps other names";
+            self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
+        }
+        let mut sink = Sink::new(phase.name, phase.text);
+        let steps = self.include(&phase.steps, &mut sink, &span, scope);
+        for problem in sink.finish() {
+            // One error is enough. After an earlier one, it would only be a consequence.
+            let is_consequence = self.laws.has_phase_error || self.sink.errors() > errors;
+            let code = codes::ALL.iter().find(|code| code.id == problem.id);
+            if let Some(code) = code.filter(|_| !is_consequence) {
+                let message = format!("in the phase `{}`: {}", phase.name, problem.message);
+                let read = format!("`quorate explain {}` prints its steps", phase.name);
+                let help = problem.help.filter(|_| code.severity == Severity::Warning);
+                self.sink.add_help(code, &span, message, help.unwrap_or(read));
+            }
+        }
+        self.laws.has_phase_error |= self.sink.errors() > errors;
+        self.included.push(phase.text.to_owned());
+        titled(steps, &phase.title)
+    }
+
+    fn find_phase(&mut self, item: &Node) -> Option<(&'static Phase, Range<usize>)> {
+        let mut fields = Fields::of(item, self.sink)?;
+        let node = fields.get("use")?;
+        fields.finish(self.sink);
+        let name = text(node, self.sink)?;
+        let phase = phases::find(name);
+        if phase.is_none() {
+            let names: Vec<_> = phases::all().iter().map(|phase| phase.name).collect();
+            let message = format!("there is no phase `{name}`");
+            self.sink.push(&codes::UNKNOWN_PHASE, &node.span, message, suggest(name, &names));
+            self.laws.has_phase_error = true;
+        }
+        Some((phase?, node.span.clone()))
+    }
+
+    fn check_order(
+        &mut self,
+        phase: &Phase,
+        span: &Range<usize>,
+        (earlier, later): (&[Node], &[Node]),
+    ) {
+        let lacks = |names: &[String], items: &[Node]| {
+            let is_there = |name: &String| items.iter().any(|item| is_part_of(item, name));
+            (!names.is_empty() && !names.iter().any(is_there)).then(|| names.join("` or `"))
+        };
+        let needs = if let Some(names) = lacks(&phase.after, earlier) {
+            format!("come after the phase `{names}`")
+        } else if let Some(names) = lacks(&phase.before, later) {
+            format!("be followed by the phase `{names}`")
+        } else if phase.needs_approval && !self.laws.approved {
+            "come after an `approve` step".to_owned()
+        } else {
+            return;
+        };
+        if !self.laws.has_phase_error {
+            let message = format!("the phase `{}` must {needs}", phase.name);
+            let help = "restore the order of the shipped playbook; to change a phase, paste the steps that \
+                        `quorate explain PHASE` prints";
+            self.sink.add_help(&codes::PHASE_ORDER, span, message, help);
+        }
+    }
+
+    /// Reads the steps of a hook. Their problems are reported in the hook's file.
+    fn hook(
+        &mut self,
+        hook: &mut Hook<'_>,
+        (playbook, list): (&str, &Node),
+        anchor: &Range<usize>,
+        scope: &mut Scope,
+    ) -> Vec<Step> {
+        let is_taken = |name: &str| {
+            self.laws.names.contains_key(name) || step_names(list).any(|(own, _)| own == name)
+        };
+        if let Some((name, node)) = step_names(hook.steps).find(|(name, _)| is_taken(name)) {
+            let message = format!("{playbook} already has a step `{name}`");
+            hook.sink.add_help(&codes::DUPLICATE_STEP, &node.span, message, "choose another name");
+            return Vec::new();
+        }
+        let written = written_steps(Some(hook.steps));
+        if let Some(node) = written.iter().find_map(|step| step.get("irreversible")) {
+            let message = "a hook cannot set the point of no return";
+            let help = "remove `irreversible`, or attach the hook after the point of no return";
+            hook.sink.add_help(&codes::NOT_HERE, &node.span, message, help);
+            return Vec::new();
+        }
+        if self.laws.passed {
+            for undo in written.iter().filter_map(|step| step.get("undo")) {
+                let message =
+                    format!("this `undo` never runs: {playbook} is past its point of no return");
+                let help = "use `finally`, or attach the hook to an earlier phase";
+                hook.sink.add_help(&codes::NEVER_ARMED, &undo.span, message, help);
+            }
+        }
+        self.included.push(hook.source.to_owned());
+        let steps = self.include(hook.steps, &mut hook.sink, anchor, scope);
+        titled(steps, &format!("Hook {}", hook.name))
+    }
+
+    /// Reads steps that are written in another file. Later diagnostics about them point to `at`.
+    fn include(
+        &mut self,
+        list: &Node,
+        sink: &mut Sink<'_>,
+        at: &Range<usize>,
+        scope: &mut Scope,
+    ) -> Vec<Step> {
+        let outer_names = take(&mut self.laws.names);
+        let (irreversible, questions) = (self.laws.irreversible.len(), self.laws.questions.len());
+        let mut inner = Parser {
+            catalogue: self.catalogue,
+            callees: self.callees,
+            sink,
+            destroys: self.destroys,
+            laws: take(&mut self.laws),
+            called: BTreeMap::new(),
+            included: Vec::new(),
+            calls_unread: false,
+        };
+        let steps = inner.list(list, scope, Around::default());
+        self.laws = inner.laws;
+        self.called.extend(inner.called);
+        self.calls_unread |= inner.calls_unread;
+        let laws = &mut self.laws;
+        let spans = laws.names.values_mut().chain(&mut laws.irreversible[irreversible..]);
+        for span in spans.chain(laws.questions[questions..].iter_mut().map(|(span, _)| span)) {
+            span.clone_from(at);
+        }
+        laws.names.extend(outer_names);
+        steps
+    }
+}
+
+/// Whether a top-level item includes the phase `name`, or is a step of a pasted copy of it.
+fn is_part_of(item: &Node, name: &str) -> bool {
+    if let Some(used) = item.get("use") {
+        return used.as_str() == Some(name);
+    }
+    let name_of = |step: &Node| Some(step.get("name")?.as_str()?.to_owned());
+    let steps = items(phases::find(name).map(|phase| &phase.steps));
+    steps.iter().any(|step| name_of(step) == name_of(item))
+}
+
+fn step_names(list: &Node) -> impl Iterator<Item = (&str, &Node)> {
+    let names = written_steps(Some(list)).into_iter().filter_map(|step| step.get("name"));
+    names.filter_map(|node| Some((node.as_str()?, node)))
+}
+
+fn titled(steps: Vec<Step>, title: &str) -> Vec<Step> {
+    steps.into_iter().map(|step| Step { phase: Some(title.to_owned()), ..step }).collect()
+}

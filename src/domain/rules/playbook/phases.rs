@@ -1,0 +1,109 @@
+//! The built-in phases: step lists that a playbook includes with `use: NAME`.
+
+use std::sync::LazyLock;
+
+use crate::rules::yaml::{Kind, Node, documents};
+
+macro_rules! sources {
+    ($($name:literal),* $(,)?) => {
+        &[$(($name, include_str!(concat!("../phases/", $name, ".yaml")))),*]
+    };
+}
+
+#[rustfmt::skip]
+const SOURCES: &[(&str, &str)] = sources![
+    "add-cleared-member", "add-learner", "add-learner-pod", "add-member", "add-new-member", "apply-manifest",
+    "back-up-members", "back-up-old-data", "check-drain", "check-failed-join", "check-held-set", "check-join",
+    "check-logs", "check-manifest", "check-move", "check-place", "check-rebuild-readiness", "check-rejoin",
+    "check-replacement", "check-restart", "choose-backup", "choose-pod", "choose-survivor", "clean-up-node",
+    "clear-member", "compact-history", "confirm-restored", "defragment-members", "diagnose-api-servers",
+    "diagnose-kubelet", "drain-node", "fence-all", "fence-others", "fence-pods", "find-backup", "find-network",
+    "grow-set", "inspect-members", "inspect-pods", "join-node", "promote-learner", "promote-learner-pod",
+    "rehearse-rebuild", "rejoin-members", "rejoin-pods", "release-volumes", "remove-joined-member", "replace-machine",
+    "restart-api-servers", "restart-kubelet", "restart-member", "restart-network", "restore-backup", "restore-pod",
+    "restore-survivor", "retire-member", "retire-old-member", "snapshot-pods", "snapshot-survivors", "start-in-order",
+    "start-restored", "start-restored-pod", "stop-blank-members", "swap-data", "verify-cluster",
+];
+
+static PHASES: LazyLock<Vec<Phase>> =
+    LazyLock::new(|| SOURCES.iter().map(|(name, text)| Phase::parse(name, text)).collect());
+
+/// One built-in phase.
+#[derive(Debug)]
+pub struct Phase {
+    /// The name after `use`.
+    pub name: &'static str,
+    /// What it does, as a heading.
+    pub title: String,
+    /// One of these phases must come earlier, if any is listed.
+    pub(crate) after: Vec<String>,
+    /// One of these phases must come later, if any is listed.
+    pub(crate) before: Vec<String>,
+    /// Whether an `approve` step must come earlier.
+    pub(crate) needs_approval: bool,
+    pub(crate) steps: Node,
+    pub(crate) text: &'static str,
+}
+
+impl Phase {
+    fn parse(name: &'static str, text: &'static str) -> Self {
+        let (documents, problems) = documents(text);
+        assert!(problems.is_empty(), "the built-in phase {name} is not valid YAML: {problems:?}");
+        let root = &documents[0].root;
+        let names =
+            |key| items(root.get(key)).iter().filter_map(Node::as_str).map(str::to_owned).collect();
+        Self {
+            name,
+            title: root.get("title").and_then(Node::as_str).unwrap_or(name).to_owned(),
+            after: names("after"),
+            before: names("before"),
+            needs_approval: root.get("needs_approval").is_some(),
+            steps: root.get("steps").expect("every built-in phase has steps").clone(),
+            text,
+        }
+    }
+
+    /// The steps as YAML, indented so that they can replace the `use` line of a playbook.
+    pub fn source(&self) -> &'static str {
+        self.text.split_once("\nsteps:\n").map_or("", |(_, steps)| steps)
+    }
+}
+
+/// All phases, sorted by name.
+pub fn all() -> &'static [Phase] {
+    &PHASES
+}
+
+pub(crate) fn find(name: &str) -> Option<&'static Phase> {
+    all().iter().find(|phase| phase.name == name)
+}
+
+/// The phase that a step includes.
+pub(crate) fn used_by(step: &Node) -> Option<&'static Phase> {
+    find(step.get("use")?.as_str()?)
+}
+
+/// Replaces each `use` line of a shipped playbook with the steps of its phase.
+pub fn inline(playbook: &str) -> String {
+    let lines = playbook.split_inclusive('\n').map(|line| {
+        let phase = line.strip_prefix("    - use: ").and_then(|name| find(name.trim_end()));
+        phase.map_or(line, |phase| phase.source())
+    });
+    lines.collect()
+}
+
+/// The items of a list. Anything else has none.
+pub(crate) fn items(list: Option<&Node>) -> &[Node] {
+    if let Some(Kind::Seq(items)) = list.map(|node| &node.kind) { items } else { &[] }
+}
+
+/// Every step of a list as it is written, including the steps in loops and phases.
+pub(crate) fn written_steps(list: Option<&Node>) -> Vec<&Node> {
+    let mut found = Vec::new();
+    for step in items(list) {
+        found.push(step);
+        found.extend(written_steps(used_by(step).map(|phase| &phase.steps)));
+        found.extend(written_steps(step.get("foreach").and_then(|foreach| foreach.get("do"))));
+    }
+    found
+}

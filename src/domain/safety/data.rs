@@ -1,0 +1,223 @@
+//! Checks that keep a repair from discarding writes unnoticed.
+
+use super::{Facts, Outcome, Read, Role, Unmet, facts::Service, refuse};
+use crate::{
+    base::id::MemberName,
+    etcd::probe::evidence::Permanence,
+    rules::action::{Changes, ErrorKind},
+    run::state::Stage,
+};
+
+/// A WAL that has grown since it was read shows that there was a quorum, whose writes no snapshot has.
+pub(super) fn logs_unchanged(facts: &Facts<'_>) -> Outcome {
+    let history = facts.history;
+    let mut members: Vec<&str> = history.set_aside().chain(history.survivor()).collect();
+    members.sort_unstable();
+    members.dedup();
+    members.retain(|member| match history.restored() {
+        // Its own WAL was checked before the restored one took its place.
+        Some(restored) => *member != restored,
+        None => facts.subject.member.as_deref().is_none_or(|subject| subject == *member),
+    });
+    let mut positions = Vec::new();
+    for member in members {
+        if let Some(position) = history.wal_position(member) {
+            positions.push((member, position));
+        } else if history.has_done(Role::Snapshot, member) {
+            return refuse(format!(
+                "The WAL position of {member} was not recorded with its snapshot, so later writes cannot be ruled out. \
+                 The next attempt records it"
+            ));
+        }
+    }
+    facts.prefetch(positions.iter().map(|(member, _)| Read::Wal((*member).to_owned())))?;
+    for (member, before) in positions {
+        let now = facts.read(Read::Wal(member.to_owned()))?;
+        if ["index", "term", "member_id"].iter().any(|field| now[field] != before[field]) {
+            return refuse(format!(
+                "{member} was written to after it was read, so the cluster had a quorum. Check whether someone else is \
+                 repairing it. The next attempt reads {member} again"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Checks the member whose data is about to be moved, or else every voter that seems to have lost its data.
+pub(super) fn data_accounted_for(facts: &Facts<'_>) -> Outcome {
+    if !facts.is_on_hosts() {
+        let members = facts.run.plan.members.iter().map(MemberName::as_str);
+        let is_meant = |member: &&str| {
+            facts.subject.member.as_deref().is_none_or(|subject| subject == *member)
+        };
+        return members.filter(is_meant).try_for_each(|member| pod_was_read(facts, member));
+    }
+    if let Some(member) = facts.subject.member.as_deref() {
+        let service = facts.service(member)?;
+        return if service.has_data() {
+            was_read(facts, member)
+        } else {
+            is_really_gone(facts, member, service)
+        };
+    }
+    let mut members = Vec::new();
+    for voter in facts.voters()? {
+        if facts.is_reachable(voter)? && !facts.has_data(voter)? {
+            members.push(voter);
+        }
+    }
+    facts.prefetch(members.iter().map(|member| Read::Service((*member).to_owned())))?;
+    for member in members {
+        match facts.try_read(Read::Service(member.to_owned()))? {
+            Ok(service) => is_really_gone(facts, member, Service(service))?,
+            Err(failure) if facts.state(member)?.permanence == Some(Permanence::DataGone) => {
+                return refuse(format!(
+                    "The data of {member} seems lost, but its service could not be read to confirm that: {}. If the \
+                     data is lost, run {}",
+                    failure.message.trim_end_matches('.'),
+                    facts.attest(member)
+                ));
+            }
+            Err(_) => {}
+        }
+    }
+    Ok(())
+}
+
+/// A database or a WAL alone can hold writes, and a unit that an operator has masked hides its data directory.
+fn is_really_gone(facts: &Facts<'_>, member: &str, service: Service<'_>) -> Outcome {
+    let sign = if let Some(why) = service.text("repointed") {
+        why
+    } else if service.has_data() {
+        return Ok(());
+    } else if service.is("database") {
+        "its database is there"
+    } else if service.text("owner").is_some() {
+        "its WAL is there"
+    } else if service.is("concealed") {
+        "somebody has masked its unit"
+    } else {
+        return Ok(());
+    };
+    if facts.is_attested(member)? {
+        return Ok(());
+    }
+    refuse(format!(
+        "The data of {member} may only have been moved: {sign}. If so, correct `data_dir` and `wal_dir`. If it is lost, \
+         run {}",
+        facts.attest(member)
+    ))
+}
+
+/// Data that could not be read is reported in the approval request. Data that appeared later is not.
+fn was_read(facts: &Facts<'_>, member: &str) -> Outcome {
+    let choice = facts.history.choice().map_or(usize::MAX, |choice| choice.row.order);
+    let was_seen = facts.history.of_member(member).any(|attempt| match attempt.role {
+        Some(Role::Snapshot | Role::ReadWal) => true,
+        Some(Role::ReadService) => {
+            attempt.row.order < choice
+                && attempt.row.output().is_none_or(|output| !Service(output).is_empty())
+        }
+        _ => false,
+    });
+    if was_seen {
+        return Ok(());
+    }
+    refuse(format!(
+        "{member} has data that this run has not read, and that may hold newer writes. If the data appeared during the \
+         run, the next attempt reads it. Otherwise the playbook must snapshot every member that has data"
+    ))
+}
+
+/// A pod that could not be read for a fixable reason may have the best data.
+fn pod_was_read(facts: &Facts<'_>, member: &str) -> Outcome {
+    if facts.history.has_done(Role::Snapshot, member) {
+        return Ok(());
+    }
+    let rows = facts
+        .run
+        .steps
+        .iter()
+        .filter(|(path, _)| path.segs().iter().any(|seg| seg.item.as_deref() == Some(member)));
+    let failure = { rows }.find_map(|(_, row)| {
+        if let Stage::Failed { failure, last: true } = &row.stage { Some(failure) } else { None }
+    });
+    let cause = failure
+        .map_or("the playbook took no snapshot", |failure| failure.message.trim_end_matches('.'));
+    if failure.is_some_and(|failure| failure.kind == ErrorKind::RefusedByGuard) {
+        return refuse(format!(
+            "{member} could not be read: {cause}. If its copy could not be isolated, allow `unshare` in the seccomp \
+             profile of the StatefulSet's template, with updateStrategy OnDelete"
+        ));
+    }
+    if failure.is_none_or(crate::rules::action::Failure::may_pass) && facts.state(member)?.serving {
+        return refuse(format!(
+            "{member} is serving but could not be read: {cause}. Allow pods with the label \
+             app.kubernetes.io/name=quorate-volume to reach the members' client ports"
+        ));
+    }
+    Ok(())
+}
+
+/// Without a leader, the next election decides what the cluster holds, so any voter with replaced data is a danger.
+pub(super) fn own_data(facts: &Facts<'_>) -> Outcome {
+    let (member, etcd) = (facts.member(), facts.etcd()?);
+    for voter in facts.voters()? {
+        let state = facts.state(voter)?;
+        let is_given_up = state.permanence.is_some() && facts.has_data(voter)?;
+        let Some(why) = state.replaced.as_ref() else { continue };
+        if voter == member || !(etcd.has_quorum() || is_given_up) {
+            return refuse(format!(
+                "{voter} must not vote: {why}. If someone is restoring the cluster, let them start it. Otherwise stop \
+                 {voter}, move its data aside, and run `quorate run etcd-start-members --cluster {} --reason …`",
+                facts.cluster.name
+            ));
+        }
+    }
+    let Some(listed) = facts.service(member)?.0["lists"].as_array() else { return Ok(()) };
+    let others = etcd.members.iter().filter(|(name, state)| state.voter && name.as_str() != member);
+    let ids: Vec<_> = others.filter_map(|(_, state)| Some(state.id?.to_string())).collect();
+    if ids.is_empty()
+        || !facts.state(member)?.voter
+        || listed.iter().any(|id| ids.iter().any(|own| id == own))
+    {
+        return Ok(());
+    }
+    let cluster = &facts.cluster.name;
+    refuse(format!(
+        "The data of {member} lists none of the other voters, as after a --force-new-cluster, so each side may have \
+         writes that the other lacks. To keep its data, start it by hand. Otherwise keep it from starting, run \
+         `quorate attest {cluster} {member} --gone --despite-data --reason …`, then \
+         `quorate run etcd-start-members --cluster {cluster} --override backoff --reason …`"
+    ))
+}
+
+pub(super) fn members_agree(facts: &Facts<'_>) -> Outcome {
+    let since_last_change = facts.history.all().rev().take_while(|attempt| {
+        let traits = &attempt.call.traits;
+        !traits.releases && traits.changes != Changes::Membership
+    });
+    let mut comparisons = since_last_change.filter(|attempt| attempt.role == Some(Role::Compare));
+    let comparison = match (comparisons.find_map(|attempt| attempt.row.output()), facts.run.built) {
+        (Some(output), _) => output,
+        (None, Some(built)) => {
+            facts.try_read(Read::Comparison(built))?.as_ref().map_err(|failure| {
+                facts.unknown(&format!("The members could not be compared: {}", failure.message))
+            })?
+        }
+        (None, None) => {
+            return Err(Unmet::Violated(
+                "The members were not compared. Add an `etcd.compare` step".into(),
+            ));
+        }
+    };
+    if comparison["equal"] == true
+        && (comparison["sentinel_read"] == true || facts.run.built.is_none())
+    {
+        return Ok(());
+    }
+    refuse(
+        "The members differ, or the voters are not the ones that this run added. Stop the clients, and compare the \
+         members with `etcdctl endpoint hashkv`",
+    )
+}

@@ -1,0 +1,243 @@
+//! The evidence that safety checks work with.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+
+use super::{History, Role};
+use crate::{
+    base::id::EtcdId,
+    etcd::{
+        probe::{
+            evidence::{DataState, Permanence},
+            observation::Observation,
+        },
+        verdict::{Judgement, MemberState},
+    },
+    inventory::Cluster,
+    node::verdict::Judgement as Nodes,
+    rules::{action::Failure, expr::Value},
+    run::state::Run,
+};
+
+/// Why a check does not pass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Unmet {
+    /// The evidence shows a danger. The message gives the cause and the next step.
+    Violated(String),
+    /// The evidence is inconclusive. Newer evidence may settle it.
+    Unknown(String),
+    /// A reading failed.
+    Unreadable(Failure),
+    /// The check needs a fresh probe of etcd.
+    NeedsProbe,
+    /// The check needs a fresh probe of the nodes.
+    NeedsNodes,
+    /// The check needs these readings.
+    NeedsReadings(Vec<Read>),
+}
+
+impl Unmet {
+    pub(super) fn of_check(self, name: &str) -> Self {
+        let named = |text: &str| format!("{} (safety check `{name}`)", text.trim_end_matches('.'));
+        match self {
+            Self::Violated(text) => Self::Violated(named(&text)),
+            Self::Unknown(text) => Self::Unknown(named(&text)),
+            Self::Unreadable(failure) => {
+                Self::Unreadable(Failure { message: named(&failure.message), ..failure })
+            }
+            needs @ (Self::NeedsProbe | Self::NeedsNodes | Self::NeedsReadings(_)) => needs,
+        }
+    }
+}
+
+/// A read-only action that the engine performs for a check.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Read {
+    /// A member's service and data directory.
+    Service(String),
+    /// The last entry of a member's WAL.
+    Wal(String),
+    /// A member's free space, and whether a database of this size fits.
+    Space(String, Option<i64>),
+    /// The size of the live database.
+    Database,
+    /// A comparison of the voters of this cluster.
+    Comparison(EtcdId),
+}
+
+impl Read {
+    /// The role of the action that takes it, and its arguments.
+    pub(crate) fn call(&self) -> (Role, BTreeMap<String, Value>) {
+        let member = |name: &str| ("member", Value::str(name));
+        let (role, args) = match self {
+            Self::Service(name) => (Role::ReadService, vec![member(name)]),
+            Self::Wal(name) => (Role::ReadWal, vec![member(name)]),
+            Self::Space(name, bytes) => {
+                let database = bytes.map(|bytes| ("database", Value::Int(bytes)));
+                (Role::ReadSpace, [member(name)].into_iter().chain(database).collect())
+            }
+            Self::Database => (Role::ReadDatabase, Vec::new()),
+            Self::Comparison(id) => {
+                (Role::Compare, vec![("cluster_id", Value::str(id.to_string()))])
+            }
+        };
+        (role, args.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+}
+
+/// The results of readings.
+pub(crate) type Readings = BTreeMap<Read, Result<Json, Failure>>;
+
+/// What a check is about: the arguments of its `require` step, or of the action that it protects.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Subject {
+    pub(super) member: Option<String>,
+    pub(super) id: Option<EtcdId>,
+    pub(super) node: Option<String>,
+    pub(super) database: Option<i64>,
+    /// Whether the step is marked `irreversible`.
+    pub(super) is_irreversible: bool,
+}
+
+impl Subject {
+    pub(crate) fn of(args: &BTreeMap<String, Value>) -> Self {
+        let text = |name: &str| args.get(name).and_then(Value::as_str);
+        Self {
+            member: text("member").map(str::to_owned),
+            id: text("id").and_then(EtcdId::parse),
+            node: text("node").map(str::to_owned),
+            database: args.get("database").and_then(Value::as_int),
+            is_irreversible: false,
+        }
+    }
+}
+
+/// The input of a check.
+#[derive(Debug)]
+#[expect(
+    clippy::option_option,
+    reason = "a probe can be unrequested, or requested and without a result"
+)]
+pub(crate) struct Facts<'a> {
+    pub(crate) run: &'a Run,
+    pub(crate) history: &'a History<'a>,
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) subject: &'a Subject,
+    pub(crate) probe: Option<Option<&'a Observation>>,
+    pub(crate) nodes: Option<Option<&'a Nodes>>,
+    pub(crate) readings: &'a Readings,
+}
+
+impl<'a> Facts<'a> {
+    /// The member that the check is about. The parser ensures that a check that needs one gets one.
+    pub(super) fn member(&self) -> &'a str {
+        self.subject.member.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn is_on_hosts(&self) -> bool {
+        self.cluster.etcd.stateful_set().is_none()
+    }
+
+    /// An inconclusive result, with the command that shows what is missing.
+    pub(super) fn unknown(&self, cause: &str) -> Unmet {
+        let (cause, cluster) = (cause.trim_end_matches('.'), &self.cluster.name);
+        Unmet::Unknown(format!("{cause}. Run `quorate clusters {cluster}` to see every reading"))
+    }
+
+    /// The command that attests a member.
+    pub(super) fn attest(&self, member: &str) -> String {
+        format!("`quorate attest {} {member} --gone --reason …`", self.cluster.name)
+    }
+
+    pub(super) fn observation(&self) -> Result<&'a Observation, Unmet> {
+        self.probe
+            .ok_or(Unmet::NeedsProbe)?
+            .ok_or_else(|| self.unknown("The cluster could not be probed"))
+    }
+
+    /// The verdict. A member that the run has taken down keeps its earlier state.
+    pub(super) fn etcd(&self) -> Result<&'a Judgement, Unmet> {
+        Ok(&self.observation()?.judgement)
+    }
+
+    pub(super) fn state(&self, member: &str) -> Result<&'a MemberState, Unmet> {
+        let state = self.etcd()?.members.get(member);
+        state.ok_or_else(|| {
+            Unmet::Violated(format!("{member} is not a known member. Check the name"))
+        })
+    }
+
+    pub(super) fn voters(&self) -> Result<impl Iterator<Item = &'a str> + use<'a>, Unmet> {
+        Ok(self.etcd()?.voters.iter().map(crate::base::id::MemberName::as_str))
+    }
+
+    pub(super) fn is_attested(&self, member: &str) -> Result<bool, Unmet> {
+        Ok(self.state(member)?.permanence == Some(Permanence::Attested))
+    }
+
+    pub(super) fn has_data(&self, member: &str) -> Result<bool, Unmet> {
+        Ok(self.state(member)?.data == Some(DataState::Present))
+    }
+
+    pub(super) fn is_reachable(&self, member: &str) -> Result<bool, Unmet> {
+        let hosts = &self.observation()?.evidence.hosts;
+        Ok(hosts.get(&self.state(member)?.host).is_some_and(|host| host.reachable))
+    }
+
+    /// Whether a member's client port answers now, even if the run has taken it down.
+    pub(super) fn answers(&self, member: &str) -> Result<bool, Unmet> {
+        let readings = self.observation()?.evidence.members.get(member);
+        Ok(readings.is_some_and(|readings| readings.client.value().is_some()))
+    }
+
+    /// Requests several readings at once, so that they are taken in parallel.
+    pub(super) fn prefetch(&self, reads: impl IntoIterator<Item = Read>) -> Result<(), Unmet> {
+        let missing: Vec<_> =
+            reads.into_iter().filter(|read| !self.readings.contains_key(read)).collect();
+        if missing.is_empty() { Ok(()) } else { Err(Unmet::NeedsReadings(missing)) }
+    }
+
+    /// A reading, or why it failed.
+    pub(super) fn try_read(&self, read: Read) -> Result<&'a Result<Json, Failure>, Unmet> {
+        self.readings.get(&read).ok_or_else(|| Unmet::NeedsReadings(vec![read]))
+    }
+
+    /// A reading that the check cannot do without.
+    pub(crate) fn read(&self, read: Read) -> Result<&'a Json, Unmet> {
+        self.try_read(read)?.as_ref().map_err(|failure| Unmet::Unreadable(failure.clone()))
+    }
+
+    pub(super) fn service(&self, member: &str) -> Result<Service<'a>, Unmet> {
+        self.read(Read::Service(member.to_owned())).map(Service)
+    }
+}
+
+/// The output of `host.service.look`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Service<'a>(pub(super) &'a Json);
+
+impl<'a> Service<'a> {
+    /// Whether a flag is known to be set.
+    pub(super) fn is(self, flag: &str) -> bool {
+        self.0[flag] == true
+    }
+
+    pub(super) fn text(self, field: &str) -> Option<&'a str> {
+        self.0[field].as_str()
+    }
+
+    pub(super) fn has_data(self) -> bool {
+        self.text("data") == Some(DataState::Present.label())
+    }
+
+    /// A service that hangs has no reading of its data, so it is not known to be empty.
+    pub(super) fn is_empty(self) -> bool {
+        self.text("data").is_some() && !self.has_data()
+    }
+
+    /// Whether the service supports masking and is not masked.
+    pub(super) fn is_unmasked(self) -> bool {
+        self.0["masked"] == false
+    }
+}

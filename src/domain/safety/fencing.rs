@@ -1,0 +1,223 @@
+//! Checks that keep a rebuild from creating a second writable cluster.
+
+use super::{Facts, Outcome, Read, Role, Unmet, refuse};
+use crate::{
+    base::id::MemberName, etcd::probe::evidence::Permanence, rules::playbook::model::StepKind,
+};
+
+pub(super) fn others_fenced(facts: &Facts<'_>) -> Outcome {
+    let history = facts.history;
+    let mut members = others(facts);
+    // A backup is restored onto a member that must be fenced like the rest.
+    if history.is_from_backup() && history.restored().is_none() {
+        members.extend(history.survivor());
+    }
+    if !facts.is_on_hosts() {
+        return members.into_iter().try_for_each(|member| pod_fenced(facts, member));
+    }
+    let mut readable = Vec::new();
+    for member in &members {
+        if facts.is_reachable(member)? || history.has_done(Role::MoveOut, member) {
+            readable.push(*member);
+        }
+    }
+    facts.prefetch(readable.iter().map(|member| Read::Service((*member).to_owned())))?;
+    members.into_iter().try_for_each(|member| {
+        if readable.contains(&member) {
+            service_fenced(facts, member)
+        } else {
+            presumed_off(facts, member)
+        }
+    })
+}
+
+/// The old voters apart from the survivor.
+fn others<'a>(facts: &Facts<'a>) -> Vec<&'a str> {
+    let (history, survivor) = (facts.history, facts.history.survivor());
+    let mut members: Vec<_> = match history.chosen("others").and_then(|others| others.as_array()) {
+        Some(others) => {
+            let voters = others.iter().chain(history.chosen("member"));
+            voters.filter_map(|name| name.as_str()).collect()
+        }
+        None => facts.run.plan.members.iter().map(MemberName::as_str).collect(),
+    };
+    members.retain(|member| Some(*member) != survivor);
+    members
+}
+
+fn service_fenced(facts: &Facts<'_>, member: &str) -> Outcome {
+    let service = facts.service(member)?;
+    let was_fenced = facts.history.has_done(Role::MoveOut, member);
+    // A host that showed the member's process while it served is trusted. On any other, the peer port must be closed.
+    let answers = service.is("answers") && !facts.state(member)?.earned;
+    let problem = if service.is("running") {
+        "is running"
+    } else if answers || facts.answers(member)? {
+        "still answers, so it may not run on the host that the inventory names"
+    } else if !was_fenced && facts.is_attested(member)? && !has_host_answered(facts, member) {
+        return Ok(()); // Its host came back after the others were fenced.
+    } else if !service.is_empty() {
+        "has data"
+    } else if service.is_unmasked() {
+        "is not masked"
+    } else {
+        return Ok(());
+    };
+    refuse(if was_fenced {
+        format!(
+            "{member} was fenced but {problem}. It could form a second cluster. Find out who is working on it, and \
+             check its `host` and `peer` in the inventory"
+        )
+    } else {
+        format!(
+            "{member} is not fenced: it {problem}. It could form a second cluster. The playbook must mask it, stop it \
+             and move its data aside, as the phase `fence-others` does"
+        )
+    })
+}
+
+/// Accepts an attestation for a member whose host is unreachable.
+fn presumed_off(facts: &Facts<'_>, member: &str) -> Outcome {
+    let host = &facts.state(member)?.host;
+    if facts.answers(member)? || facts.state(member)?.may_run {
+        return refuse(format!(
+            "{member} still answers but cannot be fenced, because its host {host} is unreachable. An attestation does \
+             not cover a running member. Stop it or restore quorate's access to {host}"
+        ));
+    }
+    if !facts.is_attested(member)? {
+        return refuse(format!(
+            "{member} cannot be fenced, because its host {host} is unreachable. Restore access, or power the host off \
+             and run {}",
+            facts.attest(member)
+        ));
+    }
+    // The attestation may be about the disk alone, and the approver was not told to power off a host that answered.
+    if has_host_answered(facts, member) {
+        return refuse(format!(
+            "{member} is not fenced, and its host {host} answered earlier in this run, so it could form a second \
+             cluster. Restore quorate's access to {host} or power it off. The next attempt requests approval again"
+        ));
+    }
+    Ok(())
+}
+
+fn has_host_answered(facts: &Facts<'_>, member: &str) -> bool {
+    let run = facts.run;
+    let mut approvals = run.steps.iter().filter(|(path, _)| {
+        run.plan.step(path).is_some_and(|step| matches!(step.kind, StepKind::Approve(_)))
+    });
+    let lists = |names: &Vec<serde_json::Value>| names.iter().any(|name| name == member);
+    facts.history.of_member(member).next().is_some()
+        || run.ask.as_ref().is_some_and(|(_, request)| request.reachable.contains(member))
+        || approvals.any(|(_, row)| {
+            row.output().and_then(|out| out["reachable"].as_array()).is_some_and(lists)
+        })
+}
+
+fn pod_fenced(facts: &Facts<'_>, member: &str) -> Outcome {
+    let history = facts.history;
+    let problem = if !facts.run.keeps_down(&member.into()) {
+        "it was not removed from the StatefulSet"
+    } else if facts.answers(member)? {
+        "it still answers"
+    } else if history.has_done(Role::Snapshot, member) && !history.has_done(Role::MoveOut, member) {
+        "its data was not moved aside"
+    } else {
+        return Ok(());
+    };
+    refuse(format!(
+        "{member} is not fenced: {problem}. It could form a second cluster. Check that nobody else scales the \
+         StatefulSet, and that the playbook has the steps of the phase `fence-pods`"
+    ))
+}
+
+pub(super) fn quorum_still_lost(facts: &Facts<'_>) -> Outcome {
+    let etcd = facts.etcd()?;
+    let is_from_backup = facts.history.is_from_backup();
+    for voter in facts.voters()?.filter(|_| is_from_backup) {
+        if facts.state(voter)?.permanence.is_none() {
+            return refuse(format!(
+                "The voter {voter} is alive or may come back, and has newer data than any backup. Rebuild from it with \
+                 etcd-rebuild-hosts. If it is lost, run {}",
+                facts.attest(voter)
+            ));
+        }
+    }
+    if etcd.is_unknown() {
+        return Err(facts.unknown(&format!("Quorum may no longer be lost: {}", etcd.reason)));
+    }
+    if etcd.is_lost() == Some(true) || (is_from_backup && etcd.voters.len() == 1) {
+        return Ok(());
+    }
+    refuse(format!(
+        "Quorum is not lost: the cluster is {}. Run `quorate why {}` to see whether it needs another repair",
+        etcd.quorum, facts.cluster.name
+    ))
+}
+
+pub(super) fn start_is_final(facts: &Facts<'_>) -> Outcome {
+    if facts.subject.is_irreversible || facts.run.past_return.is_some() {
+        return Ok(());
+    }
+    refuse(
+        "The playbook starts the restored member before its point of no return, so a rollback could discard new \
+         writes. Mark the start `irreversible: true`",
+    )
+}
+
+/// With the old IDs, nothing distinguishes the old majority from the new cluster.
+pub(super) fn force_is_safe(facts: &Facts<'_>) -> Outcome {
+    let history = facts.history;
+    let survivor = history.survivor().unwrap_or(facts.member());
+    if facts.is_on_hosts() {
+        if let Some(place) = facts.service(survivor)?.text("forces") {
+            return refuse(format!(
+                "{survivor} is started with --force-new-cluster ({place}), so each restart would remove the members \
+                 that joined since. Remove the flag first"
+            ));
+        }
+        if history.chosen("peers").is_some_and(|peers| peers[survivor] == "") {
+            return refuse(format!(
+                "{survivor} has moved to another address, and a forced rebuild would keep the old one. Use \
+                 etcd-rebuild-hosts instead"
+            ));
+        }
+    }
+    let mut may_return = Vec::new();
+    for voter in facts.voters()?.filter(|voter| *voter != survivor) {
+        if !is_contained(facts, voter)? {
+            may_return.push(voter);
+        }
+    }
+    if may_return.len() <= facts.etcd()?.voters.len() / 2 {
+        return Ok(());
+    }
+    let remedy = if facts.is_on_hosts() {
+        "Make their hosts reachable and mount their volumes. If the data was deleted, revoke the attestation with \
+         `quorate attest --revoke`, so that the host can confirm it. Otherwise use etcd-rebuild-hosts"
+    } else {
+        "Delete their retained volumes, or rebuild without `force`"
+    };
+    refuse(format!(
+        "{} could return with old data and form a second cluster that takes writes under the same ID. {remedy}",
+        may_return.join(" and ")
+    ))
+}
+
+/// Whether a voter's old data is gone, or within reach of the fence. Data on an unmounted volume is neither.
+fn is_contained(facts: &Facts<'_>, voter: &str) -> Result<bool, Unmet> {
+    let (history, permanence) = (facts.history, facts.state(voter)?.permanence);
+    if !facts.is_on_hosts() {
+        return Ok(
+            history.has_done(Role::OpenVolume, voter) || permanence == Some(Permanence::DiskGone)
+        );
+    }
+    let has_fenced = history.all().any(|attempt| attempt.role == Some(Role::MoveOut));
+    let is_in_reach = if has_fenced {
+        history.has_done(Role::MoveOut, voter)
+    } else {
+        facts.is_reachable(voter)?
+    };
+    Ok(is_in_reach && (facts.has_data(voter)? || permanence == Some(Permanence::DataGone)))
+}

@@ -1,0 +1,156 @@
+//! What a run has done so far, by action and member. Step names play no part, because playbooks choose them freely.
+
+use serde_json::Value as Json;
+
+use super::Role;
+use crate::{
+    rules::{
+        action::Catalogue,
+        playbook::model::{ActionCall, StepKind, needs_no_survivor},
+    },
+    run::{
+        path::Path,
+        state::{Run, Stage, StepRun},
+    },
+};
+
+/// An action step that the run has attempted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt<'r> {
+    pub(super) path: &'r Path,
+    pub(super) call: &'r ActionCall,
+    pub(super) role: Option<Role>,
+    pub(super) row: &'r StepRun,
+}
+
+impl<'r> Attempt<'r> {
+    /// A step that failed before it started has no journalled arguments, so its loop item stands in.
+    pub(super) fn member(self) -> Option<&'r str> {
+        let item = || self.path.segs().iter().rev().find_map(|seg| seg.item.as_deref());
+        if self.row.started { self.call.traits.member(&self.row.args) } else { item() }
+    }
+
+    /// Whether it may have had an effect.
+    pub(super) fn may_have_acted(self) -> bool {
+        self.row.started && self.row.stage != Stage::Disproved
+    }
+}
+
+/// The action steps of a run, oldest first.
+#[derive(Debug)]
+pub(crate) struct History<'r> {
+    run: &'r Run,
+    attempts: Vec<Attempt<'r>>,
+}
+
+impl<'r> History<'r> {
+    /// The field of a step's `before` in which the engine journals a WAL position that the playbook did not read.
+    pub(crate) const WAL_FIELD: &'static str = "wal";
+
+    pub(crate) fn of(run: &'r Run, catalogue: &Catalogue) -> Self {
+        let attempts = run.steps.iter().filter(|(_, row)| row.stage != Stage::Skipped);
+        let attempts = attempts.filter_map(|(path, row)| {
+            let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+            let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
+            Some(Attempt { path, call, role, row })
+        });
+        let mut attempts: Vec<_> = attempts.collect();
+        attempts.sort_by_key(|attempt| attempt.row.order);
+        Self { run, attempts }
+    }
+
+    pub(super) fn all(&self) -> impl DoubleEndedIterator<Item = Attempt<'r>> {
+        self.attempts.iter().copied()
+    }
+
+    pub(super) fn of_member(&self, member: &str) -> impl DoubleEndedIterator<Item = Attempt<'r>> {
+        self.all().filter(move |attempt| attempt.member() == Some(member))
+    }
+
+    /// The steps that have completed an action for a member.
+    pub(super) fn completed(
+        &self,
+        role: Role,
+        member: &str,
+    ) -> impl DoubleEndedIterator<Item = Attempt<'r>> {
+        self.of_member(member)
+            .filter(move |one| one.role == Some(role) && one.row.output().is_some())
+    }
+
+    /// The output of the last step that completed an action for a member.
+    pub(crate) fn output(&self, role: Role, member: &str) -> Option<&'r Json> {
+        self.completed(role, member).next_back()?.row.output()
+    }
+
+    pub(super) fn has_done(&self, role: Role, member: &str) -> bool {
+        self.output(role, member).is_some()
+    }
+
+    /// The members whose data the run has moved aside.
+    pub(crate) fn set_aside(&self) -> impl Iterator<Item = &'r str> {
+        let moved =
+            self.all().filter(|one| one.row.output().is_some_and(|out| out["had_data"] == true));
+        moved.filter_map(Attempt::member)
+    }
+
+    /// The step that chose the survivor.
+    pub(super) fn choice(&self) -> Option<Attempt<'r>> {
+        self.all().find(|one| one.call.traits.chooses && one.row.output().is_some())
+    }
+
+    /// A field of the choice of the survivor.
+    pub(super) fn chosen(&self, field: &str) -> Option<&'r Json> {
+        self.choice()?.row.output()?.get(field)
+    }
+
+    /// The member that the cluster is rebuilt on.
+    pub(super) fn survivor(&self) -> Option<&'r str> {
+        self.restored().or_else(|| self.chosen("member")?.as_str())
+    }
+
+    pub(super) fn is_from_backup(&self) -> bool {
+        needs_no_survivor(&self.run.plan.steps)
+    }
+
+    fn swap(&self) -> Option<Attempt<'r>> {
+        let is_swap =
+            |one: &Attempt<'_>| one.role == Some(Role::MoveIn) && one.row.args["from"] == "new";
+        self.all().find(|one| is_swap(one) && one.row.output().is_some())
+    }
+
+    /// The member whose data directory holds restored data.
+    pub(crate) fn restored(&self) -> Option<&'r str> {
+        self.swap()?.member()
+    }
+
+    /// Whether the restored member may have started.
+    pub(super) fn is_activated(&self) -> bool {
+        self.swap().is_some_and(|swap| {
+            let mut later = self.all().filter(|one| one.row.order > swap.row.order);
+            later.any(|one| {
+                one.may_have_acted() && one.call.traits.releases && one.member() == swap.member()
+            })
+        })
+    }
+
+    /// Whether the run rebuilds the cluster while keeping its ID.
+    pub(super) fn is_forced(&self) -> bool {
+        self.all().any(|one| one.call.traits.builds && one.row.args["by"] == "force")
+    }
+
+    /// The last copy of a member's data that a survivor could be chosen from.
+    fn capture(&self, member: &str) -> Option<Attempt<'r>> {
+        let snapshot = self.completed(Role::Snapshot, member).next_back()?;
+        let mut copies = self.completed(Role::CopyData, member);
+        let copy = copies.rfind(|copy| copy.row.order < snapshot.row.order);
+        Some(copy.filter(|_| snapshot.row.args["of"] == "scratch").unwrap_or(snapshot))
+    }
+
+    /// Where a member's WAL ended before its data was copied. Without a copy, it is the first position read.
+    pub(crate) fn wal_position(&self, member: &str) -> Option<&'r Json> {
+        let mut read = self.completed(Role::ReadWal, member);
+        let Some(capture) = self.capture(member) else { return read.next()?.row.output() };
+        let earlier = || read.rfind(|one| one.row.order < capture.row.order)?.row.output();
+        capture.row.before.get(Self::WAL_FIELD).or_else(earlier)
+    }
+}

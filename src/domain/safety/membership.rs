@@ -1,0 +1,96 @@
+//! Checks around changes to a cluster that has a quorum.
+
+use super::{Facts, Outcome, refuse};
+use crate::rules::action::Changes;
+
+pub(super) fn quorum_preserved(facts: &Facts<'_>) -> Outcome {
+    let (member, etcd) = (facts.member(), facts.etcd()?);
+    let state = facts.state(member)?;
+    let voters = etcd.voters.len();
+    if !state.voter || state.alive == Some(false) || etcd.lacks_quorum() {
+        return Ok(());
+    }
+    if !etcd.has_quorum() {
+        let cause = format!("The quorum may depend on {member}: {}", etcd.reason);
+        return if state.follows == Some(false) { Ok(()) } else { Err(facts.unknown(&cause)) };
+    }
+    let mut following = 0;
+    for voter in facts.voters()?.filter(|voter| *voter != member) {
+        let other = facts.state(voter)?;
+        following +=
+            usize::from(other.follows == Some(true) && (!other.quiesced || facts.answers(voter)?));
+    }
+    let is_healthy = state.follows == Some(true) && following + 1 == voters;
+    if following > voters / 2 || (voters <= 2 && is_healthy) {
+        return Ok(());
+    }
+    refuse(format!(
+        "Stopping {member} would lose the quorum: only {following} of the {voters} voters would be left. Bring another \
+         member back first"
+    ))
+}
+
+pub(super) fn not_a_voter(facts: &Facts<'_>) -> Outcome {
+    let (member, etcd, run) = (facts.member(), facts.etcd()?, facts.run);
+    let state = facts.state(member)?;
+    // After a rebuild, the run's readings of the member are from the old cluster.
+    let is_state_current = facts.is_on_hosts() && run.built.is_none();
+    if etcd.voters.is_empty() {
+        let lack = if etcd.lacks_quorum() {
+            "the cluster has no quorum"
+        } else {
+            "no member lists the voters"
+        };
+        let cause = format!("{member} may be a voter, and {lack}: {}", etcd.reason);
+        return if is_state_current && state.follows == Some(false) {
+            Ok(())
+        } else {
+            Err(facts.unknown(&cause))
+        };
+    }
+    let is_yet_to_be_removed = is_state_current
+        && state.permanence.is_some()
+        && !run.has_changed(|changes| changes == Changes::Membership);
+    if is_yet_to_be_removed || !facts.voters()?.any(|voter| voter == member) {
+        return Ok(());
+    }
+    refuse(format!(
+        "{member} is a voter, so its data is left alone. If someone has added it back, run `quorate abandon {} \
+         --reason …`. Otherwise the playbook must remove the member first",
+        run.id
+    ))
+}
+
+pub(super) fn single_cluster(facts: &Facts<'_>) -> Outcome {
+    let etcd = facts.etcd()?;
+    if etcd.is_unknown() {
+        return Err(facts.unknown(&format!("There may be more than one cluster: {}", etcd.reason)));
+    }
+    Ok(())
+}
+
+pub(super) fn no_force_flag(facts: &Facts<'_>) -> Outcome {
+    let etcd = facts.etcd()?;
+    for (name, state) in &etcd.members {
+        let is_sole_voter = etcd.voters == [name.clone()];
+        let is_promoted = state.id.is_some() && state.id == facts.subject.id;
+        if let Some(place) = state.forces.as_ref().filter(|_| is_sole_voter || is_promoted) {
+            return refuse(format!(
+                "{name} has --force-new-cluster ({place}), so its next start would remove every other member. Remove \
+                 the flag and restart it"
+            ));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn joiner_empty(facts: &Facts<'_>) -> Outcome {
+    let member = facts.member();
+    if facts.service(member)?.is_empty() {
+        return Ok(());
+    }
+    refuse(format!(
+        "{member} has data, so it would start as a separate cluster instead of joining. Find out whether that data has \
+         writes you need. Then stop {member} and move the data aside, or run etcd-rejoin-member"
+    ))
+}

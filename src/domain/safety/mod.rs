@@ -1,0 +1,139 @@
+//! The safety checks that the engine enforces for every playbook.
+//!
+//! A check is a pure function of the run's journal, a fresh probe and fresh readings from hosts. When it lacks one of
+//! these, it asks the executor for it. Missing evidence never passes. Which checks apply follows from the action that
+//! a step is about to perform, so deleting a step from a playbook cannot remove a check.
+
+mod data;
+mod facts;
+mod fencing;
+mod history;
+mod membership;
+mod required;
+mod role;
+mod services;
+mod space;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::role::Role;
+pub(crate) use self::{
+    facts::{Facts, Read, Readings, Subject, Unmet},
+    history::History,
+    required::{before_action, before_success, needs_wal_position},
+};
+
+macro_rules! checks {
+    ($($variant:ident $name:literal $rule:path, $about:literal;)*) => {
+        /// A safety check.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+        pub enum Check {
+            $(#[doc = $about] #[serde(rename = $name)] $variant,)*
+        }
+
+        impl Check {
+            /// Every check.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
+
+            /// Its name in YAML and in messages.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// What it requires, and when the engine enforces it.
+            pub fn description(self) -> &'static str {
+                match self { $(Self::$variant => $about,)* }
+            }
+
+            fn rule(self) -> fn(&Facts<'_>) -> Outcome {
+                match self { $(Self::$variant => $rule,)* }
+            }
+        }
+    };
+}
+
+checks! {
+    OthersFenced "others-fenced" fencing::others_fenced,
+        "Before a restored member starts: every other member is stopped, masked and has no data, or is attested and its host never answered during the run. An attestation never excuses a member that answers.";
+    QuorumStillLost "quorum-still-lost" fencing::quorum_still_lost,
+        "Before a restored member starts: the old cluster has no quorum. For a restore from a backup, every voter is permanently lost.";
+    StartIsFinal "start-is-final" fencing::start_is_final,
+        "Before a restored member starts: the step is the point of no return, or follows it.";
+    ForceIsSafe "force-is-safe" fencing::force_is_safe,
+        "Before a rebuild that keeps the cluster ID: the members that could return with old data are not a quorum, and the survivor has its old peer URL and no `--force-new-cluster` flag.";
+    LogsUnchanged "logs-unchanged" data::logs_unchanged,
+        "Before restored data is put in place or started: no member's WAL has changed since its data was read.";
+    DataAccountedFor "data-accounted-for" data::data_accounted_for,
+        "Before a rebuild moves a member's data aside: the run has tried to read that data, and data that seems lost was not just moved.";
+    OwnData "own-data" data::own_data,
+        "Before a voter is started or restarted: its data is the data that it last served with.";
+    MembersAgree "members-agree" data::members_agree,
+        "Before a rebuild succeeds: all voters have the same data.";
+    Restartable "restartable" services::restartable,
+        "Before a member that must return is taken down: its service can start again.";
+    NoEmptyBootstrap "no-empty-bootstrap" services::no_empty_bootstrap,
+        "Before a rebuild stops the last responsive survivor: no member without data can start and form an empty cluster.";
+    NodeStillDown "node-still-down" services::node_still_down,
+        "Before a node or its machine is deleted: the node is not ready.";
+    QuorumPreserved "quorum-preserved" membership::quorum_preserved,
+        "Before a voter is stopped: the other voters are a quorum. A healthy cluster of one or two is exempt, because it cannot be restarted otherwise.";
+    NotAVoter "not-a-voter" membership::not_a_voter,
+        "Before a member's data is moved aside for good: the member is not a voter.";
+    SingleCluster "single-cluster" membership::single_cluster,
+        "Before a member is added or promoted, and before a rebuilt cluster stops a member or counts as repaired: the verdict is known, so only one cluster answers.";
+    NoForceFlag "no-force-flag" membership::no_force_flag,
+        "Before a member is added or promoted: neither it nor a sole voter runs with `--force-new-cluster`.";
+    JoinerEmpty "joiner-empty" membership::joiner_empty,
+        "Before a member on a host is added: it has no data.";
+    JoinerFits "joiner-fits" space::joiner_fits,
+        "Before a member on a host is added: its disk and its quota can hold the database.";
+    EnoughSpace "enough-space" space::enough_space,
+        "Before a member's data is first copied: its disks have `etcd.backups.min_free` available. Before a restore: the data disk can hold the database.";
+}
+
+type Outcome = Result<(), Unmet>;
+
+impl Check {
+    /// The check with this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|check| check.name() == name)
+    }
+
+    /// Evaluates the check. A refusal ends with the check's name.
+    pub(crate) fn evaluate(self, facts: &Facts<'_>) -> Outcome {
+        self.rule()(facts).map_err(|unmet| unmet.of_check(self.name()))
+    }
+
+    /// The arguments that a `require` step can give it.
+    pub(crate) fn arguments(self) -> &'static [&'static str] {
+        match self {
+            Self::JoinerFits | Self::EnoughSpace => &["member", "database"],
+            Self::NodeStillDown => &["node"],
+            Self::OwnData
+            | Self::Restartable
+            | Self::QuorumPreserved
+            | Self::NotAVoter
+            | Self::JoinerEmpty => &["member"],
+            Self::OthersFenced
+            | Self::QuorumStillLost
+            | Self::StartIsFinal
+            | Self::ForceIsSafe
+            | Self::LogsUnchanged
+            | Self::DataAccountedFor
+            | Self::MembersAgree
+            | Self::NoEmptyBootstrap
+            | Self::SingleCluster
+            | Self::NoForceFlag => &[],
+        }
+    }
+
+    /// The argument that a `require` step must give it.
+    pub(crate) fn subject(self) -> Option<&'static str> {
+        self.arguments().first().copied()
+    }
+}
+
+/// Fails with a message that gives the cause and the next step.
+fn refuse(message: impl Into<String>) -> Outcome {
+    Err(Unmet::Violated(message.into()))
+}

@@ -1,0 +1,196 @@
+//! Which checks an action requires.
+
+use super::{Check, History, Role, Subject};
+use crate::{
+    inventory::Cluster,
+    rules::{
+        action::{Call, Changes},
+        playbook::model::{ActionCall, Step, StepKind},
+    },
+    run::{
+        plan::inside,
+        state::{Run, Stage},
+        todo::At,
+    },
+};
+
+/// The checks that are repeated after an attempt that may have had an effect. That effect would distort the others.
+const ON_RETRY: [Check; 5] = [
+    Check::SingleCluster,
+    Check::NotAVoter,
+    Check::QuorumPreserved,
+    Check::NoForceFlag,
+    Check::JoinerEmpty,
+];
+
+/// The checks that must pass before a step performs its call, and their subject.
+pub(crate) fn before_action(
+    (run, history): (&Run, &History<'_>),
+    cluster: &Cluster,
+    at: &At<'_>,
+    (call, role): (&Call, Option<Role>),
+) -> (Vec<Check>, Subject) {
+    let mut subject = Subject { is_irreversible: at.step.irreversible, ..Subject::of(&call.args) };
+    let StepKind::Action(action) = &at.step.kind else { return (Vec::new(), subject) };
+    let on_hosts = cluster.etcd.stateful_set().is_none();
+    let step = Pending { run, history, step: at.step, action, call, role, on_hosts };
+    let mut checks = step.for_action();
+    if step.activates() {
+        checks.extend(step.for_activation());
+    }
+    if action.traits.builds {
+        subject.database = history.chosen("bytes").and_then(serde_json::Value::as_i64);
+    }
+    if run.steps.get(&at.path).is_some_and(|row| row.started && row.stage != Stage::Disproved) {
+        checks.retain(|check| ON_RETRY.contains(check));
+    }
+    (checks, subject)
+}
+
+/// The checks that must pass before a run succeeds.
+pub(crate) fn before_success(run: &Run) -> &'static [Check] {
+    if run.built.is_some() { &[Check::SingleCluster, Check::MembersAgree] } else { &[] }
+}
+
+/// The member whose WAL position the engine must journal for `logs-unchanged`, because the playbook copies its data
+/// without having read the position.
+pub(crate) fn needs_wal_position<'c>(
+    run: &Run,
+    history: &History<'_>,
+    (call, role): (&'c Call, Option<Role>),
+) -> Option<&'c str> {
+    let captures = (role == Some(Role::Snapshot) && call.text("of") != Some("scratch"))
+        || (role == Some(Role::CopyData) && call.text("to") == Some("scratch"));
+    let member = call.text("member").filter(|_| captures && run.plan.is_rebuild())?;
+    (!history.has_done(Role::ReadWal, member)).then_some(member)
+}
+
+/// A step that is about to act.
+struct Pending<'a> {
+    run: &'a Run,
+    history: &'a History<'a>,
+    step: &'a Step,
+    action: &'a ActionCall,
+    call: &'a Call,
+    role: Option<Role>,
+    on_hosts: bool,
+}
+
+impl Pending<'_> {
+    fn member(&self) -> &str {
+        self.call.text("member").unwrap_or_default()
+    }
+
+    /// Whether the run rebuilds the cluster and has not started the restored member yet.
+    fn is_rebuilding(&self) -> bool {
+        self.run.plan.is_rebuild() && !self.history.is_activated()
+    }
+
+    /// Whether the step lets the restored member start, or rules out a rollback while its data is in place.
+    fn activates(&self) -> bool {
+        let starts = self.action.traits.releases || self.role == Some(Role::Unmask);
+        self.history.restored().is_some_and(|restored| {
+            !self.history.is_activated()
+                && (self.step.irreversible || (starts && restored == self.member()))
+        })
+    }
+
+    fn for_activation(&self) -> Vec<Check> {
+        selected([
+            (Check::StartIsFinal, self.action.traits.releases),
+            (Check::OthersFenced, true),
+            (Check::LogsUnchanged, true),
+            (Check::ForceIsSafe, self.history.is_forced()),
+            (Check::QuorumStillLost, true),
+        ])
+    }
+
+    fn for_action(&self) -> Vec<Check> {
+        let (history, member) = (self.history, self.member());
+        let Some(role) = self.role else { return Vec::new() };
+        match role {
+            Role::Snapshot | Role::CopyData => {
+                let has_copy = [Role::Snapshot, Role::CopyData]
+                    .into_iter()
+                    .any(|copy| history.has_done(copy, member));
+                selected([(Check::EnoughSpace, !has_copy)])
+            }
+            Role::Restore => {
+                let prepared = history.output(Role::PrepareRestore, member);
+                selected([
+                    (Check::ForceIsSafe, self.call.text("by") == Some("force")),
+                    (Check::EnoughSpace, prepared.is_none_or(|output| output["started"] != true)),
+                ])
+            }
+            Role::MoveIn => {
+                selected([(Check::LogsUnchanged, self.call.text("from") == Some("new"))])
+            }
+            Role::MoveOut if self.is_rebuilding() => vec![Check::DataAccountedFor],
+            Role::MoveOut => {
+                let is_for_good = self.run.past_return.is_some() || self.step.undo.is_empty();
+                selected([(Check::NotAVoter, is_for_good)])
+            }
+            Role::AddLearner => selected([
+                (Check::SingleCluster, true),
+                (Check::JoinerEmpty, self.on_hosts),
+                (Check::NoForceFlag, true),
+                (Check::JoinerFits, self.on_hosts),
+            ]),
+            Role::Promote => vec![Check::SingleCluster, Check::NoForceFlag],
+            Role::Start => {
+                let is_new =
+                    self.run.plan.is_rebuild() || history.has_done(Role::AddLearner, member);
+                selected([(Check::OwnData, !is_new)])
+            }
+            Role::Mask => self.for_takedown(false),
+            Role::Stop => self.for_takedown(true),
+            Role::DeleteNode => vec![Check::NodeStillDown],
+            Role::ReadService
+            | Role::ReadWal
+            | Role::ReadSpace
+            | Role::ReadDatabase
+            | Role::Compare
+            | Role::TakeBackup
+            | Role::PrepareRestore
+            | Role::Unmask
+            | Role::OpenVolume => Vec::new(),
+        }
+    }
+
+    /// The checks before a member is masked or, if `stops`, stopped.
+    fn for_takedown(&self, stops: bool) -> Vec<Check> {
+        // The run's own mask would make the service seem unable to start, so this is checked before it.
+        let is_first = self.on_hosts && !self.run.quiesced.contains_key(self.member());
+        if self.is_rebuilding() {
+            let is_survivor = self.history.survivor().map(|survivor| survivor == self.member());
+            let leaves_others =
+                self.on_hosts && is_survivor != Some(true) && !self.history.is_from_backup();
+            return selected([
+                (Check::Restartable, is_first && is_survivor != Some(false)),
+                (Check::NoEmptyBootstrap, stops && leaves_others),
+            ]);
+        }
+        let plan = &self.run.plan;
+        let restarts = has_action(&plan.steps, &|call| call.traits.releases)
+            && !has_action(&plan.steps, &|call| call.traits.changes == Changes::Membership);
+        selected([
+            // The member may belong to an old majority that has returned and accepts writes.
+            (Check::SingleCluster, stops && self.on_hosts && plan.is_rebuild()),
+            (Check::Restartable, is_first && restarts),
+            (Check::OwnData, is_first && restarts),
+            (Check::QuorumPreserved, stops),
+        ])
+    }
+}
+
+fn selected<const N: usize>(checks: [(Check, bool); N]) -> Vec<Check> {
+    checks.into_iter().filter_map(|(check, applies)| applies.then_some(check)).collect()
+}
+
+/// Whether any step performs such an action. `undo` and `finally` do not count.
+fn has_action(steps: &[Step], matches: &dyn Fn(&ActionCall) -> bool) -> bool {
+    steps.iter().any(|step| {
+        matches!(&step.kind, StepKind::Action(call) if matches(call))
+            || inside(step).is_some_and(|steps| has_action(steps, matches))
+    })
+}

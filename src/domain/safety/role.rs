@@ -1,0 +1,48 @@
+//! What an action means to the safety checks.
+
+/// The part that an action plays in a repair. The catalogue declares it, so it also applies to plans that an earlier
+/// version stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// Reads a member's service and data directory.
+    ReadService,
+    /// Reads the last entry of a member's WAL.
+    ReadWal,
+    /// Reads a member's free disk space.
+    ReadSpace,
+    /// Reads the size of the live database.
+    ReadDatabase,
+    /// Compares the voters' data.
+    Compare,
+    /// Takes a snapshot of a member.
+    Snapshot,
+    /// Selects a backup to restore.
+    TakeBackup,
+    /// Copies a member's data directory.
+    CopyData,
+    /// Moves a member's data aside.
+    MoveOut,
+    /// Puts data in a member's data directory.
+    MoveIn,
+    /// Builds the data of a new cluster.
+    Restore,
+    /// Starts a restore in the background.
+    PrepareRestore,
+    /// Adds a learner.
+    AddLearner,
+    /// Promotes a learner.
+    Promote,
+    /// Starts a member's service.
+    Start,
+    /// Ends a member's process.
+    Stop,
+    /// Blocks a member's service from starting.
+    Mask,
+    /// Removes that block.
+    Unmask,
+    /// Gives access to the volume of a pod.
+    OpenVolume,
+    /// Deletes a node or its machine.
+    DeleteNode,
+}

@@ -1,0 +1,144 @@
+//! Checks before a service is taken down.
+
+use super::{Facts, Outcome, Read, Role, Unmet, facts::Service, refuse};
+use crate::node::verdict::Verdict;
+
+pub(super) fn restartable(facts: &Facts<'_>) -> Outcome {
+    let member = facts.member();
+    let service = facts.service(member)?;
+    let obstacle = if !facts.run.plan.is_rebuild() {
+        restart_obstacle(service)
+    } else if facts.history.survivor() != Some(member) {
+        copy_obstacle(service)
+    } else if facts.history.is_from_backup() {
+        let unmounted = facts.state(member)?.unmounted.as_deref();
+        service.text("unstartable").or(service.text("unwritable")).or(unmounted).map(str::to_owned)
+    } else {
+        let Some(why) = survivor_obstacle(facts, service) else { return Ok(()) };
+        return refuse(format!(
+            "The survivor {member} could not be started again: {why}. Fix that, or move its data aside so that the \
+             next best member is chosen"
+        ));
+    };
+    obstacle.map_or(Ok(()), |why| {
+        refuse(format!("{member} could not be started again: {why}. Fix that first"))
+    })
+}
+
+fn restart_obstacle(service: Service<'_>) -> Option<String> {
+    if let Some(place) = service.text("forces") {
+        Some(format!(
+            "it runs with --force-new-cluster ({place}), so its next start would remove the other members"
+        ))
+    } else if service.text("hangs_on") == Some("disk") {
+        Some(
+            "it is waiting for its disk, and a restart would wait too (see the host's kernel log)"
+                .into(),
+        )
+    } else if service.is("masked") && service.text("left_by").is_none() {
+        Some("somebody has masked it".into())
+    } else {
+        service.text("unstartable").map(str::to_owned)
+    }
+}
+
+/// Why a member must not be stopped so that its data can be copied.
+fn copy_obstacle(service: Service<'_>) -> Option<String> {
+    let is_running = service.is("running");
+    if service.is_empty() {
+        None
+    } else if is_running && service.is("concealed") {
+        Some("somebody has masked its unit".into())
+    } else {
+        let counts = is_running || service.text("repointed").is_none();
+        service.text("unstartable").filter(|_| counts).map(str::to_owned)
+    }
+}
+
+/// The run's own restart hides earlier crashes, so those are taken from its first reading.
+fn survivor_obstacle(facts: &Facts<'_>, now: Service<'_>) -> Option<String> {
+    let first = facts.history.completed(Role::ReadService, facts.member()).next();
+    let first = first.and_then(|attempt| attempt.row.output()).map_or(now, Service);
+    let why = if let Some(why) = now.text("unstartable").or(first.text("failed")) {
+        why
+    } else if first.is("crashing") {
+        "it keeps crashing (see its log)"
+    } else if now.is("concealed") && !first.is("concealed") {
+        "somebody has masked it since it was read"
+    } else {
+        return None;
+    };
+    Some(why.to_owned())
+}
+
+/// A member without data exits at startup only because another member answers for the cluster. While none does, two
+/// such members form an empty cluster under the old IDs, with no authentication.
+pub(super) fn no_empty_bootstrap(facts: &Facts<'_>) -> Outcome {
+    let stopped = facts.subject.member.as_deref();
+    if let Some(member) = stopped {
+        let service = facts.service(member)?;
+        if !service.is("running") || service.is_empty() {
+            return Ok(());
+        }
+        for voter in facts.voters()?.filter(|voter| *voter != member) {
+            let state = facts.state(voter)?;
+            if state.quiet == Some(false) && !state.quiesced {
+                return Ok(());
+            }
+        }
+    }
+    let (mut reachable, mut unreachable, mut is_any_up) = (Vec::new(), Vec::new(), false);
+    for voter in facts.voters()? {
+        let state = facts.state(voter)?;
+        is_any_up |= state.alive != Some(false);
+        if Some(voter) != stopped
+            && !state.serving
+            && !state.host.as_str().is_empty()
+            && !facts.has_data(voter)?
+        {
+            if facts.is_reachable(voter)? { reachable.push(voter) } else { unreachable.push(voter) }
+        }
+    }
+    facts.prefetch(reachable.iter().map(|member| Read::Service((*member).to_owned())))?;
+    for member in reachable {
+        let service = facts.service(member)?;
+        if (service.is("running") || service.is("maskable")) && service.is_empty() {
+            return refuse(format!(
+                "{member} has no data and can start, so it could form an empty cluster while a survivor is stopped. \
+                 Stop and mask it"
+            ));
+        }
+    }
+    for member in unreachable.into_iter().filter(|_| is_any_up) {
+        if !is_harmless(facts, member)? {
+            return refuse(format!(
+                "The host of {member} did not answer. Without data, {member} could form an empty cluster while a \
+                 survivor is stopped, so do not stop one yourself. If the host is lost, power it off and run {}",
+                facts.attest(member)
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a member on an unreachable host cannot start empty. A port that refuses connections shows a host that is on.
+fn is_harmless(facts: &Facts<'_>, member: &str) -> Result<bool, Unmet> {
+    let state = facts.state(member)?;
+    Ok(state.alive == Some(true)
+        || facts.run.keeps_down(&member.into())
+        || (!state.closed && facts.is_attested(member)?))
+}
+
+pub(super) fn node_still_down(facts: &Facts<'_>) -> Outcome {
+    let node = facts.subject.node.as_deref().unwrap_or_default();
+    let nodes = facts.nodes.ok_or(Unmet::NeedsNodes)?;
+    match nodes.and_then(|nodes| nodes.nodes.get(node)).map(|state| state.verdict) {
+        Some(Verdict::Ready) => refuse(format!(
+            "{node} is ready again, so it is not replaced. If it should go anyway, remove it with your own tools"
+        )),
+        None | Some(Verdict::Unknown) => {
+            Err(facts.unknown(&format!("The state of {node} is unknown")))
+        }
+        Some(_) => Ok(()),
+    }
+}

@@ -1,0 +1,128 @@
+//! A restore that is prepared while the approval is pending.
+
+use std::{fs, path::PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, Tools, eventually},
+    steps::{
+        CLUSTER, GRACE, assert_intact, assert_rebuilt, await_reached, await_run, cli, holding,
+        lose_quorum, output, step,
+    },
+};
+
+/// Just above the size from which a restore is prepared.
+const MEGABYTES: u32 = 70;
+
+struct Pending {
+    etcd: Etcd,
+    quorate: Quorate,
+    revision: i64,
+    id: String,
+    /// `etcdutl snapshot restore` waits while this file exists.
+    hold: PathBuf,
+}
+
+impl Pending {
+    /// A rebuild that awaits approval, and whose background restore has started and is held.
+    fn start() -> Self {
+        let etcd = Layout::of(3).start();
+        etcd.put_megabytes("m1", MEGABYTES);
+        let revision = etcd.put_many("m1", "k", 20);
+        let setup = Setup::of(&etcd, CLUSTER).grace(GRACE);
+        let hold = setup.dir().join("hold");
+        fs::write(&hold, "").unwrap();
+        let is_restore = format!(
+            "[[ \"$*\" == *'snapshot restore '*--data-dir* ]] && nice >>'{}.nice'",
+            hold.display()
+        );
+        let wait = holding(setup.dir(), "wait", &hold, &is_restore);
+        let body =
+            format!("exec '{}' '{}' \"$@\"", wait.display(), Tools::find().etcdutl.display());
+        let etcdutl = crate::steps::script(setup.dir(), "etcdutl", &body);
+        let quorate = setup.set("/clusters/0/etcd/tools/etcdutl", json!(etcdutl)).start();
+        lose_quorum(&etcd, &quorate, revision);
+        let run = await_run(&quorate, &["awaiting_approval"]);
+        assert_eq!(output(&run, "prepare")["started"], true, "{run:#}");
+        await_reached(&hold);
+        let id = run["id"].as_str().unwrap().to_owned();
+        Self { etcd, quorate, revision, id, hold }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.etcd.member("m1").data.join(".quorate").join(&self.id).join(name)
+    }
+
+    fn finish_preparing(&self) {
+        fs::remove_file(&self.hold).unwrap();
+        eventually(GENEROUS, "the restore is prepared", || self.file("prepared.result").exists());
+    }
+
+    /// The nice value of each restore so far.
+    fn restores(&self) -> Vec<i32> {
+        let lines = fs::read_to_string(self.hold.with_extension("nice")).unwrap();
+        lines.lines().map(|line| line.parse().unwrap()).collect()
+    }
+
+    fn decide(&self, verb: &str, state: &str) -> Value {
+        cli(&self.quorate, &[verb, &self.id, "--reason", "checked"]);
+        let run = await_run(&self.quorate, &[state]);
+        for name in ["prepared", "prepared.request", "prepared.lock", "prepared.result"] {
+            assert!(!self.file(name).exists(), "{name} is left: {run:#}");
+        }
+        run
+    }
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn prepared_restore_is_used_after_a_restart() {
+    let mut pending = Pending::start();
+    pending.finish_preparing();
+    assert_eq!(pending.etcd.count_keys("m1", "k"), Some(20), "the survivor still serves");
+    pending.quorate.kill9();
+    pending.quorate.start();
+    let run = pending.decide("approve", "succeeded");
+    assert!(matches!(pending.restores()[..], [nice] if nice >= 10), "{:?}", pending.restores());
+    assert_eq!([step(&run, "copy"), step(&run, "late_copy")], ["skipped", "done"]);
+    assert_rebuilt(&pending.etcd, &pending.quorate, 20);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn denial_stops_and_removes_the_preparation() {
+    let pending = Pending::start();
+    pending.decide("deny", "cancelled");
+    assert_intact(&pending.etcd, "m1", pending.revision, 20);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn preparation_cut_off_by_a_crash_is_not_used() {
+    let mut pending = Pending::start();
+    pending.quorate.kill9();
+    fs::remove_file(&pending.hold).unwrap();
+    pending.quorate.start();
+    pending.decide("approve", "succeeded");
+    assert_eq!(pending.restores().len(), 2);
+    assert_rebuilt(&pending.etcd, &pending.quorate, 20);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn prepared_restore_does_not_replace_later_writes() {
+    let mut pending = Pending::start();
+    pending.finish_preparing();
+    pending.quorate.kill9();
+    let etcd = &pending.etcd;
+    etcd.stop("m1");
+    etcd.start_with("m1", &["--force-new-cluster"]);
+    etcd.wait_leader();
+    let revision = etcd.put("m1", "k-later", "v").unwrap();
+    pending.quorate.start();
+    pending.quorate.cli(&["approve", &pending.id, "--reason", "checked"]);
+    await_run(&pending.quorate, &["cancelled", "failed"]);
+    assert!(!pending.file("prepared").exists());
+    assert_intact(etcd, "m1", revision, 21);
+}
