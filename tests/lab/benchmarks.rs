@@ -1,6 +1,6 @@
-//! Measures repairs over SSH against a manual script, and quorate with thousands of nodes.
+//! Measures repairs against manual scripts, and quorate with thousands of nodes.
 //!
-//! `benches/run hosts nodes` runs these with the release build and compares the results with their targets.
+//! `benches/run hosts restore pods nodes` runs these with the release build and compares the results with their targets.
 
 use std::{
     env,
@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Pods, Quorate, Shell,
-        Unit, Webhook, eventually, repository,
+        By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Pods, Quorate, Setup,
+        Shell, Tools, Unit, Webhook, eventually, repository,
     },
     kubernetes::{
         nodes,
@@ -25,8 +25,8 @@ use crate::{
     },
     platforms::{stateful_sets, static_pods},
     steps::{
-        CLUSTER, alert, assert_rebuilt, automatic, await_closed, await_run, await_seen,
-        await_verdict, incidents, resolve, runs,
+        CLUSTER, GRACE, REPAIR, alert, assert_rebuilt, automatic, await_closed, await_run,
+        await_seen, await_verdict, cli, incidents, lose_quorum, resolve, runs,
     },
 };
 
@@ -169,6 +169,51 @@ fn of_three_machines_over_ssh() {
         figure("by_hand_ms", began.elapsed());
         assert_eq!(etcd.count_keys("m3", "k"), Some(i64::from(KEYS)));
     });
+}
+
+/// Times a write from `began` until it is accepted.
+fn first_write(etcd: &Etcd, began: Instant) -> Duration {
+    let has_leader = || etcd.status("m1").is_some_and(|status| status.leader.is_some());
+    while !has_leader() || etcd.put("m1", "first", "v").is_err() {
+        assert!(began.elapsed() < REPAIR, "no write is accepted");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    began.elapsed()
+}
+
+/// From the approval to the first accepted write, and the same for a script. `QUORATE_BENCH_MB` sets the size.
+#[test]
+#[ignore = "tier: all"]
+fn of_a_large_restore() {
+    let megabytes = env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap());
+    let etcd = Layout::of(3).arg("--quota-backend-bytes=8000000000").start();
+    let revision = etcd.put_megabytes("m1", megabytes);
+    let mut quorate = Setup::of(&etcd, CLUSTER).grace(GRACE).start();
+    lose_quorum(&etcd, &quorate, revision);
+    let id = await_run(&quorate, &["awaiting_approval"])["id"].as_str().unwrap().to_owned();
+    let (asked, prepared) = (Instant::now(), format!(".quorate/{id}/prepared.result"));
+    eventually(REPAIR, "the restore is prepared", || {
+        etcd.member("m1").data.join(&prepared).exists()
+    });
+    figure("prepared_ms", asked.elapsed());
+    let began = Instant::now();
+    cli(&quorate, &["approve", &id, "--reason", "two disks failed"]);
+    figure("restore_ms", first_write(&etcd, began));
+    await_run(&quorate, &["succeeded"]);
+    let status =
+        fs::read_to_string(format!("/proc/{}/status", quorate.daemon().pid().unwrap())).unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    tell("peak_kb", peak.trim_end_matches("kB").trim());
+    eprintln!("{}", quorate.log());
+    quorate.sigterm();
+
+    destroy(&etcd);
+    etcd.wait_leaderless("m1");
+    let (tools, began) = (Tools::find(), Instant::now());
+    let mut script = Command::new(repository("benches/by-hand-restore.sh"));
+    script.arg(etcd.dir()).env("ETCDCTL", &tools.etcdctl).env("ETCDUTL", &tools.etcdutl);
+    assert!(script.status().unwrap().success());
+    figure("by_hand_ms", first_write(&etcd, began));
 }
 
 /// Two members lose their data; and again, for the script.
