@@ -56,7 +56,7 @@ impl<'d> Hook<'d> {
             (Some(anchor), None) => (Position::Before, anchor),
             (None, Some(anchor)) => (Position::After, anchor),
             (Some(_), Some(_)) | (None, None) => {
-                let message = "a hook needs either `before` or `after`";
+                let message = "a hook needs exactly one of `before` and `after`";
                 let help = "name one phase, such as `before: fence-others`";
                 sink.add_help(&codes::MISSING_KEY, &head.name_span, message, help);
                 return None;

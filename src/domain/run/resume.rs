@@ -135,7 +135,9 @@ fn passed_over(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
         // of a loop with `until` a later item may have done what this one was for
         let is_overtaken = has_until(run, &whole)
             && rows_of(run, &whole).any(|(path, row)| row.order > first && is_other(path));
-        if is_overtaken || after.iter().copied().any(has_changed) {
+        let is_in_the_way =
+            |step: &(&Path, &StepRun)| has_changed(*step) && !is_side_work(run, step.0);
+        if is_overtaken || after.iter().any(is_in_the_way) {
             continue;
         }
         paths.extend(begins_anew(run, unit, leaf));
@@ -146,6 +148,14 @@ fn passed_over(run: &Run, scope: &Path, cause: Option<&Path>) -> Vec<Path> {
         paths.extend(looked.filter(|whole| !rows_of(run, whole).any(has_changed)));
     }
     paths
+}
+
+/// Whether a step is no part of the repair's order: it belongs to a hook, or changes only quorate's own files.
+fn is_side_work(run: &Run, path: &Path) -> bool {
+    let top = path.segs().first().map(|seg| &*seg.name);
+    run.plan.steps.iter().any(|step| step.is_hook && Some(step.name.as_str()) == top)
+        || matches!(run.plan.step(path).map(|step| &step.kind),
+            Some(StepKind::Action(call)) if !call.traits.changes.is_of_cluster())
 }
 
 /// A later step that may have changed the cluster stands in the way of going back to an earlier one.

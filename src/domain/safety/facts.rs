@@ -236,8 +236,8 @@ impl<'a> Service<'a> {
         self.text("data").is_some() && !self.has_data()
     }
 
-    /// Whether the service supports masking and is not masked.
-    pub(super) fn is_unmasked(self) -> bool {
-        self.0["masked"] == false
+    /// Whether the service is masked. Custom commands without `is_masked` cannot tell.
+    pub(super) fn is_masked(self) -> Option<bool> {
+        self.0["masked"].as_bool()
     }
 }

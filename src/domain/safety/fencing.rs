@@ -58,7 +58,7 @@ fn service_fenced(facts: &Facts<'_>, member: &str) -> Outcome {
         return Ok(()); // Its host came back after the others were fenced.
     } else if !service.is_empty() {
         "has data"
-    } else if service.is_unmasked() {
+    } else if !service.is_masked().unwrap_or_else(|| facts.history.has_masked(member)) {
         "is not masked"
     } else {
         return Ok(());

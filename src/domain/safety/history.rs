@@ -86,6 +86,13 @@ impl<'r> History<'r> {
         self.output(role, member).is_some()
     }
 
+    /// Whether the run has masked a member, and has not tried to unmask it since.
+    pub(super) fn has_masked(&self, member: &str) -> bool {
+        let mut attempts = self.of_member(member).filter(|one| one.may_have_acted());
+        let last = attempts.rfind(|one| matches!(one.role, Some(Role::Mask | Role::Unmask)));
+        last.is_some_and(|one| one.role == Some(Role::Mask) && one.row.output().is_some())
+    }
+
     /// The members whose data the run has moved aside.
     pub(crate) fn set_aside(&self) -> impl Iterator<Item = &'r str> {
         let moved =

@@ -154,6 +154,11 @@ async fn check_reports_bad_customisation_at_its_line() {
             "Q306",
             "cannot remove the approval",
         ),
+        (
+            hook(&DRAIN.replace("fence-others", "choose-survivor")),
+            "Q",
+            "before etcd-rebuild-hosts requests approval",
+        ),
         (overriding("{response: etcd-quorum-lost, params: {bump: 1}}"), "Q", "bump"),
     ] {
         let checked = check(&rules).await;
@@ -173,4 +178,20 @@ async fn builtin_scenarios_run_with_hooks() {
     fs::write(dir.path().join("hook.yaml"), hook(refusal)).unwrap();
     let tested = said(&["test", dir.path().to_str().unwrap()], &[]).await;
     assert!(tested.code == 1 && tested.stdout.contains("Change freeze"), "{tested:?}");
+}
+
+#[tokio::test]
+async fn later_hook_or_backup_does_not_keep_resume_from_retrying_a_join() {
+    let dir = tempfile::tempdir().unwrap();
+    let steps = "[{name: warm, host.run: {host: '${hosts.of_member(chosen.member)}', argv: [/srv/warm], changes: service}}]";
+    let spec = format!("{{playbook: etcd-rebuild-hosts, after: verify-cluster, steps: {steps}}}");
+    let path = dir.path().to_str().unwrap();
+    assert_eq!(said(&["rules", "export", path], &[]).await.code, 0);
+    fs::write(dir.path().join("playbooks/hook.yaml"), hook(&spec)).unwrap();
+    let rebuild = dir.path().join("playbooks/etcd-rebuild-hosts.yaml");
+    let backup = "    - {name: again, etcd.data_copy: {member: '${chosen.member}', from: old, to: scratch}}\n  verify:";
+    fs::write(&rebuild, fs::read_to_string(&rebuild).unwrap().replace("  verify:", backup))
+        .unwrap();
+    let tested = said(&["test", path, "--run", "etcd-quorum-lost-parks"], &[]).await;
+    assert_eq!(tested.code, 0, "{tested:?}");
 }

@@ -202,7 +202,7 @@ fn no_survivor_is_stopped_while_their_machines_are_on_and_cannot_be_asked() {
         }
         alert(&quorate);
         let run = at_rest(&quorate);
-        assert!(run["failure"].to_string().contains("could begin an empty cluster"), "{run:#}");
+        assert!(run["failure"].to_string().contains("could form an empty cluster"), "{run:#}");
         assert!(!quorate.log().contains("quiet_stop"));
     });
 }

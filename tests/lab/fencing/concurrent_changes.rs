@@ -204,7 +204,7 @@ fn no_member_is_started_on_data_that_people_have_restored_meanwhile() {
         let id = bed.park(3, &REPLACE);
         bed.restore_on(3);
         let run = bed.resume(&id, "parked");
-        assert!(run["parked"].to_string().contains("m3 has data again"), "{run:#}");
+        assert!(run["parked"].to_string().contains("`joiner-empty`"), "{run:#}");
         assert_eq!(bed.etcd.pid("m3"), None);
 
         let data = bed.etcd.member("m3").data.display();

@@ -3,19 +3,16 @@
 use std::{fs, process::Command};
 
 use crate::{
-    harness::{Layout, repository},
+    harness::{Etcd, GENEROUS, Layout, Setup, eventually, repository},
     steps::{
         GRACE, alert, assert_intact, assert_rebuilt, automatic, await_member_at, await_run,
-        await_seen, identities, lose_quorum, step,
+        await_seen, identities, lose_quorum, own_revision, step,
     },
 };
 
-#[test]
-fn unfenced_rebuild_is_refused() {
-    let etcd = Layout::of(5).start();
-    let revision = etcd.put_many("m1", "k", 20);
-    await_member_at(&etcd, "m2", revision);
-    let setup = automatic(&etcd);
+/// A configuration whose rebuild fences no other member.
+fn unfenced(etcd: &Etcd) -> Setup {
+    let setup = automatic(etcd);
     let playbooks = setup.dir().join("rules/playbooks");
     fs::copy(
         repository("tests/fixtures/unfenced-rebuild.yaml"),
@@ -25,7 +22,15 @@ fn unfenced_rebuild_is_refused() {
     for caller in ["etcd-force-new-cluster.yaml", "k3s-cluster-reset.yaml"] {
         fs::remove_file(playbooks.join(caller)).unwrap();
     }
-    let quorate = setup.start();
+    setup
+}
+
+#[test]
+fn unfenced_rebuild_is_refused() {
+    let etcd = Layout::of(5).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    await_member_at(&etcd, "m2", revision);
+    let quorate = unfenced(&etcd).start();
     await_seen(&quorate, revision);
     let before = identities(&etcd);
     for name in ["m3", "m4", "m5"] {
@@ -41,10 +46,8 @@ fn unfenced_rebuild_is_refused() {
     );
     assert!(run["past_return"].is_null() && run["outcome"] == "undone", "{run:#}");
     assert!(identities(&etcd).iter().all(|(name, ids)| before[name] == *ids));
-    for name in ["m1", "m2"] {
-        assert_intact(&etcd, name, revision, 20);
-        etcd.stop(name);
-    }
+    eventually(GENEROUS, "m2 runs on its old data", || own_revision(&etcd, "m2") == Some(revision));
+    assert_intact(&etcd, "m1", revision, 20);
 }
 
 #[test]
@@ -63,4 +66,17 @@ fn rules_of_f74fbeb2_rebuild() {
     let run = await_run(&quorate, &["succeeded"]);
     assert_eq!(step(&run, "last_look"), "done");
     assert_rebuilt(&etcd, &quorate, 20);
+}
+
+/// The service commands of this cluster cannot report a mask, so only the journal shows that there is none.
+#[test]
+#[ignore = "tier: full"]
+fn rebuild_that_masks_no_other_member_is_refused() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = unfenced(&etcd).start();
+    lose_quorum(&etcd, &quorate, revision);
+    let run = await_run(&quorate, &["failed"]);
+    assert!(run["failure"].to_string().contains("m2 is not fenced: it is not masked"), "{run:#}");
+    assert_intact(&etcd, "m1", revision, 20);
 }

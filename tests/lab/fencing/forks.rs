@@ -92,16 +92,11 @@ fn a_voter_that_was_forced_is_started_neither_beside_a_quorum_nor_for_one() {
     fork(&etcd, &mut quorate, &[FORCE]);
     await_verdict(&quorate, "degraded");
     etcd.put_many("m1", "ours", 5);
-    assert_refused(
-        &etcd,
-        &quorate,
-        &["etcd-start-members"],
-        "m3 is not started: its data lists none",
-    );
+    assert_refused(&etcd, &quorate, &["etcd-start-members"], "The data of m3 lists none");
     etcd.stop("m1");
     etcd.stop("m2");
     await_verdict(&quorate, "lost");
-    assert_refused(&etcd, &quorate, &["etcd-start-members"], "the data of m3 lists none");
+    assert_refused(&etcd, &quorate, &["etcd-start-members"], "data of m3 lists none");
     cli(&quorate, &["attest", CLUSTER, "m3", "--gone", "--despite-data", "--reason", "a mistake"]);
     let how = ["--cluster", CLUSTER, "--override", "backoff", "--reason", "as it says"];
     cli(&quorate, &[&["run", "etcd-start-members"][..], &how].concat());

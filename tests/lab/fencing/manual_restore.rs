@@ -214,7 +214,7 @@ fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
             runs(&quorate).iter().any(|run| run["failure"].to_string().contains(words))
         });
     };
-    await_refusal("because of m1: its data is not what it ran on");
+    await_refusal("m1 must not vote: its data is not what it ran on");
     attest(&quorate, &["m1"]);
     await_refusal("cannot be compared with that of m3");
     assert_eq!((etcd.pid("m1"), etcd.count_keys("m3", "k")), (None, Some(20)));

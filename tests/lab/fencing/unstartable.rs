@@ -65,8 +65,11 @@ fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
             "it does not start",
         ]);
         alert(&quorate);
-        let is_refused =
-            || quorate.log().contains("rebuilt on m1, and etcd.service last ended with status 1");
+        let is_refused = || {
+            quorate
+                .log()
+                .contains("m1 could not be started again: etcd.service last ended with status 1")
+        };
         eventually(GENEROUS, "it is refused", is_refused);
         assert!(runs(&quorate).iter().all(|run| run["past_return"].is_null()));
     });

@@ -32,7 +32,7 @@ pub(crate) fn assert_refused_for_room(quorate: &Quorate, member: &str) {
     let run = await_run(quorate, &["failed"]);
     let said = format!("{member} cannot hold the database: its disk has");
     assert!(run["failure"].to_string().contains(&said) && run["past_return"].is_null(), "{run:#}");
-    assert!(run["failure"].to_string().contains("safety check `enough-space`"), "{run:#}");
+    assert!(run["failure"].to_string().contains("(safety check `"), "{run:#}");
 }
 
 /// First the disk of its backups, which a stop does not need. Then that of its data: taken out of the cluster it

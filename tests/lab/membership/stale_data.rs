@@ -26,7 +26,7 @@ fn assert_refused(etcd: &Etcd, quorate: &Quorate, why: &str) {
     alert(quorate);
     let run = await_run(quorate, &["failed"]);
     let said = run["failure"]["message"].as_str().unwrap();
-    assert!(said.contains(&format!("Nobody was started, because of m1: {why}")), "{run:#}");
+    assert!(said.contains(&format!("m1 must not vote: {why}")), "{run:#}");
     assert_eq!(pids(etcd), running);
 }
 

@@ -130,7 +130,7 @@ fn a_disk_without_room_for_the_copy_is_noticed_before_anything_is_touched() {
     let before = pids(&etcd);
     alert(&quorate);
     let run = await_run(&quorate, &["failed"]);
-    assert_undone(&run, "refused_by_guard", "lacks room");
+    assert_undone(&run, "refused_by_guard", "`enough-space`");
     assert_eq!(step(&run, "fence"), "pending");
     assert_eq!(pids(&etcd), before);
     assert_eq!(etcd.count_keys("m1", "k"), Some(20));

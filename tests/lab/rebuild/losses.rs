@@ -342,9 +342,13 @@ fn unseen_writes_of_old_majority_are_recorded() {
         etcd.stop(name);
         swap(name, "new", "old");
     }
-    old.iter().for_each(|name| etcd.start(name));
+    for name in old {
+        etcd.start(name);
+    }
     eventually(GENEROUS, "the old majority takes a write", || etcd.put("m5", "late", "v").is_ok());
-    old.iter().for_each(|name| etcd.stop(name));
+    for name in old {
+        etcd.stop(name);
+    }
     for name in ["m3", "m4"] {
         swap(name, "old", "new");
         etcd.start(name);

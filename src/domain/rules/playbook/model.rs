@@ -198,6 +198,9 @@ pub struct Step {
     /// The title of the phase or hook that it comes from. Only top-level steps have one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
+    /// Whether a hook added it. It is set on the hook's own steps, not on those inside them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_hook: bool,
 }
 
 /// What a failed step means.

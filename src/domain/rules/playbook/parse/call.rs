@@ -264,5 +264,6 @@ fn verify_step(until: Expr, message: Option<Template>, steps: &[Step]) -> Step {
         irreversible: false,
         on_error: OnError::Fail,
         phase: None,
+        is_hook: false,
     }
 }

@@ -8,7 +8,7 @@ use crate::rules::{
     diagnostic::Severity,
     hook::{Hook, Position},
     playbook::{
-        model::Step,
+        model::{Step, StepKind},
         phases::{self, Phase, items, written_steps},
     },
     yaml::{
@@ -153,8 +153,18 @@ impl Parser<'_, '_> {
             }
         }
         self.included.push(hook.source.to_owned());
+        let asks = written_steps(Some(list)).iter().any(|step| step.get("approve").is_some());
+        let is_unapproved = asks && !self.laws.approved;
         let steps = self.include(hook.steps, &mut hook.sink, anchor, scope);
-        titled(steps, &format!("Hook {}", hook.name))
+        if is_unapproved && changes_before_approval(&steps) {
+            let message =
+                format!("this hook changes something before {playbook} requests approval");
+            let help =
+                "attach it after the approval, or declare `changes: nothing` if it only reads";
+            hook.sink.add_help(&codes::NOT_HERE, &hook.steps.span, message, help);
+        }
+        let steps = steps.into_iter().map(|step| Step { is_hook: true, ..step });
+        titled(steps.collect(), &format!("Hook {}", hook.name))
     }
 
     /// Reads steps that are written in another file. Later diagnostics about them point to `at`.
@@ -199,6 +209,14 @@ fn is_part_of(item: &Node, name: &str) -> bool {
     let name_of = |step: &Node| Some(step.get("name")?.as_str()?.to_owned());
     let steps = items(phases::find(name).map(|phase| &phase.steps));
     steps.iter().any(|step| name_of(step) == name_of(item))
+}
+
+fn changes_before_approval(steps: &[Step]) -> bool {
+    let mut unapproved = steps.iter().take_while(|step| !matches!(step.kind, StepKind::Approve(_)));
+    unapproved.any(|step| {
+        matches!(&step.kind, StepKind::Action(call) if call.traits.changes.is_of_cluster())
+            || crate::run::plan::inside(step).is_some_and(changes_before_approval)
+    })
 }
 
 fn step_names(list: &Node) -> impl Iterator<Item = (&str, &Node)> {

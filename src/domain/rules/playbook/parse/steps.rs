@@ -203,6 +203,7 @@ impl Parser<'_, '_> {
             irreversible,
             on_error,
             phase: None,
+            is_hook: false,
         })
     }
 
@@ -311,6 +312,7 @@ impl Parser<'_, '_> {
             irreversible: false,
             on_error,
             phase: None,
+            is_hook: false,
         })
     }
 
