@@ -370,8 +370,6 @@ fn unseen_writes_of_old_majority_are_recorded() {
         "it is back",
     ];
     eventually(GENEROUS, "the rejoin is accepted", || quorate.cli(&rejoin).code == 0);
-    let run = await_run(&quorate, &["awaiting_approval"]);
-    cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "its data is old"]);
     await_run(&quorate, &["succeeded"]);
     let loss = await_unbounded_loss(&quorate, 2);
     assert!(
