@@ -187,7 +187,12 @@ async fn a_kill_after_any_failure_of_any_playbook_ends_well() {
                 |end: &str| kinds.iter().position(|all| all.iter().any(|kind| kind.ends_with(end)));
             // from a little after it was resumed on, it is a life as any other
             let until = with("run_resumed").map_or(kinds.len(), |resumed| resumed + 4);
-            for commits in instants(with("_failed").unwrap()..=until) {
+            let Some(failed) = with("_failed") else {
+                // `joiner-fits` tolerates an unknown database size, and its readings are not journalled.
+                assert_eq!(action, "etcd.space", "{case:?}");
+                continue;
+            };
+            for commits in instants(failed..=until) {
                 let kill = Hurt::Kill { commits, effects_too: Last::InTurns.variants(commits)[0] };
                 let (life, run) = case.live(world(), mends, kill).await;
                 life.assert_ended_well(&run, &format!("{case:?}, {action}: {kill:?}")).await;
