@@ -109,7 +109,7 @@ spec:
             description: >-
               {{ $labels.cluster }}: `quorate runs --state parked` names the run, `quorate runs RUN` shows
               the step, what it said, and whether the point of no return was passed. Set right what the message asks
-              for, then `quorate resume RUN --reason …`. `quorate abandon RUN --reason …` gives the run up: before the
+              for, then `quorate resume RUN --reason '…'`. `quorate abandon RUN --reason '…'` gives the run up: before the
               point of no return everything is taken back (the members' data goes home, the members are started);
               after it only finalizers run. Whoever rebuilt the cluster by hand looks at `quorate runs RUN` first, and
               does not abandon a run that has not passed its point of no return before the old members' data is moved
@@ -135,7 +135,7 @@ spec:
             description: >-
               {{ $labels.cluster }}: `quorate runs` names the run, `quorate runs RUN` shows the evidence, the survivor,
               the expected loss and the exact commands. Ask first whether a lost member can come back with its data.
-              Then `quorate approve RUN --reason …` or `quorate deny RUN --reason …`: the offer has a time limit.
+              Then `quorate approve RUN --reason '…'` or `quorate deny RUN --reason '…'`: the offer has a time limit.
 
         # No run has begun yet, so QuorateApprovalWaiting is silent.
         - alert: QuorateAsks
@@ -201,7 +201,7 @@ spec:
             description: >-
               {{ $labels.cluster }}: `quorate losses` gives the bounds in revisions and the time they span, and names the
               clients to restart: they may go on with what is lost. Tell those who own the data, check what was written in
-              that time, then `quorate ack LOSS --reason …`. Until then quorate makes no further repair that could lose data.
+              that time, then `quorate ack LOSS --reason '…'`. Until then quorate makes no further repair that could lose data.
 
         - alert: QuorateWatchFinding
           expr: quorate_watch_findings{kind!="marks"} > 0

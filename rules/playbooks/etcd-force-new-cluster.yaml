@@ -2,7 +2,7 @@
 # Rebuilds etcd while keeping its cluster ID and revisions, for clients that depend on them. Prefer etcd-rebuild-hosts,
 # which makes old members recognisable and raises the revision above any that clients have seen.
 #
-#   quorate run etcd-force-new-cluster --cluster NAME --reason …
+#   quorate run etcd-force-new-cluster --cluster NAME --reason '…'
 #
 # Only an isolated copy of the survivor's data is started with --force-new-cluster, so the flag cannot be left behind.
 # The run is refused if unreachable members could return as a quorum, if another minor version wrote the data, or before

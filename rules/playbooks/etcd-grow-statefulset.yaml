@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Finishes a StatefulSet rebuild that was abandoned after its cluster had started. No voter is touched.
 #
-#   quorate run etcd-grow-statefulset --cluster NAME --reason …
+#   quorate run etcd-grow-statefulset --cluster NAME --reason '…'
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Restores etcd from a backup when no member has usable data. Everything written since the backup is lost.
 #
-#   quorate run etcd-restore-backup --cluster NAME --reason … [--set backup=RUN]
+#   quorate run etcd-restore-backup --cluster NAME --reason '…' [--set backup=RUN]
 #
 # It is refused while a voter is alive or may come back. To give up a member that has data, stop it and run
 # `quorate attest --despite-data`. That data is moved aside, not deleted. If quorate is killed while it restores onto

@@ -3,7 +3,7 @@
 # ID, so etcd-rebuild-hosts is safer. The reset also clears the API server addresses, and rewrites the certificates and
 # the node password.
 #
-#   quorate run k3s-cluster-reset --cluster NAME --reason …
+#   quorate run k3s-cluster-reset --cluster NAME --reason '…'
 #
 # The reset runs on a copy of the survivor's data, before the point of no return. Install deploy/hooks/k3s-service as
 # /etc/quorate/k3s-service on each host.

@@ -2,7 +2,7 @@
 # Joins a prepared host as a node, and as an etcd voter if the inventory has a member on it. Put its certificates,
 # kubeconfig and manifests in place first, for example with kubeadm's phases.
 #
-#   quorate run node-join --cluster NAME --set host=h4 --set node=n4 --reason …
+#   quorate run node-join --cluster NAME --set host=h4 --set node=n4 --reason '…'
 #
 # There is no point of no return, so any failure is rolled back. The member then stays masked, and its data is moved to
 # .quorate/<run>/failed. If part of the rollback fails, the run parks and lists what is left.

@@ -118,7 +118,7 @@ fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
     let said =
         said.chain([format!("Read `quorate runs {id}` first; it expires at {}.", ask.until)]);
     let text = format!("{playbook} needs approval. {}", said.collect::<Vec<_>>().join(" "));
-    let command = format!("quorate approve {id} --digest {} --reason …", ask.digest);
+    let command = format!("quorate approve {id} --digest {} --reason '…'", ask.digest);
     Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
 }
 
@@ -189,7 +189,7 @@ fn unreported(cell: &Cell, now: Time) -> Option<String> {
     (is_lost && !is_kept_out()).then(|| {
         format!(
             "no alert about it has come, and without one nothing is repaired: see Prometheus and the route here, or \
-             `quorate run` etcd-start-members or a rebuild `--cluster {} --reason …`",
+             `quorate run` etcd-start-members or a rebuild `--cluster {} --reason '…'`",
             cell.name()
         )
     })
@@ -262,7 +262,7 @@ fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
     let losses = cell.state.losses.values().filter(|loss| loss.is_open()).map(|loss| {
         let LossView { id, survivor, bounds, .. } = LossView::new(loss);
         let text = format!("etcd was rebuilt from {survivor}. Loss: {}", bounds.text);
-        one(cell, "loss", &id.to_string(), text, format!("quorate ack {id} --reason …"))
+        one(cell, "loss", &id.to_string(), text, format!("quorate ack {id} --reason '…'"))
     });
     let calls = cell.state.open_incidents().filter_map(|incident| {
         let (standing, id) = (incident.standing.as_ref()?, incident.id);

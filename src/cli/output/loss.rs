@@ -12,7 +12,7 @@ pub(in crate::cli) fn text(view: &LossView) -> String {
             page.line(restart);
         }
         page.line("find out what is missing, and tell who wrote it");
-        page.line(format!("then: quorate ack {} --reason …", view.id));
+        page.line(format!("then: quorate ack {} --reason '…'", view.id));
     }
     page.text
 }

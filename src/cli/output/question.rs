@@ -90,6 +90,6 @@ fn gist(ask: &AskView, gist: &Gist, page: &mut Page) {
 }
 
 fn answers(view: &RunView, ask: &AskView, page: &mut Page) {
-    page.line(format!("yes:  quorate approve {} --digest {} --reason …", view.id, ask.digest));
-    page.line(format!("no:   quorate deny {} --reason …", view.id));
+    page.line(format!("yes:  quorate approve {} --digest {} --reason '…'", view.id, ask.digest));
+    page.line(format!("no:   quorate deny {} --reason '…'", view.id));
 }

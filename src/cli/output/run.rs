@@ -30,8 +30,8 @@ pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
         for armed in &parked.armed {
             page.line(format!("still armed or changed: {armed}"));
         }
-        page.line(format!("let it go on:  quorate resume {} --reason …", view.id));
-        page.line(format!("give it up:    quorate abandon {} --reason …", view.id));
+        page.line(format!("let it go on:  quorate resume {} --reason '…'", view.id));
+        page.line(format!("give it up:    quorate abandon {} --reason '…'", view.id));
     }
     leftovers(view, &mut page);
     if let Some(kept) = &view.kept {
@@ -53,7 +53,7 @@ fn kept(view: &RunView, kept: &KeptView, page: &mut Page) {
     page.maybe("stopped", kept.stopped.as_ref());
     page.maybe("stays", kept.why.as_ref());
     if kept.state == "kept" && kept.why.is_none() {
-        page.line(format!("remove it for good:  quorate runs {} --clean --reason …", view.id));
+        page.line(format!("remove it for good:  quorate runs {} --clean --reason '…'", view.id));
     }
 }
 

@@ -66,6 +66,12 @@ macro_rules! uuids {
             pub fn parse(text: &str) -> Option<Self> {
                 text.strip_prefix($prefix)?.parse().ok().map(Self)
             }
+
+            /// The form that people read and type: the prefix and the last eight digits. The first digits are a
+            /// timestamp, which ids of the same minute share.
+            pub fn short(self) -> String {
+                format!(concat!($prefix, "{:08x}"), self.0.as_u128() & 0xffff_ffff)
+            }
         }
 
         impl fmt::Display for $name {

@@ -6,6 +6,8 @@ pub mod ids;
 mod kinds;
 pub mod shared;
 pub mod small;
+#[doc(hidden)]
+pub mod text;
 pub mod time;
 
 pub(crate) use self::kinds::kinds;

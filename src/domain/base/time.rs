@@ -64,17 +64,17 @@ impl FromStr for Time {
 
 /// A text that is no RFC 3339 time.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{0:?} is not an RFC 3339 time, as 2026-11-21T03:33:52.240Z is")]
+#[error("{0:?} is not an RFC 3339 time, such as 2026-11-21T03:33:52Z")]
 pub struct TimeError(String);
 
 /// A text that is no duration, or one too long.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum DurationError {
     /// It is not written as durations are.
-    #[error("{0:?} is not a duration: write whole numbers with units, as 90s or 1h30m")]
+    #[error("{0:?} is not a duration: write whole numbers with units, such as 90s or 1h30m")]
     Syntax(String),
     /// It is longer than [`DURATION_MAX`].
-    #[error("{0:?} is longer than {max}, the longest duration there is", max = format_duration(DURATION_MAX))]
+    #[error("{0:?} is longer than {max}, the maximum duration", max = format_duration(DURATION_MAX))]
     TooLong(String),
 }
 

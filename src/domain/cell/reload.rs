@@ -130,7 +130,7 @@ impl Draft {
             "the entry of cluster {} names other members, hosts or places than when the run acted, or \
              another way to a host, as by another key: put \
              it back as it was, or make sure that what the run did lies where the new one says, then \
-             `quorate resume {id} --reason …` or `quorate abandon {id} --reason …`",
+             `quorate resume {id} --reason '…'` or `quorate abandon {id} --reason '…'`",
             self.cell.name(),
             id = run.id
         );

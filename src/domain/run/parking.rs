@@ -37,8 +37,8 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
     };
     let id = run.id;
     said.push(format!(
-        "{LOOK}, then `quorate resume {id} --reason …` to try again, or \
-         `quorate abandon {id} --reason …` to give it up{back}."
+        "{LOOK}, then `quorate resume {id} --reason '…'` to try again, or \
+         `quorate abandon {id} --reason '…'` to give it up{back}."
     ));
     Parking { why: said.join(". "), armed: armed(run) }
 }

@@ -169,7 +169,7 @@ pub(super) fn own_data(facts: &Facts<'_>) -> Outcome {
         if voter == member || !(etcd.has_quorum() || is_given_up) {
             return refuse(format!(
                 "{voter} must not vote: {why}. If someone is restoring the cluster, let them start it. Otherwise stop \
-                 {voter}, move its data aside, and run `quorate run etcd-start-members --cluster {} --reason …`",
+                 {voter}, move its data aside, and run `quorate run etcd-start-members --cluster {} --reason '…'`",
                 facts.cluster.name
             ));
         }
@@ -187,8 +187,8 @@ pub(super) fn own_data(facts: &Facts<'_>) -> Outcome {
     refuse(format!(
         "The data of {member} lists none of the other voters, as after a --force-new-cluster, so each side may have \
          writes that the other lacks. To keep its data, start it by hand. Otherwise keep it from starting, run \
-         `quorate attest {cluster} {member} --gone --despite-data --reason …`, then \
-         `quorate run etcd-start-members --cluster {cluster} --override backoff --reason …`"
+         `quorate attest {cluster} {member} --gone --despite-data --reason '…'`, then \
+         `quorate run etcd-start-members --cluster {cluster} --override backoff --reason '…'`"
     ))
 }
 

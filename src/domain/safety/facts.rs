@@ -147,7 +147,7 @@ impl<'a> Facts<'a> {
 
     /// The command that attests a member.
     pub(super) fn attest(&self, member: &str) -> String {
-        format!("`quorate attest {} {member} --gone --reason …`", self.cluster.name)
+        format!("`quorate attest {} {member} --gone --reason '…'`", self.cluster.name)
     }
 
     pub(super) fn observation(&self) -> Result<&'a Observation, Unmet> {

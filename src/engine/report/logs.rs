@@ -187,7 +187,7 @@ impl Narrator {
                 let loss = ask.loss.as_ref().map_or_else(String::new, Loss::in_words);
                 tracing::warn!(run.id = %id, cluster = %cluster, loss, why = ask.why,
                     "approval waits until {0}: `quorate runs {id}` shows it, `quorate approve {id} \
-                     --reason …` or `quorate deny {id} --reason …` answers it", ask.until);
+                     --reason '…'` or `quorate deny {id} --reason '…'` answers it", ask.until);
             }
             RunEvent::Approved { by, reason, .. } => {
                 tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run approved");

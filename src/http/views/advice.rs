@@ -96,7 +96,7 @@ pub fn next(view: &WhyView) -> Vec<String> {
     for loss in view.losses.iter().filter(|loss| loss.state == "possible") {
         next.extend(loss.restart.clone());
         next.push(format!(
-            "find out what is missing (revisions after {} of {}), then: quorate ack {} --reason …",
+            "find out what is missing (revisions after {} of {}), then: quorate ack {} --reason '…'",
             loss.retained_revision, loss.cluster, loss.id
         ));
     }
@@ -149,8 +149,8 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
     if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
         next.push(format!("read what it asks: quorate runs {}", run.id));
         let digest = &ask.digest;
-        next.push(format!("yes: quorate approve {} --digest {digest} --reason …", run.id));
-        next.push(format!("no, and take back what was done: quorate deny {} --reason …", run.id));
+        next.push(format!("yes: quorate approve {} --digest {digest} --reason '…'", run.id));
+        next.push(format!("no, and take back what was done: quorate deny {} --reason '…'", run.id));
         next.push(format!("without an answer it is taken back at {}", ask.until));
     }
     if run.state == "undoing" {
@@ -158,13 +158,13 @@ fn of_run_left(run: &RunView, next: &mut Vec<String>) {
     }
     if run.parked.is_some() {
         next.push(format!("see what is armed or uncertain, and check it: quorate runs {}", run.id));
-        next.push(format!("let it go on: quorate resume {} --reason …", run.id));
+        next.push(format!("let it go on: quorate resume {} --reason '…'", run.id));
         let back = if run.past_return.is_none() {
             "what it did is taken back, as far as that can be done"
         } else {
             "its finalizers run"
         };
-        next.push(format!("give it up ({back}): quorate abandon {} --reason …", run.id));
+        next.push(format!("give it up ({back}): quorate abandon {} --reason '…'", run.id));
     }
     if run.outcome.as_deref() == Some("failed") && run.past_return.is_none() {
         next.push(format!("see what it may have left changed: quorate runs {}", run.id));
@@ -186,23 +186,23 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
              `clusters`; a changed file is in force within seconds"
         ),
         "approval" => format!(
-            "to be asked now: quorate run {} --cluster {name} --override approval --reason …; to have nothing \
-             repaired, and be asked no more: quorate pause {name} --reason …",
+            "to be asked now: quorate run {} --cluster {name} --override approval --reason '…'; to have nothing \
+             repaired, and be asked no more: quorate pause {name} --reason '…'",
             again(view)
         ),
         "budget" => format!(
             "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
-             --set node=NODE --reason …",
+             --set node=NODE --reason '…'",
             decision.text
         ),
         "silenced" => format!(
             "nothing is repaired while its alerts are silenced: expire the silence in Alertmanager, or: quorate run \
-             PLAYBOOK --cluster {name} --reason …"
+             PLAYBOOK --cluster {name} --reason '…'"
         ),
-        "paused" => format!("end the pause: quorate unpause {name} --reason …"),
+        "paused" => format!("end the pause: quorate unpause {name} --reason '…'"),
         "maintenance" => format!(
             "wait until {}; or, where it cannot wait: quorate run {} --cluster {name} --override \
-             maintenance --reason …",
+             maintenance --reason '…'",
             cluster.maintenance_until?,
             again(view)
         ),
@@ -218,7 +218,7 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
                 let is_there = member.data.as_deref() == Some("present");
                 let is_unasked = member.host.as_str().is_empty();
                 let despite = if is_there || is_unasked { " --despite-data" } else { "" };
-                format!("quorate attest {name} {} --gone{despite} --reason …", member.name)
+                format!("quorate attest {name} {} --gone{despite} --reason '…'", member.name)
             };
             let dead: Vec<_> = dead.map(attest).collect();
             format!(
@@ -227,14 +227,14 @@ fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
             )
         }
         "loss_open" => match &cluster.open_loss {
-            Some(loss) => format!("acknowledge the earlier loss: quorate ack {loss} --reason …"),
+            Some(loss) => format!("acknowledge the earlier loss: quorate ack {loss} --reason '…'"),
             None => "acknowledge the earlier loss: quorate losses".into(),
         },
         "blind" => "make a control target reachable again from quorate's host".into(),
         "forming" => format!("let quorate read the cluster: {}", cluster.reason),
         "not_confirmed" if cluster.verdict == "healthy" => return None,
         "not_confirmed" if cluster.verdict == "leaderless_alive" => format!(
-            "find out what keeps the members apart: quorate run etcd-leaderless --cluster {name} --reason …"
+            "find out what keeps the members apart: quorate run etcd-leaderless --cluster {name} --reason '…'"
         ),
         "not_confirmed" => format!("verdict {}: {}", cluster.verdict, cluster.reason),
         // the cluster's own reason is that of its etcd

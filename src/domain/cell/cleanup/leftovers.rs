@@ -89,7 +89,7 @@ impl Cell {
         if self.inventory().etcd.stateful_set().is_some() && !self.is_in(run, member) {
             // by hand it takes a pod on each volume, and a template that changes with each step
             let grow =
-                format!("quorate run etcd-grow-statefulset --cluster {} --reason …", self.name());
+                format!("quorate run etcd-grow-statefulset --cluster {} --reason '…'", self.name());
             let what =
                 format!("{what}; do not scale its set, apply to it, or resume its owner or GitOps");
             return Leftover { what, commands: vec![grow] };
@@ -129,7 +129,7 @@ impl Cell {
         if is_denied || matches!(data, Some(DataState::Empty | DataState::Missing)) {
             let what = format!(
                 "{what}; its data, which is the cluster's, is not there: find its volume before anything is started. If it is \
-                 lost: quorate attest {} {member} --gone --despite-data --reason …",
+                 lost: quorate attest {} {member} --gone --despite-data --reason '…'",
                 self.name()
             );
             return Leftover { what, commands: Vec::new() };

@@ -66,7 +66,7 @@ impl CommandHandler<'_> {
                     let cluster = self.draft.cell.name();
                     format!(
                         "; while this lasts the question comes again, not before {again}: `quorate pause \
-                         {cluster} --reason …` stops it"
+                         {cluster} --reason '…'` stops it"
                     )
                 });
                 let what = format!("is denied; what was done is taken back{again}");

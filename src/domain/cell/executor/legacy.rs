@@ -21,8 +21,8 @@ impl Executor<'_> {
         let why = format!(
             "An earlier version of quorate started this run, and it is past its point of no return. Its remaining \
              steps would stop and wipe members that someone has added back since. Check `quorate clusters {cluster}`. \
-             If nobody has changed the members, run `quorate resume {id} --reason …`. Otherwise run `quorate abandon \
-             {id} --reason …`."
+             If nobody has changed the members, run `quorate resume {id} --reason '…'`. Otherwise run `quorate abandon \
+             {id} --reason '…'`."
         );
         self.record(id, RunEvent::RunParked { why, armed: parking::armed(run) });
         true

@@ -80,7 +80,7 @@ impl Cell {
             }
             let way = if attestations::is_unheard(look, name) {
                 let word = format!("quorate attest {} {name} --gone --despite-data", self.name());
-                format!("If that machine is off for good: {word} --reason …")
+                format!("If that machine is off for good: {word} --reason '…'")
             } else {
                 format!("{name} itself runs: let quorate in there again")
             };

@@ -54,7 +54,7 @@ impl Cell {
         };
         Some(format!(
             "{id} is parked, and {cluster} has no quorum: nothing repairs that until you end the run. \
-             `quorate abandon {id} --reason …` {given_up}; `quorate resume {id} --reason …` lets it go on"
+             `quorate abandon {id} --reason '…'` {given_up}; `quorate resume {id} --reason '…'` lets it go on"
         ))
     }
 

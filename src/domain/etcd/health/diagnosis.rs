@@ -164,7 +164,7 @@ impl<'a> View<'a> {
             }
             let text = || {
                 format!(
-                    "{name} does not run. Start it: `quorate run etcd-start-members --cluster {} --reason …`",
+                    "{name} does not run. Start it: `quorate run etcd-start-members --cluster {} --reason '…'`",
                     self.cluster.name
                 )
             };

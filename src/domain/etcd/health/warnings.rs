@@ -207,7 +207,7 @@ fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Wa
         };
         let text = format!(
             "{name} served at {}, and its entry names {} now: nobody is asked about the old machine.{data} If the old one is off \
-             for good: quorate attest {cluster} {name} --gone --despite-data --reason …",
+             for good: quorate attest {cluster} {name} --gone --despite-data --reason '…'",
             row.voters.members.get(name)?.peer_urls.join(", "),
             entry.peer
         );
@@ -232,7 +232,7 @@ fn unknown(name: &MemberName, listed: &ListedMember, look: &Observation) -> Stri
     } else {
         format!(
             "nobody can be asked about it: add it to `etcd.members`; or, if its machine is off for good: quorate \
-             attest {} {name} --gone --despite-data --reason …",
+             attest {} {name} --gone --despite-data --reason '…'",
             look.evidence.cluster
         )
     };

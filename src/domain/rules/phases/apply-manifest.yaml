@@ -74,4 +74,4 @@ steps:
         message: >-
           The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
           are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
-          when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason …` does that.
+          when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason '…'` does that.

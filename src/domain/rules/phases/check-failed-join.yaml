@@ -16,8 +16,8 @@ steps:
         message: >-
           etcd has no quorum, and nobody can be taken out without one. Of two voters one alone is none. Nothing was changed.
           Either start the one that was added (--initial-cluster-state=existing) and run this again, or give it up:
-          `quorate attest ${cluster.name} MEMBER --gone --reason …`, then
-          `quorate run etcd-rebuild-hosts --cluster ${cluster.name} --reason …`.
+          `quorate attest ${cluster.name} MEMBER --gone --reason '…'`, then
+          `quorate run etcd-rebuild-hosts --cluster ${cluster.name} --reason '…'`.
     - name: found
       kubernetes.node: {host: "${params.host}", name: "${params.node}"}
       register: was

@@ -91,8 +91,8 @@ steps:
           || etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output).size() >= quorum(size(etcd.voters))
         message: >-
           ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Who is down for good is given up by
-          `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason …`; give up nobody else. Then:
-          `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason …`.
+          `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason '…'`; give up nobody else. Then:
+          `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason '…'`.
     - name: any_started
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
