@@ -57,8 +57,8 @@ fn parts() -> Vec<(&'static str, Vec<Entry>)> {
         ("Variables", variables.collect()),
         ("Functions", functions.collect()),
         ("Actions", catalogue().values().map(|spec| entry(spec.name, &action(spec))).collect()),
-        ("Reasons not to act", Reason::ALL.map(|one| entry(one.label(), reason(one))).into()),
-        ("Kinds of notices", notify::KINDS.map(|(kind, about)| entry(kind, about)).into()),
+        ("Reasons for not acting", Reason::ALL.map(|one| entry(one.label(), reason(one))).into()),
+        ("Notification kinds", notify::KINDS.map(|(kind, about)| entry(kind, about)).into()),
         ("Diagnostics", problems.collect()),
     ]
 }
@@ -91,8 +91,8 @@ pub(super) fn explain(wanted: Option<&str>, out: &mut Out) -> Result<(), Failed>
     if found.is_empty() {
         let help = near(wanted, entries().map(|(name, _)| name.as_str()));
         let help = help
-            .map_or("`quorate explain` lists all".into(), |name| format!("did you mean `{name}`?"));
-        return Err(Failed::No(format!("nothing is called {wanted}: {help}")));
+            .map_or("run `quorate explain` to list all entries".into(), |name| format!("did you mean `{name}`?"));
+        return Err(Failed::No(format!("no entry named {wanted}: {help}")));
     }
     for (name, text) in found {
         out.line(format!("{name}: {text}"));
@@ -112,15 +112,15 @@ fn action(spec: &ActionSpec) -> String {
         && !fields.is_empty()
     {
         let names: Vec<String> = fields.keys().map(|name| format!("`{name}`")).collect();
-        lines.push(format!("Gives {}.", names.join(", ")));
+        lines.push(format!("Output: {}.", names.join(", ")));
     }
     let resumed = match spec.on_resume {
-        OnResume::Rerun => "it is done again",
-        OnResume::Probe => "it is asked first whether it took effect",
-        OnResume::Park => "the run parks",
+        OnResume::Rerun => "the action is run again",
+        OnResume::Probe => "quorate first checks whether the action took effect",
+        OnResume::Park => "the run is parked",
     };
-    let undo = spec.undo.map(|undo| format!(" Taken back by `{undo}`.")).unwrap_or_default();
-    lines.push(format!("Changes: {}. Cut off, {resumed}.{undo}", spec.changes.label()));
+    let undo = spec.undo.map(|undo| format!(" Rolled back by `{undo}`.")).unwrap_or_default();
+    lines.push(format!("Changes: {}. If interrupted, {resumed}.{undo}", spec.changes.label()));
     format!("{}\n  - {}", spec.help, lines.join("\n  - "))
 }
 
@@ -130,63 +130,80 @@ fn reason(reason: Reason) -> &'static str {
             "The `mode` of the cluster, or of an override for the response, is `observe`. Set it to `propose` to allow repairs."
         }
         Reason::Forming => {
-            "The cluster was never seen with a quorum, so nobody knows its voters. `quorate doctor` says why it cannot be read."
+            "quorate has never seen the cluster with quorum, so it does not know the voters. \
+             Run `quorate doctor` to see why the cluster cannot be read."
         }
-        Reason::Grace => "The verdict has not held for the response's whole `grace` yet. Wait.",
+        Reason::Grace => "The verdict has not yet held for the response's whole `grace` period. No action is needed.",
         Reason::NotConfirmed => {
-            "An alert fires, and the members say otherwise. Look at the rule, or at the way from Prometheus to them."
+            "An alert is firing, but quorate's probes do not confirm it. \
+             Check the alerting rule and the network path from Prometheus to the members."
         }
         Reason::Unknown => {
-            "The evidence says nothing either way. `quorate clusters CLUSTER` names each reading that is missing."
+            "The probes neither confirm nor rule out the failure. \
+             Run `quorate clusters CLUSTER` to see which readings are missing."
         }
         Reason::Blind => {
-            "quorate reaches nothing else either, so it may be the one that is cut off. Look at its own network."
+            "quorate cannot reach any other target either, so it may be network-isolated. \
+             Check the network of the host that runs quorate."
         }
         Reason::Inhibited => {
-            "An incident of a more urgent response goes first, or its quarantine lasts."
+            "A higher-priority response has an open incident, or is still in its quarantine period."
         }
-        Reason::Paused => "A person has paused the cluster: `quorate unpause`.",
+        Reason::Paused => "An operator has paused repairs for the cluster. \
+            To allow them again, run `quorate unpause CLUSTER --reason '…'`.",
         Reason::Maintenance => {
-            "The cluster is in one of its `maintenance` windows; or somebody is at work on what would be repaired, or wants it off."
+            "The cluster is in one of its `maintenance` windows, or the repair target is being worked on or was taken \
+             out of service on purpose."
         }
         Reason::Silenced => {
             "Every alert that would open the incident is silenced or inhibited in Alertmanager."
         }
         Reason::Conflict => {
-            "Another run works on the cluster, of this quorate or of another. `quorate runs` names it."
+            "Another run is in progress on the cluster, started by this quorate server or another one. \
+             Run `quorate runs` to find it."
         }
         Reason::Cooldown => {
-            "The last repair succeeded only just now. `quorate run --override cooldown` does not wait."
+            "The last repair succeeded less than `guards.cooldown` ago. \
+             To skip the wait, run `quorate run PLAYBOOK --cluster CLUSTER --override cooldown --reason '…'`."
         }
-        Reason::Tolerance => "It has not been unwell for `guards.tolerance` yet.",
+        Reason::Tolerance => "The target has not yet been unhealthy for as long as `guards.tolerance`.",
         Reason::Backoff => {
-            "The last attempt failed, and the next one waits. `quorate runs` says why it failed."
+            "The last attempt failed, and the next one is delayed by `guards.backoff`. \
+             Run `quorate runs RUN` to see why it failed."
         }
         Reason::Attempts => {
-            "`guards.attempts` are used up. Mend what is in the way, then `quorate run --override attempts`."
+            "The limit in `guards.attempts` has been reached. Fix the cause of the failures, then run `quorate run \
+             PLAYBOOK --cluster CLUSTER --override attempts --reason '…'`."
         }
-        Reason::Budget => "So many nodes are unwell at once that the fault is hardly their own.",
+        Reason::Budget => "More nodes are unhealthy than `guards.max_unhealthy_nodes` allows, which suggests a shared \
+            cause, or the node is needed for etcd quorum or for a working API server.",
         Reason::Version => {
-            "This version of etcd cannot be repaired this way. `quorate why` names the one that can."
+            "The playbook does not support this version of etcd. \
+             Run `quorate why CLUSTER` to see which version is required."
         }
-        Reason::Capability => "A tool, a host or a right is missing. `quorate doctor` says which.",
+        Reason::Capability => "A required tool, host or permission is missing. Run `quorate doctor` for details.",
         Reason::Permanence => {
-            "A dead member may still come back with its data. Bring it back, or give your word: `quorate attest`."
+            "A member that is down might still return with its data. Bring it back, or attest that it is permanently \
+             lost with `quorate attest CLUSTER MEMBER --gone --reason '…'`."
         }
         Reason::NoSurvivor => {
-            "No member's data can be read. What is left is `quorate run etcd-restore-backup`."
+            "No member's data can be read. \
+             Restore a backup with `quorate run etcd-restore-backup --cluster CLUSTER --reason '…'`."
         }
         Reason::LossBudget => {
-            "More could be lost than `loss_budget` allows without a person: `quorate approve`, or deny it."
+            "The possible data loss exceeds `loss_budget`, so the repair needs approval. \
+             Review it with `quorate runs RUN`, then use `quorate approve` or `quorate deny`."
         }
         Reason::LossOpen => {
-            "An earlier loss is not acknowledged: `quorate losses`, then `quorate ack`."
+            "An earlier data loss has not been acknowledged. \
+             Find it with `quorate losses`, then run `quorate ack LOSS --reason '…'`."
         }
         Reason::DailyLimit => {
-            "A destructive repair ran unasked within the last day; a second one asks."
+            "A destructive repair already ran without approval in the last 24h, so the next one needs approval."
         }
-        Reason::Approval => "A person said no, or nothing. The question comes again later.",
-        Reason::OwnStore => "quorate's own journal lies in what would be repaired. Move `store`.",
-        Reason::NoPlaybook => "No rung of the response's ladder applies here. It is for a person.",
+        Reason::Approval => "The approval request was denied or timed out. quorate will request approval again later.",
+        Reason::OwnStore => "quorate's own journal is in a data directory of the cluster to be repaired. \
+            Set `store` to another location.",
+        Reason::NoPlaybook => "No playbook in the response's ladder applies. An operator must handle the incident.",
     }
 }

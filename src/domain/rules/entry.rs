@@ -37,7 +37,7 @@ pub fn loss_budget(node: &Node, sink: &mut Sink<'_>) -> Option<LossBudget> {
         (None, Some(window)) => duration(window, &WINDOW, sink).map(LossBudget::Window),
         (Some(_), Some(_)) | (None, None) => {
             let message = "one of `revisions` and `window` was expected here";
-            let help = "write `{window: 30s}`: what clients wrote in so long a time may be lost";
+            let help = "for example, `{window: 30s}` accepts the loss of up to 30s of writes";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
             None
         }
@@ -48,7 +48,8 @@ pub fn loss_budget(node: &Node, sink: &mut Sink<'_>) -> Option<LossBudget> {
 #[rustfmt::skip]
 pub fn loss_budget_form() -> Form {
     Form::Keys(vec![
-        one_of("window", Form::Duration(WINDOW), "What clients wrote in so long a time."),
-        one_of("revisions", Form::Int(0..=i64::MAX), "So many revisions, by the upper bound; needs `etcd.write_rate_max`."),
+        one_of("window", Form::Duration(WINDOW), "The longest period of writes that may be lost."),
+        one_of("revisions", Form::Int(0..=i64::MAX), "The most revisions that may be lost, compared with the upper \
+            bound of the loss. Requires `etcd.write_rate_max`."),
     ])
 }

@@ -29,14 +29,15 @@ impl Grammar {
     /// Of rules of a `kind`, with the head that all of them have.
     pub fn of_rules(kind: &'static str, spec: Vec<Key>, parts: Vec<(&'static str, Form)>) -> Self {
         let metadata = vec![
-            need("name", Form::name(Names::Kebab), "What it is called; unique among its kind."),
-            key("description", Form::TEXT, "One line for people."),
+            need("name", Form::name(Names::Kebab), "The name of the document. \
+                Must be unique among documents of the same kind."),
+            key("description", Form::TEXT, "A one-line description."),
         ];
         let root = Form::Keys(vec![
             need("apiVersion", Form::words(&[API_VERSION]), "The version of this format."),
-            need("kind", Form::words(&[kind]), "What this document is."),
-            need("metadata", Form::Keys(metadata), "Its name, and what it is for."),
-            need("spec", Form::Keys(spec), "All the rest."),
+            need("kind", Form::words(&[kind]), "The kind of document."),
+            need("metadata", Form::Keys(metadata), "The name and description of the document."),
+            need("spec", Form::Keys(spec), "The content of the document."),
         ]);
         Self { title: kind, root, parts }
     }
@@ -79,11 +80,11 @@ pub enum Form {
 
 impl Form {
     /// Any text.
-    pub const TEXT: Self = Self::Text("a text", None);
+    pub const TEXT: Self = Self::Text("a string", None);
     /// A text in which `${…}` is filled in.
-    pub const TEMPLATE: Self = Self::Text("a text that may hold `${…}`", None);
+    pub const TEMPLATE: Self = Self::Text("a string that may contain `${…}`", None);
     /// Which alerts are meant.
-    pub const MATCHERS: Self = Self::Text("matchers of Alertmanager, in quotes", Some(r"^\s*\{"));
+    pub const MATCHERS: Self = Self::Text("quoted Alertmanager matchers", Some(r"^\s*\{"));
 
     /// A name of rules.
     pub fn name(names: Names) -> Self {

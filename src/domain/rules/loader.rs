@@ -206,7 +206,7 @@ impl<'d> Loader<'d> {
         let place = format!("{}:{line}:{column}", sink.file());
         if let Some(first) = self.names.get(&key) {
             let what = head.kind.noun();
-            let message = format!("there is a {what} `{}` already, at {first}", head.name);
+            let message = format!("the {what} `{}` is already defined at {first}", head.name);
             sink.add(&codes::DUPLICATE_NAME, &head.name_span, message);
         } else {
             self.names.insert(key, place);
@@ -247,17 +247,17 @@ impl<'d> Loader<'d> {
                 sink.push(&codes::UNKNOWN_RESPONSE, place, message, help);
             } else if self.inhibited_from(name).contains(&response.name) {
                 let message =
-                    format!("`{name}` inhibits `{}` in turn, or is that itself", response.name);
+                    format!("inhibiting `{name}` creates a cycle back to `{}`", response.name);
                 sink.add_help(
                     &codes::INHIBITS_CIRCLE,
                     place,
                     message,
-                    "let only the more urgent one inhibit the other",
+                    "let only the higher-priority response inhibit the other",
                 );
             }
         }
         if let Some(place) = places.quarantine.as_ref().filter(|_| response.inhibits.is_empty()) {
-            let message = "a quarantine goes on inhibiting, but `inhibits` is empty";
+            let message = "`quarantine` has no effect because `inhibits` is empty";
             sink.add(&codes::QUARANTINE_ALONE, place, message);
         }
         for (rung, place) in response.ladder.iter().zip(&places.rungs) {
@@ -267,8 +267,8 @@ impl<'d> Loader<'d> {
                     place.mode.as_ref().filter(|_| playbook.destroys != Destroys::Nothing)
                 {
                     let message =
-                        format!("{} destroys something: it never runs unasked", playbook.name);
-                    let help = "leave `mode` out: then the cluster's own mode decides";
+                        format!("{} is destructive, so its rung cannot set `mode: auto`", playbook.name);
+                    let help = "remove `mode` to use the cluster's mode";
                     sink.add_help(&codes::UNASKED_DESTROYS, mode, message, help);
                 }
             } else if self.is_missing(DocumentKind::Playbook, rung.playbook.as_str()) {

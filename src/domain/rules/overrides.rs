@@ -184,7 +184,7 @@ impl<'d> Override<'d> {
                 sink.push(&codes::BAD_WITH, &key.span, message, suggest(&key.name, &names));
             }
             let Some(value) = literal(node) else {
-                sink.wanted(node, "a parameter's value");
+                sink.wanted(node, "a parameter value");
                 continue;
             };
             let arg = Arg::Literal(value.clone());

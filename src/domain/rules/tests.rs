@@ -99,7 +99,7 @@ fn names_are_unique_over_files_and_both_places_are_named() {
     assert_eq!(rules.playbooks.len(), 1);
     let found: Vec<_> =
         found.iter().map(|one| (one.id, one.file.as_str(), one.message.as_str())).collect();
-    assert_eq!(found, [("Q303", "b.yaml", "there is a playbook `p` already, at a.yaml:3:18")]);
+    assert_eq!(found, [("Q303", "b.yaml", "the playbook `p` is already defined at a.yaml:3:18")]);
 }
 
 #[test]

@@ -10,7 +10,10 @@ use super::{
     near::near,
     tree::{Fold, Function, Loop, NodeKind, Pattern},
 };
-use crate::base::time::{DURATION_MAX, DurationError, format_duration, parse_duration};
+use crate::base::{
+    text,
+    time::{DURATION_MAX, DurationError, format_duration, parse_duration},
+};
 
 /// Names written `name(…)`.
 const FUNCTIONS: [&str; 8] =
@@ -119,18 +122,18 @@ impl Checker<'_> {
         otherwise: &[&'static str],
     ) -> Checks {
         if known.contains(&name) {
-            let message = format!("{name} does not take {count} argument(s)");
+            let message = format!("{name} does not take {}", text::count(count, "argument"));
             return self.fail(Problem::new(span.clone(), message));
         }
         let problem = Problem::new(span.clone(), format!("no function {name:?}"));
         let found = near(name, known.iter().chain(otherwise).copied());
         self.fail(match found {
             Some(found) if found == name && METHODS.contains(&name) => {
-                problem.help(format!("it is written value.{name}(…)"))
+                problem.help(format!("call it as value.{name}(…)"))
             }
-            Some(found) if found == name => problem.help(format!("it is written {name}(…)")),
+            Some(found) if found == name => problem.help(format!("call it as {name}(…)")),
             Some(found) => problem.help(format!("did you mean {found:?}?")),
-            None => problem.help(format!("there is {}", known.join(", "))),
+            None => problem.help(format!("expected one of: {}", known.join(", "))),
         })
     }
 
@@ -144,14 +147,14 @@ impl Checker<'_> {
     fn has(&mut self, path: &Ast) -> Checks {
         if !matches!(path.kind, Kind::Name(_) | Kind::Select(..) | Kind::Index(..)) {
             let problem = Problem::new(path.span.clone(), "has() takes the path of a reading");
-            return self.fail(problem.help("like has(etcd.members[m].revision)"));
+            return self.fail(problem.help("for example, has(etcd.members[m].revision)"));
         }
         Some((NodeKind::Has(Box::new(self.check(path)?.0)), Type::Bool))
     }
 
     fn duration(&mut self, text: &Ast) -> Checks {
         let Kind::Literal(Value::Str(literal)) = &text.kind else {
-            return self.fail(Problem::new(text.span.clone(), "a duration is a string literal"));
+            return self.fail(Problem::new(text.span.clone(), "duration() needs a string literal"));
         };
         let span = match parse_duration(literal) {
             Ok(span) => span,
@@ -163,7 +166,7 @@ impl Checker<'_> {
             Err(DurationError::Syntax(_)) => {
                 let message = format!("{literal:?} is not a duration");
                 let problem = Problem::new(text.span.clone(), message);
-                return self.fail(problem.help("write 90s or 1h30m"));
+                return self.fail(problem.help("for example, 90s or 1h30m"));
             }
         };
         let millis = i64::try_from(span.as_millis()).expect("a duration is bounded");
@@ -181,7 +184,7 @@ impl Checker<'_> {
     fn matches(&mut self, target: &Ast, pattern: &Ast) -> Checks {
         let target = self.want(target, &[Type::Str]);
         let Kind::Literal(Value::Str(literal)) = &pattern.kind else {
-            return self.fail(Problem::new(pattern.span.clone(), "a pattern is a string literal"));
+            return self.fail(Problem::new(pattern.span.clone(), "the pattern must be a string literal"));
         };
         match Pattern::new(literal) {
             Ok(pattern) => Some((NodeKind::Matches(Box::new(target?.0), pattern), Type::Bool)),
@@ -212,7 +215,7 @@ impl Checker<'_> {
             return self.fail(Problem::new(over.span.clone(), message));
         };
         if self.scope.len() == MAX_LOOPS {
-            let message = format!("more than {MAX_LOOPS} loops inside one another");
+            let message = format!("more than {MAX_LOOPS} nested loops");
             return self.fail(Problem::new(variable.span.clone(), message));
         }
         let (slot, body) = self.body(fold, name, item.clone(), body);

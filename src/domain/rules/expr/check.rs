@@ -85,7 +85,7 @@ impl Checker<'_> {
             return Some((node, ty));
         }
         let wanted: Vec<String> = wanted.iter().map(Type::to_string).collect();
-        let message = format!("is {ty}, wanted {}", wanted.join(" or "));
+        let message = format!("expected {}, found {ty}", wanted.join(" or "));
         self.fail(Problem::new(ast.span.clone(), message))
     }
 
@@ -167,9 +167,9 @@ impl Checker<'_> {
             | Type::Duration
             | Type::Time
             | Type::Record(_) => {
-                let problem = Problem::new(ast.span.clone(), format!("{ty} takes no index"));
+                let problem = Problem::new(ast.span.clone(), format!("{ty} cannot be indexed"));
                 let is_record = matches!(ty, Type::Record(_));
-                return self.fail(if is_record { problem.help("write .field") } else { problem });
+                return self.fail(if is_record { problem.help("use .field instead") } else { problem });
             }
         };
         Some((extend(of, ast.span.clone(), By::Index(index)), ty))
@@ -180,7 +180,7 @@ impl Checker<'_> {
         let (condition, yes, no) = (self.condition(condition), self.check(yes), self.check(no));
         let (condition, (yes, yes_ty), (no, no_ty)) = (condition?, yes?, no?);
         let Some(ty) = typing::join(&yes_ty, &no_ty) else {
-            let message = format!("one branch is {yes_ty}, the other {no_ty}");
+            let message = format!("the branches have different types: {yes_ty} and {no_ty}");
             return self.fail(Problem::new(ast.span.clone(), message));
         };
         Some((NodeKind::Choose(Box::new([condition, yes, no])), ty))
@@ -198,7 +198,7 @@ impl Checker<'_> {
     fn operator(&mut self, at: &Range<usize>, op: Op, x: &Type, y: &Type) -> Option<Type> {
         let ty = typing::result(op, x, y);
         if ty.is_none() {
-            let message = format!("{} {op} {} has no meaning", x.plain(), y.plain());
+            let message = format!("invalid operation: {} {op} {}", x.plain(), y.plain());
             self.problems.push(with_help(Problem::new(at.clone(), message), op, x, y));
         }
         ty
@@ -230,7 +230,7 @@ impl Checker<'_> {
         if let (Type::Word(a), Type::Word(b)) = (ty, other_ty)
             && !a.iter().any(|word| b.contains(word))
         {
-            let message = format!("never equal: {} and {} share no word", a.join("|"), b.join("|"));
+            let message = format!("never equal: {} and {} share no value", a.join("|"), b.join("|"));
             return self.fail(Problem::new(at.clone(), message));
         }
         self.literal_words(ty, other)
@@ -247,7 +247,7 @@ impl Checker<'_> {
             && !(words.contains(&"attested") && super::types::RETIRED_PERMANENCE.contains(&&**text))
         {
             let help = suggestion(text, words.iter().copied());
-            let message = format!("{text:?} is never a value here");
+            let message = format!("{text:?} is not a possible value here");
             return self.fail(Problem::new(node.span.clone(), message).help(help));
         }
         Some(())
@@ -265,11 +265,11 @@ impl Checker<'_> {
         let mut checked: Vec<(Arc<str>, Node)> = vec![];
         for (key, value) in entries {
             let Kind::Literal(Value::Str(name)) = &key.kind else {
-                let message = "the keys of a map are string literals";
+                let message = "map keys must be string literals";
                 return self.fail(Problem::new(key.span.clone(), message));
             };
             if checked.iter().any(|(other, _)| other == name) {
-                let message = format!("the key {name:?} is there twice");
+                let message = format!("duplicate key {name:?}");
                 return self.fail(Problem::new(key.span.clone(), message));
             }
             checked.push((name.clone(), self.check(value)?.0));
@@ -282,21 +282,21 @@ impl Checker<'_> {
 fn with_help(problem: Problem, op: Op, x: &Type, y: &Type) -> Problem {
     let is_either = |wanted: &Type| x == wanted || y == wanted;
     if is_either(&Type::Null) {
-        return problem.help("an unknown reading is absent, not null: has(x) tells");
+        return problem.help("an unknown reading is absent, not null: test for it with has(x)");
     }
     if matches!(op, Op::Equal | Op::NotEqual | Op::In) {
         let is_record = |ty: &Type| matches!(ty, Type::Record(_));
         return if is_record(x) || is_record(y) {
-            problem.help("compare the fields that matter")
+            problem.help("compare individual fields instead")
         } else {
             problem
         };
     }
     if is_either(&Type::Int) && is_either(&Type::Double) {
-        return problem.help("double(x) and int(x) convert");
+        return problem.help("convert one side with double(x) or int(x)");
     }
     if is_either(&Type::Duration) && is_either(&Type::Int) {
-        return problem.help("a duration is written duration(\"5m\")");
+        return problem.help("write a duration as duration(\"5m\")");
     }
     problem
 }

@@ -128,7 +128,7 @@ impl Evaluation<'_, '_> {
     fn truth(&mut self, node: &Node) -> Truth {
         let value = self.eval(node)?;
         value.as_bool().ok_or_else(|| {
-            EvalError::error(&node.span, format!("is {}, wanted bool", value.type_name()))
+            EvalError::error(&node.span, format!("expected bool, found {}", value.type_name()))
         })
     }
 
@@ -151,7 +151,7 @@ impl Evaluation<'_, '_> {
         } else if let Value::Double(number) = value {
             Some(Value::Double(-number))
         } else {
-            return Err(EvalError::error(&node.span, format!("- of {}", value.type_name())));
+            return Err(EvalError::error(&node.span, format!("cannot negate {}", value.type_name())));
         };
         negated.ok_or_else(|| EvalError::error(&node.span, "overflow"))
     }
@@ -159,7 +159,7 @@ impl Evaluation<'_, '_> {
     fn matches(&mut self, x: &Node, pattern: &Pattern) -> Result<Value, EvalError> {
         let value = self.eval(x)?;
         let Value::Str(text) = &value else {
-            let message = format!("matches of {}", value.type_name());
+            let message = format!("matches() cannot be applied to {}", value.type_name());
             return Err(EvalError::error(&x.span, message));
         };
         self.pay(text.len())?;
@@ -304,7 +304,7 @@ fn element<'v>(of: &'v Value, index: &Value, step: &Step) -> Result<Option<&'v V
             Ok(usize::try_from(*place).ok().and_then(|place| items.get(place)))
         }
         _ => {
-            let message = format!("{} indexed by {}", of.type_name(), index.type_name());
+            let message = format!("{} cannot be indexed by {}", of.type_name(), index.type_name());
             Err(EvalError::error(&step.span, message))
         }
     }

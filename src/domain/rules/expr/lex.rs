@@ -96,9 +96,9 @@ impl<'s> Lexer<'s> {
         let length = rest.chars().next().map_or(0, char::len_utf8);
         let problem = Problem::new(self.at..self.at + length, "unexpected character");
         Err(match rest.as_bytes().first() {
-            Some(b'=') => problem.help("equality is written =="),
-            Some(b'&') => problem.help("\"and\" is written &&"),
-            Some(b'|') => problem.help("\"or\" is written ||"),
+            Some(b'=') => problem.help("use == to compare"),
+            Some(b'&') => problem.help("use && for \"and\""),
+            Some(b'|') => problem.help("use || for \"or\""),
             _ => problem,
         })
     }
@@ -139,8 +139,8 @@ impl<'s> Lexer<'s> {
 
     fn int(&self, from: usize, number: Option<u64>) -> Result<Token<'s>, Problem> {
         if matches!(self.peek(0), Some(b'u' | b'U')) {
-            let problem = Problem::new(from..self.at + 1, "there are no unsigned numbers");
-            return Err(problem.help("leave the u out"));
+            let problem = Problem::new(from..self.at + 1, "unsigned numbers are not supported");
+            return Err(problem.help("remove the u suffix"));
         }
         match number {
             Some(number) if number <= i64::MIN.unsigned_abs() => Ok(Token::Int(number)),
@@ -206,8 +206,8 @@ impl<'s> Lexer<'s> {
             _ => None,
         };
         character.ok_or_else(|| {
-            Problem::new(start..self.at, "no such escape")
-                .help("a backslash is written \\\\, or the string r'…'")
+            Problem::new(start..self.at, "invalid escape sequence")
+                .help("write a backslash as \\\\, or use a raw string: r'…'")
         })
     }
 

@@ -114,7 +114,7 @@ pub enum EvalError {
         span: Range<usize>,
     },
     /// The fuel ran out. Nothing absorbs this.
-    #[error("the expression took more steps than it may")]
+    #[error("the expression exceeded its evaluation cost limit")]
     Spent,
 }
 
@@ -205,7 +205,7 @@ impl Expr {
         if matches!(expr.ty(), Type::Bool | Type::Any) {
             return Ok(expr);
         }
-        let message = format!("is {}, wanted a condition (bool)", expr.ty());
+        let message = format!("expected a condition (bool), found {}", expr.ty());
         Err(vec![Problem::new(0..source.len(), message)])
     }
 
@@ -229,7 +229,7 @@ impl Expr {
     pub fn truth(&self, bindings: &dyn Variables) -> Result<bool, EvalError> {
         let value = self.eval(bindings)?;
         value.as_bool().ok_or_else(|| {
-            let message = format!("is {}, wanted bool", value.type_name());
+            let message = format!("expected bool, found {}", value.type_name());
             EvalError::error(&(0..self.source().len()), message)
         })
     }

@@ -26,10 +26,10 @@ pub(super) fn suggestion<'a>(got: &str, all: impl IntoIterator<Item = &'a str>) 
         return format!("did you mean {name:?}?");
     }
     if all.is_empty() {
-        return "there is none here".into();
+        return "none is defined here".into();
     }
     let more = if all.len() > SHOWN { ", …" } else { "" };
-    format!("there is {}{more}", all[..all.len().min(SHOWN)].join(", "))
+    format!("expected one of: {}{more}", all[..all.len().min(SHOWN)].join(", "))
 }
 
 #[cfg(test)]
@@ -54,6 +54,6 @@ mod tests {
     #[test]
     fn a_suggestion_without_anything_near_lists_what_there_is() {
         assert_eq!(suggestion("verdct", ["reason", "verdict"]), "did you mean \"verdict\"?");
-        assert_eq!(suggestion("x", ["reason", "verdict"]), "there is reason, verdict");
+        assert_eq!(suggestion("x", ["reason", "verdict"]), "expected one of: reason, verdict");
     }
 }

@@ -36,7 +36,7 @@ const RESERVED: [&str; 18] = [
 /// Parses one expression that fills the whole source.
 pub(super) fn parse(source: &str) -> Result<Ast, Problem> {
     if source.len() > MAX_SOURCE {
-        let message = format!("an expression has at most {MAX_SOURCE} bytes");
+        let message = format!("the expression is longer than {MAX_SOURCE} bytes");
         return Err(Problem::new(0..source.len(), message));
     }
     let mut lexer = Lexer::new(source, 0);
@@ -48,7 +48,7 @@ pub(super) fn parse(source: &str) -> Result<Ast, Problem> {
     let ast = parser.expression().map_err(|problem| *problem)?;
     if *parser.token() != Token::End {
         return parser
-            .wrong("an operator or the end was expected here")
+            .wrong("an operator or the end of the expression was expected here")
             .map_err(|problem| *problem);
     }
     Ok(*ast)
@@ -219,7 +219,7 @@ impl Parser<'_> {
 
     fn field_name(&mut self) -> Result<String, Box<Problem>> {
         let Token::Name(name) = *self.token() else {
-            return self.wrong("a field's name was expected here");
+            return self.wrong("a field name was expected here");
         };
         if matches!(name, "in" | "true" | "false" | "null") {
             return self.wrong(format!("{name:?} is reserved"));

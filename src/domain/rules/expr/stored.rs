@@ -125,14 +125,14 @@ fn build(source: &str, slots: usize, flat: Vec<Flat>) -> Read<Node> {
         let kind = builder.kind(kind)?;
         let height = builder.tallest + 1;
         if height > MAX_HEIGHT {
-            return Err(format!("an expression is more than {MAX_HEIGHT} nodes high"));
+            return Err(format!("a stored expression is more than {MAX_HEIGHT} nodes deep"));
         }
         builder.built.push(Some((Node { span, kind }, height)));
     }
     let root = builder.built.pop().flatten();
-    let (root, _) = root.ok_or("an expression without a node")?;
+    let (root, _) = root.ok_or("a stored expression has no nodes")?;
     if builder.built.iter().any(Option::is_some) {
-        return Err("an expression with a node that nothing uses".into());
+        return Err("a stored expression has an unused node".into());
     }
     Ok(root)
 }
@@ -140,7 +140,7 @@ fn build(source: &str, slots: usize, flat: Vec<Flat>) -> Read<Node> {
 impl Builder<'_> {
     fn span(&self, from: usize, to: usize) -> Read<Range<usize>> {
         let fits = self.source.get(from..to).is_some();
-        fits.then_some(from..to).ok_or_else(|| format!("{from}..{to} is not in its source"))
+        fits.then_some(from..to).ok_or_else(|| format!("the span {from}..{to} is outside the expression's source"))
     }
 
     fn slot(&self, slot: usize) -> Read<usize> {
@@ -149,7 +149,7 @@ impl Builder<'_> {
 
     fn take(&mut self, index: usize) -> Read<Node> {
         let found = self.built.get_mut(index).and_then(Option::take);
-        let (node, height) = found.ok_or_else(|| format!("node {index} is not there"))?;
+        let (node, height) = found.ok_or_else(|| format!("node {index} is missing"))?;
         self.tallest = self.tallest.max(height);
         Ok(node)
     }
@@ -211,7 +211,7 @@ impl Builder<'_> {
 
 fn expr(source: &str, slots: usize, flat: Vec<Flat>) -> Read<Expr> {
     if slots > flat.len() {
-        return Err(format!("{slots} slots are more than an expression of that size has"));
+        return Err(format!("{slots} slots are too many for a stored expression of this size"));
     }
     let root = build(source, slots, flat)?;
     Ok(Expr(Arc::new(Compiled { source: source.into(), ty: Type::Any, root, slots })))
@@ -291,7 +291,7 @@ impl<'de> Deserialize<'de> for Template {
             StoredPiece::Text(text) => Ok(Piece::Text(text)),
             StoredPiece::Expr(at, len, slots, tree) => {
                 let inside = at.checked_add(len).and_then(|end| source.get(at..end));
-                let inside = inside.ok_or("an expression is not in its template")?;
+                let inside = inside.ok_or("a stored expression is outside its template")?;
                 expr(inside, slots, tree).map(|expr| Piece::Expr(at, expr))
             }
         });

@@ -51,7 +51,7 @@ impl Template {
                         pieces.push(Piece::Expr(span.start, expr));
                     }
                     Ok(expr) => {
-                        let message = format!("a {} inside a longer string", expr.ty());
+                        let message = format!("cannot interpolate {} into a string", expr.ty());
                         problems.push(Problem::new(span, message));
                     }
                     Err(found) => {
@@ -111,7 +111,7 @@ impl Template {
                 Piece::Expr(at, expr) => {
                     let value = evaluate(expr, *at, bindings, fuel)?;
                     let text = value.to_text().ok_or_else(|| {
-                        let message = format!("a {} inside a longer string", value.type_name());
+                        let message = format!("cannot interpolate {} into a string", value.type_name());
                         EvalError::error(&(*at..*at + expr.source().len()), message)
                     })?;
                     filled.push_str(&text);
@@ -177,8 +177,8 @@ pub(super) fn split(source: &str) -> Result<Vec<Part>, Problem> {
             let inside = dollar + 2..closing(source, dollar)?;
             at = inside.end + 1;
             if source[inside.clone()].trim().is_empty() {
-                let problem = Problem::new(dollar..at, "an empty ${}");
-                return Err(problem.help("a literal ${ is written $${"));
+                let problem = Problem::new(dollar..at, "${} is empty");
+                return Err(problem.help("write $${ for a literal ${"));
             }
             if !text.is_empty() {
                 parts.push(Part::Text(std::mem::take(&mut text)));
@@ -208,7 +208,7 @@ fn closing(source: &str, dollar: usize) -> Result<usize, Problem> {
             Token::Sign("}") => open -= 1,
             Token::End => {
                 let problem = Problem::new(dollar..source.len(), "${ is not closed");
-                return Err(problem.help("a literal ${ is written $${"));
+                return Err(problem.help("write $${ for a literal ${"));
             }
             Token::Name(_) | Token::Int(_) | Token::Double(_) | Token::Text(_) | Token::Sign(_) => {
             }

@@ -169,9 +169,9 @@ fn the_api_tells_type_source_and_truth() {
     assert_eq!(format!("{:?}", expr.clone()), "Expr(\"etcd.voters > 2\": bool)");
 
     let not_bool = Expr::compile_bool("etcd.voters", &schema()).unwrap_err();
-    assert_eq!(not_bool[0], Problem::new(0..11, "is int, wanted a condition (bool)"));
+    assert_eq!(not_bool[0], Problem::new(0..11, "expected a condition (bool), found int"));
     let dynamic = Expr::compile_bool("params.n", &schema()).unwrap();
-    let stop = EvalError::error(&(0..8), "is int, wanted bool");
+    let stop = EvalError::error(&(0..8), "expected bool, found int");
     assert_eq!(dynamic.truth(&bindings()), Err(stop));
 }
 

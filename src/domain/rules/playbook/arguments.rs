@@ -49,7 +49,7 @@ pub fn read(
         let names: Vec<&str> = spec.args.iter().map(|arg| arg.name).collect();
         for (key, _) in fields.rest() {
             let message = format!("{} has no argument `{}`", spec.name, key.name);
-            let help = suggest(&key.name, &names).or_else(|| Some("it takes none".to_owned()));
+            let help = suggest(&key.name, &names).or_else(|| Some("this action takes no arguments".to_owned()));
             sink.push(&codes::BAD_ARGUMENT, &key.span, message, help);
         }
     }
@@ -57,7 +57,7 @@ pub fn read(
         && let Some(at) =
             node.get(name).filter(|_| args.get(name).is_some_and(|arg| arg.written().is_none()))
     {
-        let message = format!("`{name}` has to be written out: it decides how the run goes on");
+        let message = format!("`{name}` must be a literal, because it determines how the run resumes");
         sink.add(&codes::BAD_ARGUMENT, &at.span, message);
     }
     let given = |name: &str| node.get(name).is_some();
@@ -196,16 +196,16 @@ fn noun(ty: &Shape) -> String {
         Shape::Member => "the name of a member".into(),
         Shape::Host => "the name of a host".into(),
         Shape::Node => "the name of a node".into(),
-        Shape::Id => "an id of 16 hex digits".into(),
+        Shape::Id => "an ID of 16 hex digits".into(),
         Shape::Place => format!("one of {}", PLACES.join(", ")),
         Shape::Word(words) => format!("one of {}", words.join(", ")),
-        Shape::Text => "a text".into(),
-        Shape::Argv => "a list of words that begins with the path of a program, written out".into(),
+        Shape::Text => "a string".into(),
+        Shape::Argv => "a list of arguments that starts with the literal absolute path of a program".into(),
         Shape::Path => "a path".into(),
-        Shape::Int => "a whole number".into(),
+        Shape::Int => "an integer".into(),
         Shape::List(_) => "a list".into(),
         Shape::Map(_) => "a map".into(),
-        Shape::Any => "anything".into(),
+        Shape::Any => "any value".into(),
     }
 }
 
@@ -258,7 +258,7 @@ fn check_text(ty: &Shape, text: &str, plan: Option<&Plan>) -> Result<(), String>
         },
         Shape::Node => match plan {
             Some(plan) if !plan.nodes.contains_key(text) => {
-                Err(format!("{text:?} is not a node of this run: its parameters name those"))
+                Err(format!("{text:?} is not a node named in this run's parameters"))
             }
             Some(_) | None => Ok(()),
         },
@@ -269,7 +269,7 @@ fn check_text(ty: &Shape, text: &str, plan: Option<&Plan>) -> Result<(), String>
             Err(format!("{text:?} is not an absolute path without `..`"))
         }
         Shape::Text if text.len() > TEXT_BYTES_MAX || text.contains('\0') => {
-            Err(format!("a text of at most {TEXT_BYTES_MAX} bytes without NUL was expected here"))
+            Err(format!("a string of at most {TEXT_BYTES_MAX} bytes without NUL was expected here"))
         }
         Shape::Id
         | Shape::Text

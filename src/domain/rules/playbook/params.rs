@@ -202,10 +202,10 @@ impl Param {
         }
         if let Some(whole) = value.as_int() {
             if let Some(min) = self.min.filter(|min| whole < *min) {
-                return Err(format!("`{}` is {whole}, the smallest allowed is {min}", self.name));
+                return Err(format!("`{}` is {whole}, but the minimum is {min}", self.name));
             }
             if let Some(max) = self.max.filter(|max| whole > *max) {
-                return Err(format!("`{}` is {whole}, the largest allowed is {max}", self.name));
+                return Err(format!("`{}` is {whole}, but the maximum is {max}", self.name));
             }
         }
         if let (Some(pattern), Some(text)) = (&self.pattern, value.as_str())

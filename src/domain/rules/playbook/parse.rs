@@ -235,7 +235,7 @@ impl Parser<'_, '_> {
     fn items<'n>(&mut self, node: &'n Node) -> &'n [Node] {
         let Some(items) = list(node, self.sink) else { return &[] };
         if items.is_empty() || items.len() > STEPS_MAX {
-            let message = format!("a list of steps holds 1 to {STEPS_MAX} of them");
+            let message = format!("a list of steps must have 1 to {STEPS_MAX} entries");
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
         self.laws.steps += items.len();
@@ -245,8 +245,8 @@ impl Parser<'_, '_> {
     /// Notes a point of no return.
     fn irreversible(&mut self, span: &Range<usize>, around: Around) {
         if around.loops > 0 {
-            let message = "a loop passes its point of no return once for each item";
-            let help = "take it out of the loop: a failure after the first is never undone";
+            let message = "an irreversible step in a loop would be a point of no return for each item";
+            let help = "move the step out of the loop: nothing is rolled back after the first item";
             self.sink.add_help(&codes::SECOND_IRREVERSIBLE, span, message, help);
         }
         self.laws.irreversible.push(span.clone());
@@ -255,8 +255,8 @@ impl Parser<'_, '_> {
     /// Notes where the run asks.
     fn question(&mut self, span: &Range<usize>, around: Around) {
         if around.parallel {
-            let message = "a run asks one question at a time, so not in a parallel loop";
-            let help = "ask before the loop, or write `mode: serial`";
+            let message = "a parallel loop cannot request approval";
+            let help = "request approval before the loop, or use `mode: serial`";
             self.sink.add_help(&codes::NOT_IN_PARALLEL, span, message, help);
         }
     }

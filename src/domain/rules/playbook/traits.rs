@@ -189,7 +189,7 @@ impl fmt::Display for Shape {
 
 /// A text that names no shape.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a type of an argument")]
+#[error("{0:?} is not a valid argument type")]
 pub struct ShapeError(String);
 
 impl FromStr for Shape {

@@ -167,16 +167,16 @@ fn subject(node: &Node, about: Option<About>, sink: &mut Sink<'_>) -> Option<Vec
             && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
     };
     if let Some(bad) = labels.iter().find(|name| !is_label(name)) {
-        sink.add(&codes::BAD_NAME, &node.span, format!("`{bad}` is not a label name"));
+        sink.add(&codes::BAD_NAME, &node.span, format!("`{bad}` is not a valid label name"));
     }
     if !labels.iter().any(|name| name == "cluster") {
-        let message = "`cluster` is missing among the subject's labels";
-        let help = "every incident is about one cluster: write [cluster, …]";
+        let message = "`subject` must include the label `cluster`";
+        let help = "every incident belongs to one cluster: write [cluster, …]";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, message, help);
     }
     if about == Some(About::Node) && labels.iter().all(|name| name == "cluster") {
-        let message = "no label among the subject's names the node this is about";
-        let help = "write [cluster, node], or whichever label of these alerts holds the node";
+        let message = "`subject` has no label that identifies the node";
+        let help = "write [cluster, node], or use the alert label that holds the node name";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, message, help);
     }
     Some(labels)
@@ -205,7 +205,7 @@ fn signals(node: &Node, sink: &mut Sink<'_>) -> BTreeMap<String, Vec<Matchers>> 
 pub fn matchers(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
     if matches!(node.kind, Kind::Map(_)) {
         let (message, at) =
-            ("matchers are a text, and this is a map", head(sink.text(), &node.span));
+            ("matchers must be a string, not a map", head(sink.text(), &node.span));
         let help = "put the matchers in quotes: '{cluster=\"prod\"}'";
         sink.add_help(&codes::WRONG_TYPE, &at, message, help);
         return None;
@@ -215,7 +215,7 @@ pub fn matchers(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
         Ok(matchers) => Some(matchers),
         Err(error) => {
             let span = locate(sink.text(), node, &(error.at..error.at + 1));
-            let help = "write Alertmanager matchers, as {alertname=~\"etcd.*\", pod=\"\"}";
+            let help = "use Alertmanager matchers, such as {alertname=~\"etcd.*\", pod=\"\"}";
             sink.add_help(&codes::BAD_MATCHER, &span, error.message, help);
             None
         }
@@ -237,7 +237,7 @@ pub(in crate::rules) fn grace(
     let max_gap = gap.map_or(base.map(|base| base.max_gap), |node| duration(node, &GRACE, sink));
     let grace = Grace { r#for: r#for?, samples: samples?, max_gap: max_gap? };
     if grace.max_gap > grace.r#for {
-        let message = "`max_gap` is longer than the grace itself: two samples would be enough";
+        let message = "`max_gap` is longer than `for`, so two probes would cover the whole grace period";
         let help = "set `max_gap` to less than `for`";
         sink.add_help(&codes::OUT_OF_RANGE, &gap.or(length)?.span, message, help);
     }
@@ -332,7 +332,7 @@ fn param(node: &Node, schema: &Schema, sink: &mut Sink<'_>) -> Option<Arg> {
     }
     let value = literal(node);
     if value.is_none() {
-        sink.wanted(node, "a parameter's value");
+        sink.wanted(node, "a parameter value");
     }
     value.map(Arg::Literal)
 }

@@ -47,8 +47,8 @@ pub(super) fn all(
 ) -> Vec<Expectation> {
     let Some(items) = list(node, sink) else { return Vec::new() };
     if items.is_empty() {
-        let message = "a scenario that expects nothing cannot fail";
-        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "add `{at: 5m, runs: 0}`, say");
+        let message = "`expect` is empty, so the scenario tests nothing";
+        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "for example, add `{at: 5m, runs: 0}`");
     }
     items.iter().filter_map(|node| one(node, meant, loaded, sink)).collect()
 }
@@ -69,7 +69,7 @@ fn one(
     readings.extend(metric(&mut fields, sink));
     fields.finish(sink);
     if facts.is_empty() && readings.is_empty() && sink.errors() == errors {
-        let (message, help) = ("nothing is expected here", "add `decision`, `run` or `state`, say");
+        let (message, help) = ("this expectation is empty", "add `decision`, `run` or `state`");
         sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
     }
     let (from, until) = window?;
@@ -80,15 +80,15 @@ fn one(
         && facts.iter().all(is_so_at_first)
     {
         let (message, help) =
-            ("this is so before anything happens, and `by` is met then", "write `at`");
+            ("this is already true at the start, so `by` always passes", "use `at` instead");
         sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
     } else if from < until && !facts.is_empty() && !readings.is_empty() {
-        let message = "`state` and `metric` are read at other moments than the rest is";
+        let message = "`state` and `metric` cannot be combined with other keys under `by`";
         sink.add_help(
             &codes::NOTHING_TO_PLAY,
             &head(sink.text(), &node.span),
             message,
-            "write two expectations, or `at`",
+            "split the expectation in two, or use `at`",
         );
     }
     Some(Expectation {
@@ -115,14 +115,14 @@ fn window(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Duration, Dur
         [None, Some((node, from)), Some((_, by))] => {
             let (from, by) = from.zip(by)?;
             if from > by {
-                sink.add(&codes::OUT_OF_RANGE, &node.span, "this is later than `by`");
+                sink.add(&codes::OUT_OF_RANGE, &node.span, "`from` is later than `by`");
             }
             Some((from, by))
         }
         _ => {
             let message = "one of `at` and `by` was expected here";
             let help =
-                "`at`: it is so then; `by`: it was so at some time until then, and since `from`";
+                "use `at` for an exact time, or `by` for any time between `from` and `by`";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &fields.span), message, help);
             None
         }
@@ -153,7 +153,7 @@ fn facts(fields: &mut Fields<'_>, loaded: Loaded<'_>, sink: &mut Sink<'_>) -> Ve
 fn steps(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
     let names = texts(node, sink)?;
     if names.is_empty() {
-        let message = "others may lie between these steps, so an empty list is always met";
+        let message = "an empty list of steps always matches";
         sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "name at least one step");
     }
     Some(names)
@@ -164,8 +164,8 @@ fn metric(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Reading, Stri
     let value = fields.need("value", sink).and_then(|node| number(node, &VALUE, sink));
     let series = Series::parse(text(node, sink)?);
     if series.is_none() {
-        let help = "write its name and all its labels, as /metrics has it: name{label=\"value\"}";
-        sink.add_help(&codes::BAD_MATCHER, &node.span, "this is not a series", help);
+        let help = "write the name and all labels as shown at /metrics: name{label=\"value\"}";
+        sink.add_help(&codes::BAD_MATCHER, &node.span, "invalid metric series", help);
     }
     Some((Reading::Metric(series?), value?.to_string()))
 }
@@ -197,7 +197,7 @@ fn state(node: &Node, sink: &mut Sink<'_>) -> Vec<(Reading, String)> {
 fn scalar(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
     let found = node.as_str().map(str::to_owned).or_else(|| literal(node)?.to_text());
     if found.is_none() {
-        sink.wanted(node, "a text, a number, `true` or `false`");
+        sink.wanted(node, "a string, a number, `true` or `false`");
     }
     found
 }

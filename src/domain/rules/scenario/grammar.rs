@@ -23,11 +23,13 @@ use crate::{
 #[rustfmt::skip]
 pub fn grammar() -> Grammar {
     let spec = vec![
-        need("response", Form::name(Names::Kebab), "Whose incidents expectations are about. All loaded responses are at work."),
-        key("cluster", Form::Keys(cluster()), "The cluster that is modelled."),
-        key("healthy_for", Form::Duration(TIME), "For how long it was watched, and well, before zero; with `0s` it is first seen as the timeline begins.").or_span(HEALTHY_FOR),
-        need("timeline", Form::list(Form::Keys(event())), "What happens, one thing in each entry."),
-        need("expect", Form::some(Form::Keys(expectation())), "What must be seen."),
+        need("response", Form::name(Names::Kebab), "The response whose incidents the expectations refer to. \
+            All loaded responses are active."),
+        key("cluster", Form::Keys(cluster()), "The simulated cluster."),
+        key("healthy_for", Form::Duration(TIME), "How long the cluster was probed and healthy before the timeline \
+            starts. With `0s`, it is first probed when the timeline starts.").or_span(HEALTHY_FOR),
+        need("timeline", Form::list(Form::Keys(event())), "The events, one per entry."),
+        need("expect", Form::some(Form::Keys(expectation())), "The expectations to check."),
     ];
     Grammar::of_rules("Scenario", spec, Vec::new())
 }
@@ -40,17 +42,17 @@ fn words<T>(table: &[(&'static str, T)]) -> Form {
 fn cluster() -> Vec<Key> {
     let (usual, names) = (Modelled::named("c1"), || Form::some(Form::name(Names::Kebab)));
     let etcd = vec![
-        key("layout", Form::words(LAYOUTS), "How the members run.").or(usual.layout),
-        key("members", names(), "Their names.").or(usual.members),
-        key("write_rate_max", Form::count(0..=u32::MAX), "Revisions a second that clients can write at most."),
+        key("layout", Form::words(LAYOUTS), "How the members are deployed.").or(usual.layout),
+        key("members", names(), "The names of the members.").or(usual.members),
+        key("write_rate_max", Form::count(0..=u32::MAX), "The most revisions per second that clients can write."),
     ];
     vec![
-        key("name", Form::name(Names::Kebab), "What it is called.").or(usual.name.as_str()),
-        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "As in a configuration.").or(usual.mode.label()),
-        key("labels", Form::map(Form::TEXT), "As in a configuration."),
-        key("loss_budget", entry::loss_budget_form(), "As in a configuration."),
-        key("etcd", Form::Keys(etcd), "Its etcd."),
-        key("nodes", names(), "Its nodes; without any it holds no Kubernetes."),
+        key("name", Form::name(Names::Kebab), "The name of the cluster.").or(usual.name.as_str()),
+        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").or(usual.mode.label()),
+        key("labels", Form::map(Form::TEXT), "As in `quorate.yaml`."),
+        key("loss_budget", entry::loss_budget_form(), "As in `quorate.yaml`."),
+        key("etcd", Form::Keys(etcd), "The etcd settings."),
+        key("nodes", names(), "The Kubernetes nodes. Without any, the cluster has no Kubernetes."),
         key("control_planes", Form::list(Form::TEXT), "The members whose hosts run an API server."),
     ]
 }
@@ -59,35 +61,40 @@ fn cluster() -> Vec<Key> {
 fn event() -> Vec<Key> {
     let member = Form::Either(vec![words(&MEMBER_WORDS), Form::Text("`laggard(N)`", Some(r"^laggard\([0-9]+\)$"))]);
     let state = vec![
-        key("etcd.members", Form::map(member), "What becomes of members."),
-        key("etcd.partitioned", Form::Bool, "Whether the members are cut off from one another."),
-        key("etcd.full", words(&FULL_WORDS), "What uses up the quota; the alarm stands unless that is nothing."),
+        key("etcd.members", Form::map(member), "The new state of each member."),
+        key("etcd.partitioned", Form::Bool, "Whether the members are partitioned from one another."),
+        key("etcd.full", words(&FULL_WORDS), "What fills the storage quota. \
+            Any value but `nothing` raises the `NOSPACE` alarm."),
         key("etcd.tools", Form::TEXT, "The version of etcd's tools on the hosts."),
-        key("nodes", Form::map(words(&NODE_WORDS)), "What becomes of nodes."),
-        key("api", words(&API_WORDS), "What answers behind the kubeconfig."),
-        key("control_planes", Form::map(words(&PLANE_WORDS)), "What becomes of API servers, by the member on their host."),
-        key("blind", Form::Bool, "Whether quorate itself is cut off."),
+        key("nodes", Form::map(words(&NODE_WORDS)), "The new state of each node."),
+        key("api", words(&API_WORDS), "The new state of the API endpoint in the kubeconfig."),
+        key("control_planes", Form::map(words(&PLANE_WORDS)), "The new state of each API server, by the name of the \
+            member on its host."),
+        key("blind", Form::Bool, "Whether quorate itself is network-isolated."),
     ];
     let alert = vec![
-        need("labels", Form::map(Form::TEXT), "Its labels; `cluster` is added."),
-        key("status", words(&Status::WORDS), "What is said of it.").or("firing"),
-        key("copies", Form::count(COPIES), "So many alerts, which differ in a label `copy`."),
+        need("labels", Form::map(Form::TEXT), "The alert's labels. `cluster` is added if it is missing."),
+        key("status", words(&Status::WORDS), "The alert's status.").or("firing"),
+        key("copies", Form::count(COPIES), "The number of alerts to send. They differ in the label `copy`."),
     ];
     let fail = vec![
-        need("action", Form::TEXT, "Which action."),
-        key("error", Form::words(&ErrorKind::ALL.map(ErrorKind::label)), "How it fails.").or(ErrorKind::Other.label()),
-        key("times", Form::count(TIMES), "So many calls; without it all."),
+        need("action", Form::TEXT, "The action that fails."),
+        key("error", Form::words(&ErrorKind::ALL.map(ErrorKind::label)), "The kind of error.")
+            .or(ErrorKind::Other.label()),
+        key("times", Form::count(TIMES), "The number of calls that fail. By default, all of them."),
     ];
     let mut keys = vec![
-        need("at", Form::Duration(TIME), "When."),
-        one_of("state", Form::Keys(state), "Parts of the cluster become something else."),
-        one_of("alert", Form::Keys(alert), "An alert is delivered, once."),
-        one_of("fail", Form::Keys(fail), "The next calls of an action fail, without effect."),
-        one_of("write", Form::count(1..=REVISIONS_MAX), "Clients write so many revisions; the scenario fails if they cannot."),
-        one_of("attest", Form::TEXT, "A person says that this member is gone for good, despite its data."),
-        one_of("restart", Form::Bool, "quorate is killed, and started again."),
+        need("at", Form::Duration(TIME), "The time of the event, from the start of the timeline."),
+        one_of("state", Form::Keys(state), "Changes the state of the cluster."),
+        one_of("alert", Form::Keys(alert), "Delivers an alert once."),
+        one_of("fail", Form::Keys(fail), "Makes the next calls of an action fail without any effect."),
+        one_of("write", Form::count(1..=REVISIONS_MAX), "Writes this many revisions. \
+            The scenario fails if the writes are rejected."),
+        one_of("attest", Form::TEXT, "Attests that this member is permanently lost, even if it still has data."),
+        one_of("restart", Form::Bool, "Kills and restarts quorate."),
     ];
-    keys.extend(Verb::WORDS.map(|(name, _)| one_of(name, Form::Bool, "A person gives this order; the scenario fails if it is refused.")));
+    keys.extend(Verb::WORDS.map(|(name, _)| one_of(name, Form::Bool, "Runs the subcommand of the same name. \
+        The scenario fails if the request is refused.")));
     keys
 }
 
@@ -95,20 +102,22 @@ fn event() -> Vec<Key> {
 fn expectation() -> Vec<Key> {
     let (many, steps) = (|| Form::count(0..=u32::MAX), || Form::some(Form::TEXT));
     let mut keys = vec![
-        one_of("at", Form::Duration(TIME), "It is so then."),
-        one_of("by", Form::Duration(TIME), "It was so at some moment until then."),
-        key("from", Form::Duration(TIME), "With `by`: and not before then."),
-        key("response", Form::name(Names::Kebab), "Whose incidents are meant, in the place of the scenario's."),
-        key("node", Form::TEXT, "Only the incidents about this node."),
-        key("playbook", Form::name(Names::Kebab), "That of the incident's last run."),
-        key("steps", steps(), "That run has done these in this order; others may lie between."),
-        key("undone", steps(), "It has taken these back in this order."),
-        key("runs", many(), "How many runs all incidents that are meant have had."),
-        key("incidents", many(), "How many incidents that are."),
-        key("state", Form::map(Form::Anything), "Expressions as a response has them, each with its value or `unknown`."),
-        key("metric", Form::TEXT, "A series of quorate's own, with all its labels; it goes with `value`."),
-        key("value", Form::Number(VALUE), "The value of that series."),
+        one_of("at", Form::Duration(TIME), "The expectation must hold at this time."),
+        one_of("by", Form::Duration(TIME), "The expectation must hold at some point up to this time."),
+        key("from", Form::Duration(TIME), "With `by`: the earliest time that counts."),
+        key("response", Form::name(Names::Kebab), "The response whose incidents are checked, instead of the scenario's \
+            `response`."),
+        key("node", Form::TEXT, "Checks only the incidents for this node."),
+        key("playbook", Form::name(Names::Kebab), "The playbook of the incident's last run."),
+        key("steps", steps(), "Steps that the last run completed, in this order. Other steps may come between them."),
+        key("undone", steps(), "Steps that the last run rolled back, in this order."),
+        key("runs", many(), "The total number of runs of the selected incidents."),
+        key("incidents", many(), "The number of selected incidents."),
+        key("state", Form::map(Form::Anything), "Response expressions, each with its expected value or `unknown`."),
+        key("metric", Form::TEXT, "One of quorate's metric series, with all its labels. Requires `value`."),
+        key("value", Form::Number(VALUE), "The expected value of `metric`."),
     ];
-    keys.extend(FACTS.map(|(name, words, _)| key(name, Form::Words(words()), "Of the last incident of a subject; `run` is the state or outcome of its last run.")));
+    keys.extend(FACTS.map(|(name, words, _)| key(name, Form::Words(words()), "The expected value for a subject's last \
+        incident. `run` is the state or outcome of that incident's last run.")));
     keys
 }

@@ -69,7 +69,7 @@ pub(super) fn is_known(
     if !is_known {
         let none = || {
             String::from(
-                "none is known: give its file, too, or name it in the scenario's `cluster`",
+                "none is defined: pass its file too, or add it to the scenario's `cluster`",
             )
         };
         let help = suggest(name, &known).unwrap_or_else(none);

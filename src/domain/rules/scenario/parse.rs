@@ -96,7 +96,7 @@ fn names(node: &Node, sink: &mut Sink<'_>) -> Option<Vec<String>> {
     for item in items {
         let Some(name) = Names::Kebab.read(item, sink) else { continue };
         if !seen.insert(name) {
-            sink.add(&codes::NOT_UNIQUE, &item.span, format!("`{name}` is named twice"));
+            sink.add(&codes::NOT_UNIQUE, &item.span, format!("`{name}` is listed twice"));
         }
         names.push(name.to_owned());
     }

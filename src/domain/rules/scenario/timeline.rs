@@ -52,10 +52,10 @@ pub(super) fn event(
             fields.get(key).filter(|node| boolean(node, sink) == Some(true)).map(|_| happens),
         );
     }
-    let help = format!("one of {}", fields.asked()[1..].join(", "));
+    let help = format!("use one of {}", fields.asked()[1..].join(", "));
     fields.finish(sink);
     if all.len() > 1 || (all.is_empty() && sink.errors() == errors) {
-        let message = "exactly one thing must happen in an entry of the timeline";
+        let message = "a timeline entry must have exactly one event";
         sink.add_help(&codes::NOTHING_TO_PLAY, &head(sink.text(), &node.span), message, help);
     }
     Some(Event { at: at?, line: position(sink.text(), node.span.start).0, happens: all.pop()? })

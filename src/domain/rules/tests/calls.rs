@@ -114,9 +114,9 @@ fn nobody_calls_in_a_circle() {
     };
     assert_eq!(all(&[("a", "b"), ("b", "c"), ("c", "")]), (3, vec![]));
     assert_eq!(all(&[("c", ""), ("a", "c"), ("b", "c")]), (3, vec![]));
-    let itself = "`a` leads back to itself: a calls a".to_owned();
+    let itself = "`a` is in a call cycle: a calls a".to_owned();
     assert_eq!(all(&[("a", "a")]), (0, vec![("Q215", itself)]));
-    let round = |name: &str, way: &str| ("Q215", format!("`{name}` leads back to itself: {way}"));
+    let round = |name: &str, way: &str| ("Q215", format!("`{name}` is in a call cycle: {way}"));
     let (sound, found) = all(&[("x", "a"), ("a", "b"), ("b", "c"), ("c", "a"), ("d", "")]);
     assert_eq!(sound, 1);
     assert_eq!(

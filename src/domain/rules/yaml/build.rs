@@ -29,7 +29,7 @@ pub fn documents(text: &str) -> (Vec<Document>, Vec<Found>) {
 pub fn documents_within(text: &str, scale: usize) -> (Vec<Document>, Vec<Found>) {
     let limit = FILE_BYTES_MAX * scale;
     if text.len() > limit {
-        let message = format!("the file has {} bytes, more than {limit}", text.len());
+        let message = format!("the file is too large: {} bytes, the limit is {limit}", text.len());
         return (Vec::new(), vec![(&codes::TOO_LARGE, 0..0, message, None)]);
     }
     let mut builder = Builder { text, scale, ..Builder::default() };
@@ -156,7 +156,7 @@ impl Builder<'_> {
         let message = if self.open.len() + depth > DEPTH_MAX {
             format!("nested deeper than {DEPTH_MAX} levels")
         } else if self.events > values {
-            format!("more than {values} values")
+            format!("the file has more than {values} values")
         } else if self.copied > bytes {
             format!("aliases expand to more than {bytes} bytes")
         } else {
@@ -324,7 +324,7 @@ impl Builder<'_> {
             self.problems.push((
                 &codes::NOT_YAML,
                 at..end,
-                format!("this is not YAML: {info}"),
+                format!("invalid YAML: {info}"),
                 hints::cure(self.text, at, info).map(str::to_owned),
             ));
         }

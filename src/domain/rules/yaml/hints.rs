@@ -45,14 +45,14 @@ pub(super) fn cure(text: &str, at: usize, info: &str) -> Option<&'static str> {
     let line = &text[text[..at].rfind('\n').map_or(0, |end| end + 1)..];
     let mut indentation = line.chars().take_while(|c| [' ', '\t'].contains(c));
     if info.contains("escape") {
-        Some("within double quotes a backslash begins an escape: use single quotes, or \\\\")
+        Some("inside double quotes, a backslash starts an escape sequence: use single quotes or \\\\")
     } else if indentation.any(|c| c == '\t') {
-        Some("this line is indented by a tab: YAML takes only spaces")
+        Some("this line is indented with a tab, but YAML allows only spaces")
     } else if ["indent", "expected key", "expected '-'", "mapping values"]
         .iter()
         .any(|it| info.contains(it))
     {
-        Some("keys of one map, and items of one list, begin after the same number of spaces")
+        Some("indent all keys of a map, and all items of a list, by the same number of spaces")
     } else {
         None
     }

@@ -121,11 +121,11 @@ impl Node {
     /// What a person calls it, for messages.
     pub fn noun(&self) -> &'static str {
         match &self.kind {
-            Kind::Scalar(ScalarValue::Null, _) => "nothing",
+            Kind::Scalar(ScalarValue::Null, _) => "an empty value",
             Kind::Scalar(ScalarValue::Bool(_), _) => "a boolean",
-            Kind::Scalar(ScalarValue::Int(_), _) => "a whole number",
-            Kind::Scalar(ScalarValue::Float(_), _) => "a fraction",
-            Kind::Scalar(ScalarValue::Str(_), _) => "a text",
+            Kind::Scalar(ScalarValue::Int(_), _) => "an integer",
+            Kind::Scalar(ScalarValue::Float(_), _) => "a decimal number",
+            Kind::Scalar(ScalarValue::Str(_), _) => "a string",
             Kind::Seq(_) => "a list",
             Kind::Map(_) => "a map",
         }

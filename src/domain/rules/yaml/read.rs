@@ -224,9 +224,9 @@ impl<'n> Fields<'n> {
 
 /// Reports an unknown key with the nearest of those that are known.
 pub fn unknown_key(key: &Key, known: &[&str], sink: &mut Sink<'_>) {
-    let message = format!("`{}` is not a key here", key.name);
+    let message = format!("unknown key `{}`", key.name);
     let was_on = (key.name == "true" && known.contains(&"on"))
-        .then(|| "a tool of YAML 1.1 reads the key `on` as `true`: write it \"on\"".to_owned());
+        .then(|| "YAML 1.1 tools convert the key `on` to `true`: quote it as \"on\"".to_owned());
     sink.push(&codes::UNKNOWN_KEY, &key.span, message, was_on.or(suggest(&key.name, known)));
 }
 
@@ -235,14 +235,14 @@ pub fn suggest(got: &str, known: &[&str]) -> Option<String> {
     if let Some(name) = near(got, known.iter().copied()) {
         return Some(format!("did you mean `{name}`?"));
     }
-    (!known.is_empty()).then(|| format!("known here: {}", known.join(", ")))
+    (!known.is_empty()).then(|| format!("expected one of: {}", known.join(", ")))
 }
 
 /// A text. A number or boolean is reported with the quotes it needs.
 pub fn text<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
     let found = node.as_str();
     if found.is_none() {
-        sink.wanted(node, "a text");
+        sink.wanted(node, "a string");
     }
     found
 }
@@ -252,7 +252,7 @@ pub fn word<'w>(node: &Node, words: &[&'w str], sink: &mut Sink<'_>) -> Option<&
     let got = text(node, sink)?;
     let found = words.iter().find(|word| **word == got).copied();
     if found.is_none() {
-        let message = format!("`{got}` is not one of the words that can be used here");
+        let message = format!("`{got}` is not a valid value here");
         sink.push(&codes::NOT_A_WORD, &node.span, message, suggest(got, words));
     }
     found
@@ -261,11 +261,11 @@ pub fn word<'w>(node: &Node, words: &[&'w str], sink: &mut Sink<'_>) -> Option<&
 /// A whole number within bounds.
 pub fn int(node: &Node, bounds: &Bounds<i64>, sink: &mut Sink<'_>) -> Option<i64> {
     let Kind::Scalar(ScalarValue::Int(got), _) = node.kind else {
-        sink.wanted(node, "a whole number");
+        sink.wanted(node, "an integer");
         return None;
     };
     if !bounds.contains(&got) {
-        let message = format!("{got} is not within {} and {}", bounds.start(), bounds.end());
+        let message = format!("{got} is not between {} and {}", bounds.start(), bounds.end());
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         return None;
     }
@@ -290,7 +290,7 @@ pub fn number(node: &Node, bounds: &Bounds<f64>, sink: &mut Sink<'_>) -> Option<
         }
     };
     if !bounds.contains(&got) {
-        let message = format!("{got} is not within {} and {}", bounds.start(), bounds.end());
+        let message = format!("{got} is not between {} and {}", bounds.start(), bounds.end());
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         return None;
     }
@@ -309,7 +309,7 @@ pub fn boolean(node: &Node, sink: &mut Sink<'_>) -> Option<bool> {
 /// A duration within bounds.
 pub fn duration(node: &Node, bounds: &Bounds<Duration>, sink: &mut Sink<'_>) -> Option<Duration> {
     let Some(got) = node.as_str() else {
-        sink.wanted(node, "a duration as 90s or 1h30m");
+        sink.wanted(node, "a duration such as 90s or 1h30m");
         return None;
     };
     let span = match parse_duration(got) {
@@ -317,7 +317,7 @@ pub fn duration(node: &Node, bounds: &Bounds<Duration>, sink: &mut Sink<'_>) -> 
         Err(DurationError::TooLong(_)) => None,
         Err(DurationError::Syntax(_)) => {
             let message = format!("`{got}` is not a duration");
-            let help = "write whole numbers with units, as 1d2h3m4s5ms";
+            let help = "use integers with units, such as 1d2h3m4s5ms";
             sink.add_help(&codes::BAD_UNIT, &node.span, message, help);
             return None;
         }
@@ -325,7 +325,7 @@ pub fn duration(node: &Node, bounds: &Bounds<Duration>, sink: &mut Sink<'_>) -> 
     let within = span.filter(|span| bounds.contains(span));
     if within.is_none() {
         let (low, high) = (format_duration(*bounds.start()), format_duration(*bounds.end()));
-        let message = format!("{got} is not within {low} and {high}");
+        let message = format!("{got} is not between {low} and {high}");
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);
     }
     within
@@ -386,8 +386,8 @@ impl Names {
                 Self::Snake => "_",
                 Self::Kebab => "-",
             };
-            let message = format!("`{name}` is not a name that can be used here");
-            let help = format!("use a to z, 0 to 9 and `{joint}`, a letter first, 63 at most");
+            let message = format!("`{name}` is not a valid name");
+            let help = format!("use up to 63 characters from a-z, 0-9 and `{joint}`, starting with a letter");
             sink.add_help(&codes::BAD_NAME, span, message, help);
         }
         fits

@@ -202,7 +202,7 @@ fn within_bounds(source: &str) -> Option<Expr> {
         Ok(expr) => return Some(stored(&expr)),
         Err(problems) => problems,
     };
-    let bounds = ["more than 2 loops", "an expression has at most", "nested deeper"];
+    let bounds = ["more than 2 nested loops", "the expression is longer than", "nested deeper"];
     for problem in problems {
         let is_bound = bounds.iter().any(|bound| problem.message.starts_with(bound));
         assert!(is_bound, "{source}: {problem}");

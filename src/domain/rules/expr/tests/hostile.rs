@@ -119,7 +119,7 @@ fn the_deepest_expressions_that_pass_fit_on_a_small_stack() {
 #[test]
 fn bounds_are_told_by_name() {
     for (text, wanted) in [
-        (" ".repeat(4097), "check: an expression has at most 4096 bytes"),
+        (" ".repeat(4097), "check: the expression is longer than 4096 bytes"),
         (around("(", 49, "1", ")"), "check: nested deeper than 48"),
         (format!("1{}", "+1".repeat(97)), "check: more than 96 operators in a row"),
         (format!("a{}", ".b".repeat(97)), "check: more than 96 selections in a row"),

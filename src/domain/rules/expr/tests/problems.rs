@@ -27,34 +27,34 @@ fn names_and_fields_nobody_declared_are_refused() {
 #[test]
 fn types_that_do_not_go_together_are_refused() {
     expect(&[
-        ("1 == 'x'", "check: int == string has no meaning"),
-        ("'a' * 3", "check: string * int has no meaning"),
-        ("etcd.verdict == 3", "check: string == int has no meaning"),
-        ("etcd.verdict == null", "check: string == null has no meaning"),
-        ("etcd.voters + 1.0", "check: int + double has no meaning"),
-        ("ledger.unhealthy_for > 300", "check: duration > int has no meaning"),
-        ("now + now", "check: time + time has no meaning"),
-        ("t < f", "check: bool < bool has no meaning"),
-        ("nodes['n1'] == nodes['n2']", "check: record == record has no meaning"),
-        ("open == open", "check: list of record == list of record has no meaning"),
-        ("nodes['n1'] in [1]", "check: record in list of int has no meaning"),
-        ("'x' in etcd", "check: string in record has no meaning"),
-        ("'x' in [1]", "check: string in list of int has no meaning"),
-        ("1 || t", "check: is int, wanted bool"),
-        ("!etcd.voters", "check: is int, wanted bool"),
-        ("-'a'", "check: is string, wanted int or double or duration"),
-        ("t ? 1 : 'a'", "check: one branch is int, the other string"),
+        ("1 == 'x'", "check: invalid operation: int == string"),
+        ("'a' * 3", "check: invalid operation: string * int"),
+        ("etcd.verdict == 3", "check: invalid operation: string == int"),
+        ("etcd.verdict == null", "check: invalid operation: string == null"),
+        ("etcd.voters + 1.0", "check: invalid operation: int + double"),
+        ("ledger.unhealthy_for > 300", "check: invalid operation: duration > int"),
+        ("now + now", "check: invalid operation: time + time"),
+        ("t < f", "check: invalid operation: bool < bool"),
+        ("nodes['n1'] == nodes['n2']", "check: invalid operation: record == record"),
+        ("open == open", "check: invalid operation: list of record == list of record"),
+        ("nodes['n1'] in [1]", "check: invalid operation: record in list of int"),
+        ("'x' in etcd", "check: invalid operation: string in record"),
+        ("'x' in [1]", "check: invalid operation: string in list of int"),
+        ("1 || t", "check: expected bool, found int"),
+        ("!etcd.voters", "check: expected bool, found int"),
+        ("-'a'", "check: expected int or double or duration, found string"),
+        ("t ? 1 : 'a'", "check: the branches have different types: int and string"),
         ("size(nodes['n1'])", "check: record has no size"),
         ("nodes['n1'].all(x, true)", "check: record is neither a list nor a map"),
-        ("etcd['verdict']", "check: record takes no index"),
-        ("a[0]", "check: is int, wanted string"),
+        ("etcd['verdict']", "check: record cannot be indexed"),
+        ("a[0]", "check: expected string, found int"),
         ("etcd.voters.x", "check: int has no fields"),
-        ("age(1)", "check: is int, wanted time"),
-        ("hosts.of_node(3)", "check: is int, wanted string"),
+        ("age(1)", "check: expected time, found int"),
+        ("hosts.of_node(3)", "check: expected string, found int"),
         ("hosts.of_nod('n1')", "check: no function \"of_nod\""),
         ("has(1)", "check: has() takes the path of a reading"),
         ("has(hosts.of_node('x'))", "check: has() takes the path of a reading"),
-        ("size()", "check: size does not take 0 argument(s)"),
+        ("size()", "check: size does not take 0 arguments"),
     ]);
 }
 
@@ -70,14 +70,14 @@ fn words_outside_their_closed_list_are_refused_wherever_they_are_compared() {
         ("(t ? etcd.verdict : etcd.verdict) == 'helthy'", "'helthy'"),
     ] {
         let found = &problems(source)[0];
-        assert_eq!(found.message, "\"helthy\" is never a value here", "{source}");
+        assert_eq!(found.message, "\"helthy\" is not a possible value here", "{source}");
         assert_eq!(found.help.as_deref(), Some(help), "{source}");
         assert_eq!(&source[found.span.clone()], at, "{source}");
     }
     expect(&[
         (
             "etcd.members[0].data == etcd.verdict",
-            "check: never equal: present|empty|missing and healthy|degraded|lost|unknown share no word",
+            "check: never equal: present|empty|missing and healthy|degraded|lost|unknown share no value",
         ),
         ("etcd.verdict == 'lost'", "? etcd.verdict"),
         ("etcd.verdict == params.node", "? etcd.verdict"),
@@ -92,11 +92,11 @@ fn durations_patterns_and_keys_are_literals_parsed_at_once() {
     expect(&[
         ("duration('x')", "check: \"x\" is not a duration"),
         ("duration('9999999999999999d')", "check: \"9999999999999999d\" is longer than 3650d"),
-        ("duration(params.node)", "check: a duration is a string literal"),
+        ("duration(params.node)", "check: duration() needs a string literal"),
         ("'abc'.matches('[')", "check: bad pattern: unclosed character class"),
-        ("'abc'.matches(params.node)", "check: a pattern is a string literal"),
-        ("{'a': 1, 'a': 2}", "check: the key \"a\" is there twice"),
-        ("{1: 2}", "check: the keys of a map are string literals"),
+        ("'abc'.matches(params.node)", "check: the pattern must be a string literal"),
+        ("{'a': 1, 'a': 2}", "check: duplicate key \"a\""),
+        ("{1: 2}", "check: map keys must be string literals"),
     ]);
     assert!(super::run("'abc'.matches('(\\\\w{50}){50}')").contains("size limit"));
 }
@@ -104,11 +104,11 @@ fn durations_patterns_and_keys_are_literals_parsed_at_once() {
 #[test]
 fn what_cel_has_and_quorate_has_not_is_refused() {
     expect(&[
-        ("3u == 3", "check: there are no unsigned numbers"),
+        ("3u == 3", "check: unsigned numbers are not supported"),
         ("optional.none()", "check: no variable \"optional\""),
-        ("a.?b", "check: a field's name was expected here"),
-        ("b'x'", "check: an operator or the end was expected here"),
-        ("X{y: 1}", "check: an operator or the end was expected here"),
+        ("a.?b", "check: a field name was expected here"),
+        ("b'x'", "check: an operator or the end of the expression was expected here"),
+        ("X{y: 1}", "check: an operator or the end of the expression was expected here"),
         (".a", "check: a value was expected here"),
         ("`a`", "check: unexpected character"),
     ]);
@@ -117,7 +117,7 @@ fn what_cel_has_and_quorate_has_not_is_refused() {
 #[test]
 fn three_loops_inside_one_another_are_refused() {
     expect(&[
-        ("open.all(x, open.all(y, open.all(z, t)))", "check: more than 2 loops inside one another"),
+        ("open.all(x, open.all(y, open.all(z, t)))", "check: more than 2 nested loops"),
         ("open.all(x, open.all(y, t)) && open.all(x, t) || t", "true"),
     ]);
 }
@@ -130,12 +130,12 @@ fn spans_count_bytes_and_help_is_given() {
     for (source, span, help) in [
         ("'éé' == == 1", 10..12, None),
         ("t &&", 4..4, None),
-        ("t = f", 2..3, Some("equality is written ==")),
+        ("t = f", 2..3, Some("use == to compare")),
         ("nodes['x", 6..8, None),
         ("t é", 2..4, None),
-        ("all(open, x)", 0..12, Some("it is written value.all(…)")),
+        ("all(open, x)", 0..12, Some("call it as value.all(…)")),
         ("nodes.sise()", 0..12, Some("did you mean \"size\"?")),
-        ("ledger.unhealthy_for > 300", 0..26, Some("a duration is written duration(\"5m\")")),
+        ("ledger.unhealthy_for > 300", 0..26, Some("write a duration as duration(\"5m\")")),
     ] {
         let found = &problems(source)[0];
         assert_eq!((found.span.clone(), found.help.as_deref()), (span, help), "{source}");

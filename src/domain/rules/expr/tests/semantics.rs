@@ -132,9 +132,9 @@ fn numbers_compare_exactly_and_overflow_is_an_error() {
         ("1/0", "! division by zero"),
         ("1%0", "! division by zero"),
         ("0.0 / 0.0 == 0.0 / 0.0", "false"),
-        ("int(1e300)", "! not a whole number"),
+        ("int(1e300)", "! cannot convert the value to int"),
         ("int(2.9) + int('40')", "42"),
-        ("int('x')", "! not a whole number"),
+        ("int('x')", "! cannot convert the value to int"),
         ("double('1.5')", "1.5"),
     ]);
 }
@@ -174,9 +174,9 @@ fn functions_answer_for_texts_lists_and_maps() {
         ("{'b': 1, 'a': [null]}", "{\"a\":[null],\"b\":1}"),
         ("{'a': [1, 2.0]} == {'a': [1.0, 2]}", "true"),
         ("params.n.x", "! int has no fields"),
-        ("params[0]", "! map indexed by int"),
+        ("params[0]", "! map cannot be indexed by int"),
         ("params.n || t", "true"),
-        ("params.n || f", "! is int, wanted bool"),
+        ("params.n || f", "! expected bool, found int"),
     ]);
 }
 

@@ -57,9 +57,9 @@ fn a_string_that_does_not_close_is_refused_where_it_opens() {
         ("${{a}", 0..5, "${ is not closed"),
         ("x ${'a}", 4..7, "string not closed"),
         ("${'a\n'}", 2..4, "string not closed"),
-        ("${\"\\", 3..4, "no such escape"),
-        ("x${}", 1..4, "an empty ${}"),
-        ("${ }", 0..4, "an empty ${}"),
+        ("${\"\\", 3..4, "invalid escape sequence"),
+        ("x${}", 1..4, "${} is empty"),
+        ("${ }", 0..4, "${} is empty"),
     ] {
         let problem = split(source).unwrap_err();
         assert_eq!((problem.span, problem.message.as_str()), (span, message), "{source}");
@@ -78,9 +78,9 @@ fn a_lone_expression_keeps_its_type_and_others_become_text() {
             "\"1m30s since 1970-01-01T00:06:40.000Z\"",
         ),
         ("plain $${text}", "\"plain ${text}\""),
-        ("v=${params}", "! a map inside a longer string"),
+        ("v=${params}", "! cannot interpolate map into a string"),
         ("v=${etcd.verdict}", "? etcd.verdict"),
-        ("é ${nodes.map(n, n)}", "5..20 a list of string inside a longer string"),
+        ("é ${nodes.map(n, n)}", "5..20 cannot interpolate list of string into a string"),
         ("é ${etcd.verdct}", "5..16 no field \"verdct\", did you mean \"verdict\"?"),
         ("${t +} ${1 +}", "5..5 a value was expected here; 12..12 a value was expected here"),
     ] {

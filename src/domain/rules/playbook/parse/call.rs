@@ -93,14 +93,14 @@ impl Parser<'_, '_> {
         let known: Vec<&str> = self.callees.names.iter().map(String::as_str).collect();
         if let Some(circle) = self.callees.circles.get(name) {
             let names: Vec<_> = circle.iter().map(PlaybookName::as_str).collect();
-            let message = format!("`{name}` leads back to itself: {}", names.join(" calls "));
+            let message = format!("`{name}` is in a call cycle: {}", names.join(" calls "));
             self.sink.add(&codes::CALL_CIRCLE, span, message);
         } else if self.callees.unread.has(DocumentKind::Playbook, name)
             || !known.contains(&name) && self.callees.unread.may_be(DocumentKind::Playbook, name)
         {
             self.calls_unread = true;
         } else if known.contains(&name) {
-            let message = format!("the playbook `{name}` has problems of its own");
+            let message = format!("the called playbook `{name}` has errors");
             self.sink.add(&codes::UNKNOWN_PLAYBOOK, span, message);
         } else {
             let message = format!("there is no playbook `{name}`");
@@ -152,7 +152,7 @@ impl Parser<'_, '_> {
         }
         let value = super::literal(node);
         if value.is_none() {
-            self.sink.wanted(node, "a parameter's value");
+            self.sink.wanted(node, "a parameter value");
         }
         value.map(Arg::Literal)
     }
@@ -168,11 +168,11 @@ impl Parser<'_, '_> {
         let outline = &callee.outline;
         if callee.destroys > self.destroys {
             let message = format!(
-                "{} destroys {}, which this playbook does not say",
+                "{} declares `destroys: {}`, but its caller does not",
                 callee.name,
                 callee.destroys.label()
             );
-            let help = format!("write `destroys: {}` in its spec", callee.destroys.label());
+            let help = format!("write `destroys: {}` in the caller's spec", callee.destroys.label());
             self.laws.refuse(&codes::DESTROYS_LESS, span, (&message, &help), self.sink);
         }
         if let Some(why) = &outline.refusal {
@@ -181,7 +181,7 @@ impl Parser<'_, '_> {
         if outline.irreversible {
             self.irreversible(span, around);
             if on_error == OnError::Continue {
-                let message = "a call that cannot be taken back cannot be passed over";
+                let message = "a call to an irreversible playbook cannot have `on_error: continue`";
                 self.sink.add(&codes::IRREVERSIBLE_CONTINUE, span, message);
             }
         }
@@ -205,12 +205,12 @@ impl Parser<'_, '_> {
         laws.steps += outline.steps;
         let (loops, calls, steps) = (around.loops + outline.loops, laws.calls, laws.steps);
         for (count, most, what) in [
-            (loops, LOOPS_MAX, "loops inside each other"),
-            (calls, CALLS_MAX, "calls inside each other"),
-            (steps, STEPS_TOTAL_MAX, "steps in all"),
+            (loops, LOOPS_MAX, "nested loops"),
+            (calls, CALLS_MAX, "nested calls"),
+            (steps, STEPS_TOTAL_MAX, "steps"),
         ] {
             if count > most {
-                let message = format!("more than {most} {what}, with those of what is called");
+                let message = format!("more than {most} {what}, including those of called playbooks");
                 self.sink.add(&codes::OUT_OF_RANGE, span, message);
             }
         }

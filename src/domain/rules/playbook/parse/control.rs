@@ -52,7 +52,7 @@ impl Parser<'_, '_> {
         let around = Around { loops: around.loops + 1, parallel: around.parallel || at_once > 1 };
         self.laws.loops = self.laws.loops.max(around.loops);
         if around.loops > LOOPS_MAX {
-            let message = format!("more than {LOOPS_MAX} loops inside each other");
+            let message = format!("more than {LOOPS_MAX} nested loops");
             self.sink.add(&codes::OUT_OF_RANGE, &fields.span, message);
         }
         fields.finish(self.sink);
@@ -99,7 +99,7 @@ impl Parser<'_, '_> {
     /// How many items are worked on at once.
     fn mode(&mut self, node: &Node) -> usize {
         if node.as_str() == Some("parallel") {
-            let message = "how many items at once is missing";
+            let message = "`parallel` needs the number of items to run at once";
             self.sink.add_help(&codes::WRONG_TYPE, &node.span, message, "write `{parallel: 3}`");
             return 1;
         }
@@ -153,7 +153,7 @@ impl Parser<'_, '_> {
         let poll = poll.unwrap_or(POLL_DEFAULT);
         let (timeout, place) = timeout?;
         if timeout < r#for + poll {
-            let message = "the wait ends before the condition can have held long enough";
+            let message = "the wait times out before the condition can hold for long enough";
             let help = "make `timeout` longer than `for` and `poll` together";
             self.sink.add_help(&codes::OUT_OF_RANGE, &place.span, message, help);
         }
@@ -224,7 +224,7 @@ impl Parser<'_, '_> {
         let read = template(node, scope, self.sink)?;
         if read.ty().field(field).is_none() {
             let message = format!("a step's output with `{field}` was expected here");
-            let help = "the survivor is what etcd.choose_survivor gave, the rebuilt what etcd.restore gave";
+            let help = "use the output of etcd.choose_survivor for `survivor`, and of etcd.restore for `rebuilt`";
             self.sink.add_help(&codes::BAD_EXPRESSION, &node.span, message, help);
         }
         Some(read)

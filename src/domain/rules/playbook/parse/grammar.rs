@@ -22,11 +22,17 @@ const HOLE: Form = Form::Text("`${…}`", Some(r"\$\{"));
 #[rustfmt::skip]
 pub fn grammar(catalogue: &Catalogue) -> Grammar {
     let spec = vec![
-        key("destroys", Form::words(&Destroys::ALL.map(Destroys::label)), "What it may destroy: that decides which guards hold. Required where a step is irreversible.").or(Destroys::Nothing.label()),
-        key("params", Form::named(Names::Snake, Form::Keys(param())), "What a rung, a call or a person gives it, by name."),
-        key("timeout", LIMIT, "Limit of a whole run, without waiting for approval, undo and finalizers.").or_span(TIMEOUT),
-        need("steps", Form::List(Box::new(Form::Either(vec![Form::Part("step"), phase()])), 1..=STEPS_MAX), "The steps and phases, in order. A failure before the point of no return is undone; after it the run parks."),
-        key("verify", Form::Either(vec![Form::Condition, Form::Keys(expect())]), "Must come true within a minute after the last step. Required where something is destroyed."),
+        key("destroys", Form::words(&Destroys::ALL.map(Destroys::label)), "What the playbook may destroy, which \
+            determines the guards that apply. Required if a step is irreversible.").or(Destroys::Nothing.label()),
+        key("params", Form::named(Names::Snake, Form::Keys(param())), "The parameters, by name. \
+            A rung, a calling playbook or an operator supplies their values."),
+        key("timeout", LIMIT, "The time limit for a run, excluding the wait for approval, `undo` and `finally`.")
+            .or_span(TIMEOUT),
+        need("steps", Form::List(Box::new(Form::Either(vec![Form::Part("step"), phase()])), 1..=STEPS_MAX), "The steps \
+            and phases, in order. A failure before the point of no return rolls the run back. \
+            A failure after it parks the run."),
+        key("verify", Form::Either(vec![Form::Condition, Form::Keys(expect())]), "A condition that must become true \
+            within 1m of the last step. Every destructive playbook should have one."),
     ];
     Grammar::of_rules("Playbook", spec, step_parts(catalogue))
 }
@@ -62,12 +68,13 @@ pub(in crate::rules) fn step_list() -> Form {
 #[rustfmt::skip]
 fn param() -> Vec<Key> {
     vec![
-        need("type", Form::words(&ParamType::ALL.map(ParamType::label)), "What it holds. A `voter` is called as the cluster lists it: by its peer URL where the inventory has no name for it."),
-        key("required", Form::Bool, "Whether it must be given.").or(false),
-        key("default", Form::Anything, "Its value where none is given."),
+        need("type", Form::words(&ParamType::ALL.map(ParamType::label)), "The type of the parameter. \
+            A `voter` is identified by its name, or by its peer URL if it is not in the inventory."),
+        key("required", Form::Bool, "Whether the parameter is required.").or(false),
+        key("default", Form::Anything, "The value that is used if none is given."),
         key("min", INT, "The smallest value of an `int`."),
         key("max", INT, "The largest value of an `int`."),
-        key("pattern", Form::TEXT, "What the whole of a `string` must match."),
+        key("pattern", Form::TEXT, "A regular expression that the whole of a `string` must match."),
     ]
 }
 
@@ -75,33 +82,47 @@ fn param() -> Vec<Key> {
 fn beside() -> Vec<Key> {
     let entries = || Form::list(Form::Part("entry"));
     vec![
-        need("name", Form::name(Names::Snake), "Unique in the playbook; `steps.NAME` in expressions. Beside it stands one action, or one of `foreach`, `wait`, `expect`, `require`, `record`, `approve` and `call`."),
-        key("when", Form::Condition, "False: the step is skipped. Unknown: it fails. What stops, masks or empties a member is asked again before each further try, and fails unless it is true still."),
-        key("timeout", LIMIT, "Limit of one try of an action, which has its own otherwise; of `expect` and `require`, how long an unknown is read again."),
-        key("retry", Form::Part("retry"), "Further tries of an action that failed."),
+        need("name", Form::name(Names::Snake), "The name of the step, unique in the playbook. Expressions refer to it \
+            as `steps.NAME`. Each step also has one action, or one of `foreach`, `wait`, `expect`, `require`, \
+            `record`, `approve` and `call`."),
+        key("when", Form::Condition, "The step is skipped if this condition is false, and fails if it is unknown. A \
+            step that stops, masks or empties a member evaluates it again before each retry, and fails unless it is \
+            still true."),
+        key("timeout", LIMIT, "The time limit for one attempt of an action. By default, the action's own limit. \
+            For `expect` and `require`, how long an unknown result is evaluated again."),
+        key("retry", Form::Part("retry"), "How to retry a failed action."),
         key("register", Form::name(Names::Snake), "A second name for the output of an action, a loop or a call."),
-        key("undo", entries(), "What takes an action back where the run fails before its point of no return: the last step first, the entries of one in their order."),
-        key("finally", entries(), "Armed when an action starts; runs when the item of its loop, its call or else the run ends, however that ends. Not where the action succeeded and had changed nothing."),
-        key("irreversible", Form::Bool, "Whether this action is the point of no return: guards are checked again before it, and nothing is undone after it.").or(false),
-        key("on_error", Form::words(&["fail", "continue"]), "Whether the run goes on after a failure; of a loop, after that of an item.").or("fail"),
+        key("undo", entries(), "The actions that roll this step back if the run fails before its point of no return. \
+            Steps are rolled back in reverse order, and the entries of each step run in the order written."),
+        key("finally", entries(), "Cleanup actions, registered when the step's action starts. They run when the \
+            enclosing loop item, call or run ends, whatever its outcome. \
+            They are skipped if the action succeeded without changing anything."),
+        key("irreversible", Form::Bool, "Whether this action is the point of no return. \
+            Guards are checked again before it, and nothing is rolled back after it.").or(false),
+        key("on_error", Form::words(&["fail", "continue"]), "Whether the run continues after the step fails or, for a \
+            loop, after an item fails.").or("fail"),
     ]
 }
 
 #[rustfmt::skip]
 fn controls() -> Vec<Key> {
-    let at_once = Form::Keys(vec![need("parallel", Form::count(control::AT_ONCE), "So many items at once.")]);
+    let at_once = Form::Keys(vec![need("parallel", Form::count(control::AT_ONCE), "The number of items to run at \
+        once.")]);
     let foreach = vec![
-        need("in", Form::Text("an expression", None), "A list of names. They are taken in the order of the inventory, others sorted behind, each once."),
-        need("as", Form::name(Names::Snake), "What the item is called inside."),
+        need("in", Form::Text("an expression", None), "A list of names. \
+            Each is processed once: in inventory order, followed by any other names in sorted order."),
+        need("as", Form::name(Names::Snake), "The name of the loop variable."),
         need("do", step_list(), "The steps for each item."),
-        key("until", Form::Condition, "No further item is begun once this is true."),
-        key("mode", Form::Either(vec![Form::words(&["serial"]), at_once]), "One item after the other, or several at once.").or("serial"),
+        key("until", Form::Condition, "No further items are started once this condition is true."),
+        key("mode", Form::Either(vec![Form::words(&["serial"]), at_once]), "Whether items run one at a time or in \
+            parallel.").or("serial"),
     ];
     let wait = vec![
-        need("until", Form::Condition, "What is waited for; unknown is not yet."),
-        key("for", Form::Duration(control::FOR), "How long it must hold without a break.").or_span(Duration::ZERO),
-        need("timeout", LIMIT, "Then the step fails. No shorter than `for` and `poll` together."),
-        key("poll", Form::Duration(control::POLL), "Between two looks.").or_span(control::POLL_DEFAULT),
+        need("until", Form::Condition, "The condition to wait for. An unknown result counts as not yet true."),
+        key("for", Form::Duration(control::FOR), "How long the condition must hold continuously.")
+            .or_span(Duration::ZERO),
+        need("timeout", LIMIT, "How long to wait before the step fails. Must be at least `for` plus `poll`."),
+        key("poll", Form::Duration(control::POLL), "The interval between probes.").or_span(control::POLL_DEFAULT),
         key("message", Form::TEMPLATE, "The reason that is reported after the timeout. It can read parameters and step outputs."),
     ];
     let check = || Form::words(&Check::ALL.map(Check::name));
@@ -116,21 +137,25 @@ fn controls() -> Vec<Key> {
         need("rebuilt", HOLE, "The output of the step that restored its data."),
     ];
     let record = vec![
-        one_of("note", Form::TEMPLATE, "A remark for the journal."),
-        one_of("loss", Form::Keys(loss), "What may have been lost; a person acknowledges it."),
+        one_of("note", Form::TEMPLATE, "A note for the journal."),
+        one_of("loss", Form::Keys(loss), "Creates a loss record, which an operator must acknowledge."),
     ];
-    let show = need("show", Form::list(Form::words(&control::SHOWN)), "What the question shows; all of it where data is destroyed.");
+    let show = need("show", Form::list(Form::words(&control::SHOWN)), "What the approval request shows. \
+        A playbook that destroys data always shows everything.");
     let call = vec![
-        need("playbook", Form::name(Names::Kebab), "Its name."),
-        key("with", Form::map(Form::Anything), "Its parameters, by name; texts may hold `${…}`."),
+        need("playbook", Form::name(Names::Kebab), "The playbook to call."),
+        key("with", Form::map(Form::Anything), "The called playbook's parameters, by name. \
+            Strings may contain `${…}`."),
     ];
     vec![
         one_of("foreach", Form::Keys(foreach), "Runs steps once for each item of a list."),
         one_of("wait", Form::Keys(wait), "Waits until a condition holds."),
         one_of("expect", Form::Keys(expect()), "Fails unless a condition holds now."),
         one_of("require", Form::Either(vec![check(), require]), "Evaluates a safety check early. The engine enforces it anyway before the action that it protects."),
-        one_of("record", Form::Keys(record), "Writes into the journal."),
-        one_of("approve", Form::Keys(vec![show]), "Where the run asks a person; in mode `auto` it passes if the guards do. Its `output.reachable` lists the members whose hosts answered at the question or at the yes."),
+        one_of("record", Form::Keys(record), "Writes a note or a loss record to the journal."),
+        one_of("approve", Form::Keys(vec![show]), "Requests approval from an operator. In `auto` mode, the step passes \
+            without approval if the guards allow it. \
+            `output.reachable` lists the members whose hosts were reachable when approval was requested or given."),
         one_of("call", Form::Keys(call), "Runs the steps of another playbook, and waits for its `verify`."),
     ]
 }
@@ -138,18 +163,20 @@ fn controls() -> Vec<Key> {
 #[rustfmt::skip]
 fn entry() -> Vec<Key> {
     vec![
-        key("when", Form::Condition, "Beside it stands one action. False: that is skipped. Unknown: it is not run, and the run parks."),
-        key("timeout", LIMIT, "Limit of one try; the action has its own otherwise."),
-        key("retry", Form::Part("retry"), "Further tries where it failed."),
+        key("when", Form::Condition, "The entry's action is skipped if this condition is false. \
+            If it is unknown, the action is not run and the run is parked."),
+        key("timeout", LIMIT, "The time limit for one attempt. By default, the action's own limit."),
+        key("retry", Form::Part("retry"), "How to retry the action if it fails."),
     ]
 }
 
 #[rustfmt::skip]
 fn retry() -> Vec<Key> {
     vec![
-        need("attempts", Form::count(steps::ATTEMPTS), "Tries in all."),
-        key("delay", Form::Duration(steps::DELAY), "Between two tries.").or_span(Duration::ZERO),
-        key("on", Form::list(Form::words(&ErrorKind::ALL.map(ErrorKind::label))), "Only failures of these kinds are tried again; without it all."),
+        need("attempts", Form::count(steps::ATTEMPTS), "The total number of attempts, including the first."),
+        key("delay", Form::Duration(steps::DELAY), "The delay between attempts.").or_span(Duration::ZERO),
+        key("on", Form::list(Form::words(&ErrorKind::ALL.map(ErrorKind::label))), "The kinds of error to retry. \
+            By default, all of them."),
     ]
 }
 

@@ -64,13 +64,13 @@ impl Laws {
         sink: &mut Sink<'_>,
     ) {
         for second in self.irreversible.iter().skip(1) {
-            let help = "split the playbook: a failure after the first is never undone";
-            let message = "there is a point of no return before this one";
+            let help = "split the playbook: nothing is rolled back after the first point of no return";
+            let message = "the playbook already has an earlier point of no return";
             sink.add_help(&codes::SECOND_IRREVERSIBLE, second, message, help);
         }
         let Some((kind, span)) = destroys else {
             if let Some(step) = self.irreversible.first() {
-                let message = "a playbook with an irreversible step must say what it destroys";
+                let message = "a playbook with an irreversible step must declare `destroys`";
                 let help = "add `destroys: nothing`, `member` or `data` to the spec";
                 sink.add_help(&codes::DESTROYS_MISSING, step, message, help);
             }
@@ -78,7 +78,7 @@ impl Laws {
         };
         if *kind != Destroys::Nothing && !has_verify {
             let message = "a playbook that destroys something should have `verify`";
-            let help = "say what must be true at the end; a run that only ran proves nothing";
+            let help = "add a condition that confirms at the end that the repair worked";
             sink.add_help(&codes::VERIFY_MISSING, span, message, help);
         }
         match kind {
@@ -110,12 +110,12 @@ impl Laws {
     fn data(&mut self, span: &Range<usize>, sink: &mut Sink<'_>) {
         if !(self.has_gap || self.chose_survivor && self.recorded_loss) {
             let message = "data is destroyed without etcd.choose_survivor and record: {loss: …}";
-            let help = "without them nobody can tell afterwards what was lost";
+            let help = "add both steps, so that the data loss can be determined afterwards";
             sink.add_help(&codes::LOSS_NOT_RECORDED, span, message, help);
         }
         if self.irreversible.is_empty() && !self.has_gap {
             let message = "data is destroyed, but no step is the point of no return";
-            let help = "mark the step after which nothing can be taken back `irreversible: true`";
+            let help = "set `irreversible: true` on the step after which rollback is impossible";
             self.refuse(&codes::NO_IRREVERSIBLE, span, (message, help), sink);
         }
         for (span, show) in &self.questions {
@@ -131,7 +131,7 @@ impl Laws {
 fn member(params: &[Param], span: &Range<usize>, sink: &mut Sink<'_>) {
     if !params.iter().any(|param| param.ty.may_be_destroyed()) {
         let message = "no parameter of type `member` or `voter` names the member that is destroyed";
-        let help = "the guard asks permanence of every such parameter";
+        let help = "add such a parameter, so that quorate can check that the member is permanently lost";
         sink.add_help(&codes::NO_MEMBER_PARAM, span, message, help);
     }
 }

@@ -41,18 +41,18 @@ fn param(key: &Key, node: &Node, sink: &mut Sink<'_>) -> Option<Param> {
     fields.finish(sink);
     let ty = ty?;
     for (key, _) in bounds.iter().flatten().filter(|_| ty != ParamType::Int) {
-        sink.add(&codes::BAD_DEFAULT, &key.span, "bounds are for parameters of type `int`");
+        sink.add(&codes::BAD_DEFAULT, &key.span, "`min` and `max` apply only to type `int`");
     }
     let [min, max] = bounds.map(|bound| bound.and_then(|(_, node)| int(node, &any, sink)));
     if let (Some(low), Some(high), Some(node)) = (min, max, bounds[0])
         && low > high
     {
-        let message = format!("the smallest value {low} is above the largest {high}");
+        let message = format!("`min` ({low}) is greater than `max` ({high})");
         sink.add(&codes::BAD_DEFAULT, &node.1.span, message);
     }
     let pattern = pattern.and_then(|(key, node)| {
         if ty != ParamType::String {
-            let message = "a pattern is for parameters of type `string`";
+            let message = "`pattern` applies only to type `string`";
             sink.add(&codes::BAD_DEFAULT, &key.span, message);
         }
         compile(node, sink)
@@ -72,7 +72,7 @@ fn default_of(param: &Param, node: &Node, sink: &mut Sink<'_>) -> Option<Value> 
         sink.add_help(&codes::BAD_DEFAULT, &node.span, message, help);
     }
     let checked = literal(node)
-        .ok_or_else(|| format!("a {} was expected here", param.ty.label()))
+        .ok_or_else(|| format!("a value of type {} was expected here", param.ty.label()))
         .and_then(|value| param.accept(value));
     checked.map_err(|message| sink.add(&codes::BAD_DEFAULT, &node.span, message)).ok()
 }

@@ -68,7 +68,7 @@ impl Scope {
             return;
         }
         if vocabulary::BINDINGS.contains(&name) || self.names.contains_key(name) {
-            let message = format!("`{name}` is the name of something else here");
+            let message = format!("the name `{name}` is already in use");
             sink.add_help(&codes::NAME_TAKEN, span, message, "choose another name");
         }
         self.names.insert(name.into(), ty);

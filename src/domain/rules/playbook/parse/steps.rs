@@ -111,7 +111,7 @@ impl Parser<'_, '_> {
     fn unique(&mut self, name: &str, span: &Range<usize>) {
         if let Some(first) = self.laws.names.get(name) {
             let (line, _) = position(self.sink.text(), first.start);
-            let message = format!("there is a step `{name}` already, on line {line}");
+            let message = format!("the step `{name}` is already defined on line {line}");
             self.sink.add(&codes::DUPLICATE_STEP, span, message);
         } else {
             self.laws.names.insert(name.to_owned(), span.clone());
@@ -133,13 +133,13 @@ impl Parser<'_, '_> {
             self.stranger(key, fields, control);
         }
         for (key, _) in kinds.iter().skip(1) {
-            let message = format!("`{}` is a second thing to do in one step", key.name);
-            self.sink.add_help(&codes::ONE_ACTION, &key.span, message, "make it a step of its own");
+            let message = format!("`{}` is a second action or control key in this step", key.name);
+            self.sink.add_help(&codes::ONE_ACTION, &key.span, message, "move it to a separate step");
         }
         if kinds.is_empty() && others.is_empty() {
             let at = head(self.sink.text(), &fields.span);
-            let message = "nothing to do: an action or a control key is missing";
-            let help = format!("one of {}, or an action", control.join(", "));
+            let message = "an action or a control key is missing";
+            let help = format!("add one of {}, or an action", control.join(", "));
             self.sink.add_help(&codes::ONE_ACTION, &at, message, help);
         }
         kinds.into_iter().next()
@@ -223,7 +223,7 @@ impl Parser<'_, '_> {
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
         } else if spec.is_final && !self.laws.passed && !self.laws.has_gap {
-            let message = format!("{} cannot be taken back", spec.name);
+            let message = format!("{} cannot be rolled back", spec.name);
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
@@ -232,7 +232,7 @@ impl Parser<'_, '_> {
         if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
             let message =
                 format!("{} has no undo, so a failure would leave the member down", spec.name);
-            let help = "add `undo`, or move it behind the point of no return";
+            let help = "add `undo`, or move the step after the point of no return";
             self.laws.refuse(&codes::FENCE_WITHOUT_UNDO, &key.span, (&message, help), self.sink);
         }
         let member = value.get("member").and_then(Node::as_str);
@@ -241,8 +241,8 @@ impl Parser<'_, '_> {
             // whoever takes it down there means it to stay so
             && !self.catalogue.values().any(|row| row.fences && calls(entries, row.name, member))
         {
-            let message = format!("no entry takes back what {} does", spec.name);
-            let help = format!("add {inverse}, for the same `member`");
+            let message = format!("no `undo` entry rolls back {}", spec.name);
+            let help = format!("add {inverse} for the same `member`");
             self.sink.add_help(&codes::NOT_THE_INVERSE, &undo.span, message, help);
         }
         if let Some(member) = member.filter(|_| fences && !self.laws.approved) {
@@ -264,7 +264,7 @@ impl Parser<'_, '_> {
                 ),
                 FenceGuard::Missing => (
                     &codes::FENCE_BEFORE_APPROVE,
-                    "may take down a member that serves before the run asked",
+                    "may take down a serving member before the run requests approval",
                 ),
             };
         self.sink.add_help(code, &key.span, format!("{} {message}", key.name), help);
@@ -326,7 +326,7 @@ impl Parser<'_, '_> {
             misplaced.push(beside.timeout);
         }
         for (field, _) in misplaced.into_iter().flatten() {
-            let message = format!("`{}` does not go with `{}`", field.name, key.name);
+            let message = format!("`{}` cannot be used with `{}`", field.name, key.name);
             self.sink.add(&codes::NOT_HERE, &field.span, message);
         }
     }
@@ -391,7 +391,7 @@ impl Parser<'_, '_> {
             return OnError::Fail;
         }
         if irreversible {
-            let message = "an irreversible step that failed cannot be passed over";
+            let message = "an irreversible step cannot have `on_error: continue`";
             self.sink.add(&codes::IRREVERSIBLE_CONTINUE, &node.span, message);
         }
         OnError::Continue

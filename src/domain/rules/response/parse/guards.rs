@@ -99,8 +99,8 @@ fn most(node: &Node, sink: &mut Sink<'_>) -> Option<Most> {
     let percent = got.strip_suffix('%').and_then(|digits| digits.parse().ok());
     let percent = percent.filter(|percent| *percent <= 100).map(Most::Percent);
     if percent.is_none() {
-        let message = format!("`{got}` is neither a number nor a share");
-        sink.add_help(&codes::BAD_UNIT, &node.span, message, "write 3, or 0% to 100%");
+        let message = format!("`{got}` is neither a number nor a percentage");
+        sink.add_help(&codes::BAD_UNIT, &node.span, message, "use a number such as 3, or 0% to 100%");
     }
     percent
 }
