@@ -179,7 +179,7 @@ impl App {
         let (clusters, responses, playbooks) = counts;
         if clusters == 0 {
             tracing::warn!(
-                "there is no cluster, so nothing is ever repaired: name some under `clusters` in quorate.yaml"
+                "no clusters are configured, so nothing will be repaired: add them under `clusters` in quorate.yaml"
             );
         }
         tracing::info!(listen = %address, clusters, responses, playbooks, version = VERSION, "ready");
@@ -200,7 +200,7 @@ impl App {
     /// Has everything read again, without waiting for it; the log tells what came of it.
     pub fn reload_soon(&self) {
         if self.reload.try_send(oneshot::channel().0).is_err() {
-            tracing::warn!("{WAITING_MAX} reloads wait already");
+            tracing::warn!("reload request ignored: {WAITING_MAX} reloads are already queued");
         }
     }
 
@@ -210,11 +210,11 @@ impl App {
         intake.cancel();
         handle.halt().await; // a request may take seconds yet, in which nobody could pause a run
         handle.state().feed.close(); // who follows along would never let its connection end
-        reloading.await.context("the reloads broke")?;
-        serving.await.context("the server broke")?.context("the server ended")?;
+        reloading.await.context("the reload task crashed")?;
+        serving.await.context("the HTTP server crashed")?.context("the HTTP server failed")?;
         api.drained().await;
         work.cancel();
-        working.await.context("the engine broke")?.context("the engine ended")
+        working.await.context("the engine crashed")?.context("the engine failed")
     }
 
     /// Resolves when the engine or the server has ended by itself, which is always a fault, or when
@@ -224,10 +224,10 @@ impl App {
             error = self.store.fatal() => error.into(),
             ended = &mut self.working => match ended {
                 Ok(Err(fatal)) => fatal.into(),
-                Ok(Ok(())) | Err(_) => anyhow::anyhow!("the engine ended by itself"),
+                Ok(Ok(())) | Err(_) => anyhow::anyhow!("the engine stopped unexpectedly"),
             },
-            _ = &mut self.reloading => anyhow::anyhow!("the reloads ended by themselves"),
-            _ = &mut self.serving => anyhow::anyhow!("the server ended by itself"),
+            _ = &mut self.reloading => anyhow::anyhow!("the reload task stopped unexpectedly"),
+            _ = &mut self.serving => anyhow::anyhow!("the HTTP server stopped unexpectedly"),
         }
     }
 }
@@ -239,8 +239,8 @@ pub fn raise_open_files() {
     let before = limit.current;
     limit.current = limit.maximum;
     match setrlimit(Resource::Nofile, limit) {
-        Ok(()) => tracing::debug!(?before, now = ?limit.current, "limit of open files"),
-        Err(error) => tracing::warn!(%error, ?before, "the limit of open files was not raised"),
+        Ok(()) => tracing::debug!(?before, now = ?limit.current, "raised the open file limit"),
+        Err(error) => tracing::warn!(%error, ?before, "failed to raise the open file limit"),
     }
 }
 
@@ -298,7 +298,7 @@ async fn until_stopped(
             error = app.broken() => return Err(error),
         }
     }
-    tracing::info!("stopping: intake at once, runs at their next journal boundary");
+    tracing::info!("shutting down: no longer accepting alerts, waiting for runs to reach a resumable point");
     tokio::select! {
         result = app.stop() => result,
         _ = terminate.recv() => at_once(),
@@ -308,6 +308,6 @@ async fn until_stopped(
 
 #[expect(clippy::exit, reason = "the second signal ends at once, whatever still runs")]
 fn at_once() -> ! {
-    tracing::warn!("a second signal: ending at once; the next start goes on from the journal");
+    tracing::warn!("received a second signal, exiting immediately; runs resume from the journal at the next start");
     std::process::exit(1)
 }

@@ -147,8 +147,13 @@ impl Reloader {
         {
             let tomorrow = now.after(Duration::from_hours(24));
             *warned = Some((until, if until > now { tomorrow.min(until) } else { tomorrow }));
-            let ends = if until <= now { "has expired" } else { "expires soon" };
-            tracing::warn!(file, %until, "the listener's certificate {ends}: renew it, or no sender delivers an alert");
+            if until <= now {
+                tracing::error!(file, %until,
+                    "the listener's certificate has expired: no alerts can be delivered until it is renewed");
+            } else {
+                tracing::warn!(file, %until,
+                    "the listener's certificate expires soon: renew it, or alert delivery will fail");
+            }
         }
     }
 
@@ -156,7 +161,7 @@ impl Reloader {
         if self.is_changed().await {
             self.is_changing = true;
         } else if self.is_changing {
-            tracing::info!("the files of the configuration changed");
+            tracing::info!("configuration files changed");
             drop(self.reload().await);
         } else if self.refused_at.is_some_and(|at| at.elapsed() >= AGAIN) {
             // what was in the way may be in a file that is not watched, as a secret is
@@ -202,7 +207,7 @@ impl Reloader {
                 for line in &lines {
                     tracing::error!("reload: {line}");
                 }
-                tracing::error!("the reload is refused; what was loaded before stays in force");
+                tracing::error!("reload failed; the previous configuration stays in effect");
                 self.with_sources(|sources| sources.poll_also(paths)).await;
                 Err(lines.join("\n"))
             }
@@ -213,7 +218,7 @@ impl Reloader {
         let (origin, catalogue) = (self.origin.clone(), self.catalogue.clone());
         let (in_force, port) = (self.in_force.clone(), self.reach.port);
         let ready = spawn_blocking(move || read(&origin, &catalogue, &in_force, port)).await;
-        let ready = ready.map_err(|_| refused("reading panicked: a bug in quorate".into()))?;
+        let ready = ready.map_err(|_| refused("loading the configuration panicked; this is a bug in quorate".into()))?;
         let Ready { config, settings, sources, api, lines, warnings, changed } = ready?;
         for warning in &warnings {
             tracing::warn!("reload: {warning}");
@@ -267,7 +272,7 @@ async fn looked_at<S: Send + 'static, T: Send + 'static>(
         (sources, done)
     });
     let Ok((looked_at, done)) = done.await else {
-        tracing::error!("a look at the files of the configuration panicked: a bug in quorate");
+        tracing::error!("checking the configuration files for changes panicked; this is a bug in quorate");
         return None;
     };
     *sources = Some(looked_at);
@@ -315,13 +320,14 @@ fn pin(config: &mut Config, in_force: &Config) -> Result<Option<String>, Refused
     let left = config.tokens.iter().filter(|token| is_old(token)).map(|token| token.role).max();
     let is_exchanged = left < in_force.tokens.iter().map(|token| token.role).max();
     if is_exchanged && config.tokens.is_empty() && config.listen.ip().is_loopback() {
-        return Err(refused("`listen` waits for a restart, and without API tokens every user of this machine would read until then: restart quorate".into()));
+        return Err(refused("changing `listen` requires a restart, and removing all API tokens before then would give \
+            every local user read access; restart quorate".into()));
     }
     config.tokens.retain(|token| is_exchanged || is_old(token));
     let waiting =
         if is_exchanged { "tls and webhook.auth" } else { "tls, webhook.auth and new api.tokens" };
     Ok(Some(format!(
-        "{waiting} stay as they are until the restart: they belong to the new `listen`"
+        "changes to {waiting} take effect at the next restart, together with the new `listen`"
     )))
 }
 
@@ -334,7 +340,7 @@ fn problems(checked: &Checked) -> Refused {
     let mut lines: Vec<String> = errors.take(PROBLEMS_MAX).map(ToString::to_string).collect();
     let all = checked.count(Severity::Error);
     if all > lines.len() {
-        lines.push(format!("and {} more; `quorate check` lists all", all - lines.len()));
+        lines.push(format!("and {} more; run `quorate check` to list all errors", all - lines.len()));
     }
     Refused { lines, paths: checked.paths() }
 }

@@ -96,7 +96,7 @@ fn warn_of_shared(sender: &Sender, access: &Access) {
     for (at, (one, secret)) in all.iter().enumerate() {
         for (other, _) in all[..at].iter().filter(|(_, other)| other.is_shared_with(secret)) {
             tracing::warn!(
-                "{other} and {one} have the same secret, so each can act as the other: give each its own"
+                "{other} and {one} have the same secret, so each can act as the other: use separate secrets"
             );
         }
     }
@@ -117,14 +117,17 @@ pub(super) fn log_access(config: &Config, access: &Access) {
         || matches!(config.webhook.auth, WebhookAuth::Bearer(_) | WebhookAuth::Basic(..));
     if has_secrets && config.tls.is_none() && !config.listen.ip().is_loopback() {
         tracing::warn!(
-            "no `tls`: tokens and passwords travel in the clear, unless a proxy or the network encrypts them"
+            "`tls` is not configured: tokens and passwords are sent in plain text unless a proxy or the network \
+             encrypts them"
         );
     }
     match access {
         Access::Local(token) => tracing::info!(file = %token.path().display(),
-            "no api.tokens: everybody on this machine may read, and orders need the token in this file"),
+            "no api.tokens configured: every local user can read, and changes require the token in this file"),
         Access::Tokens(tokens) if tokens.is_empty() => {
-            tracing::warn!("no api.tokens: beyond loopback nobody can use the API");
+            tracing::warn!(
+                "no api.tokens configured: nobody can use the API, because a non-loopback address requires tokens"
+            );
         }
         Access::Tokens(_) => {}
     }

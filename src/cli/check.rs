@@ -9,7 +9,7 @@ use std::{
 use super::{
     Failed,
     args::{Check, CheckFormat},
-    out::{Out, complain},
+    out::{Out, complain, has_colour},
     render::diagnostics::{Format, diagnostics, summary},
 };
 use crate::config::{self, Checked};
@@ -25,12 +25,12 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
         CheckFormat::Sarif => Format::Sarif,
     };
     let text_of = |file: &str| checked.text(file);
-    out.text(diagnostics(&checked.found, text_of, format, out.is_terminal()));
+    out.text(diagnostics(&checked.found, text_of, format, has_colour(&io::stdout())));
     for (file, why) in &checked.skipped {
         complain(format!("{file} is not checked: {why}"));
     }
     if checked.files.is_empty() && checked.found.is_empty() {
-        return Err(Failed::Usage("there is nothing to check here; name files or folders".into()));
+        return Err(Failed::Usage("No configuration or rules found. Specify the files or folders to check.".into()));
     }
     if matches!(format, Format::Full | Format::Concise) {
         let skipped: BTreeSet<&String> = checked.skipped.iter().map(|(file, _)| file).collect();
@@ -53,7 +53,7 @@ fn read(check: &Check) -> Result<Checked, Failed> {
     let (piped, paths): (Vec<PathBuf>, Vec<PathBuf>) =
         check.paths.iter().cloned().partition(|path| path.as_os_str() == "-");
     if let Some(path) = paths.iter().chain(&check.alerts).find(|path| !path.exists()) {
-        return Err(Failed::Usage(format!("{} is not there", path.display())));
+        return Err(Failed::Usage(format!("{} does not exist", path.display())));
     }
     let mut checked = if piped.is_empty() {
         config::check_paths(&paths, Path::new("."), &catalogue())

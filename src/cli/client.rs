@@ -136,11 +136,11 @@ impl Asker {
             let is_there = !error.is_connect() && !error.is_timeout();
             let why = quorate_engine::chain(&error.without_url());
             let advice = if why.contains("certificate") {
-                "Give --ca-file with the authority of its certificate, and a name that the certificate has."
+                "Pass the server's CA certificate with --ca-file, and use a host name that its certificate covers."
             } else if is_there && self.base.scheme() == "http" {
-                "Something listens there: if that has `tls`, write https:// in --server."
+                "The port is open. If the server uses TLS, use https:// in --server."
             } else {
-                "Start it (`quorate serve`), or give --server or --context."
+                "Start the server with `quorate serve`, or select one with --server or --context."
             };
             Failed::Unreachable(format!("{} cannot be reached: {why}\n{advice}", self.base))
         })
@@ -154,15 +154,15 @@ fn local_token(base: &Url, answer: &str, nonce: &str) -> Result<Option<String>, 
     let Some(file) = body.error.token_file else { return Ok(None) };
     let token = local_token::read(Path::new(&file)).map_err(|error| {
         Failed::Denied(format!(
-            "orders need the token in {file}, which cannot be used ({error}): give them as the \
-             server's user or root, or with --token-file"
+            "This command needs the token in {file}, which cannot be used ({error}). Run the command as the server's \
+             user or as root, or pass --token-file."
         ))
     })?;
     let port = base.port_or_known_default().unwrap_or_default();
     if body.error.proof != Some(local_token::expected_proof(&token, nonce, port)) {
         return Err(Failed::Denied(format!(
-            "{base} does not know the token in {file}: another server made it, so it is not sent; \
-             give the right one with --token-file"
+            "The token in {file} was not sent, because it belongs to a server other than {base}. Pass the correct \
+             token with --token-file."
         )));
     }
     Ok(Some(token))
@@ -189,7 +189,7 @@ fn refusal(base: &Url, status: StatusCode, text: &str) -> Failed {
     match status {
         StatusCode::BAD_REQUEST => Failed::Usage(message),
         StatusCode::UNAUTHORIZED => {
-            Failed::Denied(format!("{message}\nGive yours with --token-file."))
+            Failed::Denied(format!("{message}\nPass your token with --token-file."))
         }
         StatusCode::FORBIDDEN => Failed::Denied(message),
         status if status.is_server_error() => Failed::Unreachable(message),

@@ -35,7 +35,7 @@ impl Context {
         let (base, is_named) = match (&given.url, given.context.as_deref()) {
             (Some(_), Some(_)) => {
                 return Err(Failed::Usage(
-                    "give --context or --server (QUORATE_SERVER), not both".into(),
+                    "use either --context or --server (QUORATE_SERVER), not both".into(),
                 ));
             }
             (Some(url), None) => (plain(url), false),
@@ -62,7 +62,7 @@ impl Context {
         let found = all
             .contexts
             .remove(name)
-            .ok_or_else(|| wrong(format!("there is no context {name}")))?;
+            .ok_or_else(|| wrong(format!("context {name} not found")))?;
         let within = |path: Option<PathBuf>| path.map(|path| folder.join(path));
         Ok(Some(Self {
             server: found.server,

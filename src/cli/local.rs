@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, IsTerminal},
+    io,
     os::fd::{AsFd as _, BorrowedFd},
     path::Path,
     process::ExitCode,
@@ -15,7 +15,7 @@ use tokio::io::BufReader;
 use super::{
     Failed,
     args::{Agent, Child, LogFormat, Pod, Serve},
-    out::complain_frames,
+    out::{complain_frames, has_colour},
     render::diagnostics::{first, summary},
 };
 use crate::{
@@ -72,7 +72,7 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
         let limits = limits.map_err(|found| nothing_allowed(&found))?;
         match &named {
             Some(file) if limits.is_none() => {
-                let message = format!("nothing is allowed there: {} is missing", file.display());
+                let message = format!("the agent denies all requests because {} is missing", file.display());
                 Err(Failure::new(ErrorKind::Denied, message))
             }
             Some(_) | None => Ok(limits),
@@ -81,13 +81,17 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
     let served = runtime.block_on(quorate_targets::agent::serve(allowed, BufReader::new(from), to));
     // a read of standard input may still be under way, and a disk may hang
     runtime.shutdown_background();
-    served.map_err(|error| Failed::No(format!("the connection broke: {error}")))
+    served.map_err(|error| Failed::No(format!("connection lost: {error}")))
 }
 
 /// What every question gets while the limits of this host cannot be read.
 fn nothing_allowed(found: &[Diagnostic]) -> Failure {
     let found: Vec<String> = found.iter().map(ToString::to_string).collect();
-    Failure::new(ErrorKind::Denied, format!("nothing is allowed there: {}", found.join("; ")))
+    let message = format!(
+        "the agent denies all requests because its configuration is invalid: {}",
+        found.join("; ")
+    );
+    Failure::new(ErrorKind::Denied, message)
 }
 
 /// The file that is named, else the usual one where it is there.
@@ -102,7 +106,7 @@ pub(super) fn configuration(named: Option<&Path>) -> Option<&Path> {
 pub(super) fn valid(opened: Opened) -> Result<(Config, Rules), Failed> {
     let found = &opened.checked.found;
     if !found.is_empty() {
-        let colour = io::stderr().is_terminal();
+        let colour = has_colour(&io::stderr());
         let text_of = |file: &str| opened.checked.text(file);
         complain_frames(&first(SHOWN_MAX, found, text_of, colour));
     }

@@ -16,7 +16,7 @@ use super::{
 };
 use quorate_domain::{
     alert::Alert,
-    base::time::Time,
+    base::{text, time::Time},
     etcd::probe::evidence::Observed,
     journal::{
         record::{DecodeError, Record},
@@ -37,15 +37,15 @@ const KEEP_END: &str = "INSERT OR REPLACE INTO meta SELECT 'seq', \
     max(max(seq), coalesce((SELECT value FROM meta WHERE key = 'seq'), 0)) FROM journal;";
 
 /// What a person can do about the folder as a whole.
-const RESTORE: &str = "restore a backup of the folder; or set the folder aside and begin with an \
-    empty one: attempts, losses and what people ordered so far are then not known any more";
+const RESTORE: &str = "restore a backup of the folder, or move the folder aside and start with an empty one, which \
+    loses all recorded attempts, loss records and operator requests";
 
 /// Shows everything that is wrong.
 pub(super) fn check(dir: &Path, out: &mut Out) -> Result<(), Failed> {
     let seen = open(dir)?;
     let mut report = Report::new(&seen);
     for problem in seen.problems() {
-        report.wrong(out, &format!("the database: {problem}"), RESTORE);
+        report.wrong(out, &format!("database: {problem}"), RESTORE);
     }
     let heads = report.streams(&seen, out);
     let mut entries = 0_u64;
@@ -65,8 +65,10 @@ pub(super) fn check(dir: &Path, out: &mut Out) -> Result<(), Failed> {
     let written_by = seen.written_by.as_deref().unwrap_or("an unknown version");
     let path = seen.path().display();
     out.line(format!(
-        "{path}: {entries} entries in {streams} streams, {alerts} alerts, last written by quorate \
-         {written_by}: {}",
+        "{path}: {entries} {} in {}, {}, last written by quorate {written_by}: {}",
+        if entries == 1 { "entry" } else { "entries" },
+        text::count(streams, "stream"),
+        text::count(alerts, "alert"),
         match problems {
             0 => "no problems".into(),
             1 => "1 problem".into(),
@@ -100,13 +102,16 @@ pub(super) fn export(dir: &Path, out: &mut Out) -> Result<(), Failed> {
     if holes == 0 {
         return Ok(());
     }
-    Err(Failed::No(format!("not everything could be read: quorate store check {}", dir.display())))
+    Err(Failed::No(format!(
+        "The export is incomplete because part of the store is unreadable. Run `quorate store check {}`.",
+        dir.display()
+    )))
 }
 
 pub(super) fn open(dir: &Path) -> Result<Inspection, Failed> {
     inspect(dir).map_err(|error| match &error {
         StoreError::Corrupt { .. } => {
-            Failed::No(format!("{}\n  way out: {RESTORE}", chain(&error)))
+            Failed::No(format!("{}\n  fix: {RESTORE}", chain(&error)))
         }
         _ => Failed::No(chain(&error)),
     })
@@ -155,7 +160,7 @@ impl<'s> Report<'s> {
     fn wrong(&mut self, out: &mut Out, what: &str, way_out: &str) {
         self.problems += 1;
         out.line(clean(what));
-        out.line(format!("  way out: {}", clean(way_out)));
+        out.line(format!("  fix: {}", clean(way_out)));
     }
 
     fn streams(&mut self, seen: &Inspection, out: &mut Out) -> BTreeMap<StreamName, StreamHead> {
@@ -166,7 +171,7 @@ impl<'s> Report<'s> {
                     self.snapshot(&head, out);
                     heads.insert(head.stream.clone(), head);
                 }
-                Err(error) => self.wrong(out, &format!("a stream: {error}"), RESTORE),
+                Err(error) => self.wrong(out, &format!("unreadable stream: {error}"), RESTORE),
             }
         }
         heads
@@ -175,9 +180,8 @@ impl<'s> Report<'s> {
     fn snapshot(&mut self, head: &StreamHead, out: &mut Out) {
         let Some(bytes) = &head.snapshot else { return };
         if let Err(error) = Snapshot::decode(bytes) {
-            let text = format!("{}: its snapshot: {}", head.stream, chain(&error));
-            let way_out = "none is needed: the next start reads the entries that it replaces, \
-                and makes another";
+            let text = format!("{}: unreadable snapshot: {}", head.stream, chain(&error));
+            let way_out = "none needed; the next start replays the journal entries instead and writes a new snapshot";
             self.wrong(out, &text, way_out);
         }
     }
@@ -194,15 +198,19 @@ impl<'s> Report<'s> {
         };
         let place = format!(
             "{} at {} (entry {}, {}, {})",
-            entry.stream, entry.n, entry.seq, entry.kind, entry.at
+            entry.stream,
+            entry.n,
+            entry.seq,
+            entry.kind,
+            text::time(entry.at)
         );
         match heads.get(&entry.stream) {
             Some(head) if entry.n < head.n => {}
             Some(head) => {
-                let text = format!("{place}: is past the end of its stream at {}", head.n);
+                let text = format!("{place}: the entry is past the end of its stream at {}", head.n);
                 self.wrong(out, &text, RESTORE);
             }
-            None => self.wrong(out, &format!("{place}: belongs to no stream"), RESTORE),
+            None => self.wrong(out, &format!("{place}: the entry belongs to no stream"), RESTORE),
         }
         if let Err(error) = Record::decode(&entry.kind, entry.ver, &entry.body) {
             let way_out = self.way_out(&entry, &error);
@@ -212,16 +220,18 @@ impl<'s> Report<'s> {
 
     /// How to go on in spite of a record that cannot be read.
     fn way_out(&self, entry: &Entry, error: &DecodeError) -> String {
-        let written_by = self.seen.written_by.as_deref().unwrap_or("of an unknown version");
+        let written_by = self.seen.written_by.as_deref().unwrap_or("unknown");
         match error {
-            DecodeError::Unknown { .. } => format!("start quorate {written_by}, or a later one"),
+            DecodeError::Unknown { .. } => {
+                format!("use the quorate version that wrote the store ({written_by}) or a later one")
+            }
             DecodeError::Body { .. } | DecodeError::OtherKind { .. }
                 if ORDERS.contains(&entry.kind.as_str()) =>
             {
                 format!(
-                    "it holds only an order of a person. Stop the server, copy the folder, leave \
-                     it out with `sqlite3 {} \"{KEEP_END} DELETE FROM journal WHERE seq = {}\"`, start, and \
-                     give the order again if it still counts",
+                    "the entry records only an operator request. Stop the server, copy the folder, and delete the \
+                     entry with `sqlite3 {} \"{KEEP_END} DELETE FROM journal WHERE seq = {}\"`. Then start the \
+                     server and repeat the request if it still applies.",
                     self.seen.path().display(),
                     entry.seq
                 )
@@ -231,7 +241,7 @@ impl<'s> Report<'s> {
     }
 
     fn alert(&mut self, row: Result<AlertRow, String>, out: &mut Out) {
-        let way_out = "none is needed: it is left out at the start, and its sender repeats it";
+        let way_out = "none needed; the alert is skipped at startup, and its sender will repeat it";
         let row = match row {
             Ok(row) => row,
             Err(hole) => return self.wrong(out, &hole, RESTORE),
@@ -243,14 +253,14 @@ impl<'s> Report<'s> {
     }
 
     fn observed(&mut self, row: Result<ObservedRow, String>, out: &mut Out) {
-        let way_out = "none is needed: the cluster counts as forming until it is seen healthy";
+        let way_out = "none needed; the cluster's verdict is `forming` until quorate sees it healthy";
         match row {
-            Err(hole) => self.wrong(out, &format!("an observed row: {hole}"), way_out),
+            Err(hole) => self.wrong(out, &format!("last observed cluster state: {hole}"), way_out),
             Ok(row) => {
                 if let Err(error) = serde_json::from_str::<Observed>(&row.body)
                     && quorate_domain::journal::schema1::observed(&row.body).is_none()
                 {
-                    let text = format!("observed row of {}: {error}", row.cluster);
+                    let text = format!("last observed state of {}: {error}", row.cluster);
                     self.wrong(out, &text, way_out);
                 }
             }

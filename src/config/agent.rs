@@ -30,7 +30,7 @@ pub fn agent(path: &Path) -> Result<Option<Limits>, Vec<Diagnostic>> {
     };
     let name = path.display().to_string();
     let mut sink = Sink::new(&name, &text);
-    let root = document(&mut sink, "the limits of a host");
+    let root = document(&mut sink, "the agent configuration");
     let mut limits = Limits { file: path.to_path_buf(), ..Limits::default() };
     if let Some(mut fields) = root.as_ref().and_then(|root| Fields::of(root, &mut sink)) {
         let units = fields.get("units").and_then(|node| texts(node, &mut sink));

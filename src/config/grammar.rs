@@ -17,26 +17,26 @@ use values::{FILE, NAME, PATH, URL};
 #[rustfmt::skip]
 pub fn grammar() -> Grammar {
     let usual = Config::without_file(Path::new(""));
-    let path = need("path", PATH, "Its folder; never in a data directory of a member. Without `store` it is `data`.");
-    let store = key("embedded", Form::Keys(vec![path]), "In files of this machine.");
+    let path = need("path", PATH, "The store's folder, which must not be inside a member's data directory. Defaults to `data` if `store` is omitted.");
+    let store = key("embedded", Form::Keys(vec![path]), "Stores the journal in local files.");
     let finished = key("finished", Form::Duration(load::RETENTION), "How long finished incidents and runs are kept.");
-    let runs = key("concurrent", Form::count(load::RUNS), "Steps that act at once, of all clusters; half of them for backups and the like.");
-    let tokens = need("tokens", Form::list(Form::Keys(token())), "One for each person or program.");
+    let runs = key("concurrent", Form::count(load::RUNS), "The maximum number of steps that execute at once across all clusters. Backups and other routine runs can use at most half of them.");
+    let tokens = need("tokens", Form::list(Form::Keys(token())), "The API tokens. Use a separate token for each person or program.");
     let root = vec![
-        key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "Where the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. Beyond loopback the webhook needs `auth`, and the API tokens. A change needs a restart.").or(usual.listen.to_string()),
-        key("tls", Form::Keys(tls()), "TLS of the listener; its files are read again when they change."),
+        key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "The address on which the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. On a non-loopback address, the webhook requires `auth` and the API requires tokens. A change needs a restart.").or(usual.listen.to_string()),
+        key("tls", Form::Keys(tls()), "TLS settings for the listener. The files are reloaded when they change."),
         key("rules", Form::Either(vec![Form::words(&[builtin::KEYWORD]), Form::list(PATH)]), "Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below your own. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
         key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),
-        key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "What the journal forgets."),
-        key("webhook", Form::Keys(webhook(&usual)), "How alerts are taken."),
-        key("api", Form::Keys(vec![tokens]), "Who may use the API. On loopback and without it everybody on the machine may read, and orders need `local.token` of the store's folder."),
-        key("notify", Form::Keys(notify()), "Where people are called; nowhere without it."),
+        key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "Retention periods for the journal."),
+        key("webhook", Form::Keys(webhook(&usual)), "Settings for the webhook that receives alerts."),
+        key("api", Form::Keys(vec![tokens]), "API authentication. If omitted on a loopback address, every local user can read, and changes require the `local.token` file in the store's folder."),
+        key("notify", Form::Keys(notify()), "Notification channels. If omitted, no notifications are sent."),
         key("runbook_url", Form::Text("a URL", Some("^(https?|file)://")), "Where you publish `docs/runbooks.md`. `QuorateNotice` alerts link to it. The default is the copy that the Debian package installs."),
-        key("watch", Form::Keys(watch(&usual)), "The look at every cluster, healthy ones too."),
-        key("runs", Form::Keys(vec![runs.or(usual.runs_concurrent)]), "Limits of all runs."),
-        key("shutdown_grace", Form::Duration(load::GRACE), "How long a stop waits for runs to come to where they can go on later.").or_span(usual.shutdown_grace),
-        key("control_targets", Form::list(Form::Text("a URL or host:port", Some(":"))), "What runs on no cluster's hosts: whether it answers tells a quorate that is cut off from a cluster that is dead."),
-        key("clusters", Form::list(Form::Either(vec![Form::Part("cluster"), PATH])), "The inventory: entries, and files and folders that hold some. Such a file holds one entry, or several under `clusters`."),
+        key("watch", Form::Keys(watch(&usual)), "Periodic probes of every cluster, including healthy ones."),
+        key("runs", Form::Keys(vec![runs.or(usual.runs_concurrent)]), "Limits shared by all runs."),
+        key("shutdown_grace", Form::Duration(load::GRACE), "How long a shutdown waits for runs to reach a point from which they can resume.").or_span(usual.shutdown_grace),
+        key("control_targets", Form::list(Form::Text("a URL or host:port", Some(":"))), "Endpoints that do not run on any cluster's hosts. quorate probes them to distinguish a cluster outage from its own network isolation."),
+        key("clusters", Form::list(Form::Either(vec![Form::Part("cluster"), PATH])), "The inventory: cluster entries, or paths of files and folders that contain them. Such a file contains one entry, or several under `clusters`."),
     ];
     Grammar { title: "Configuration", root: Form::Keys(root), parts: cluster::parts() }
 }
@@ -45,61 +45,61 @@ pub fn grammar() -> Grammar {
 fn tls() -> Vec<Key> {
     vec![
         need("cert_file", FILE, "The server's certificate, with its chain."),
-        need("key_file", FILE, "Its key."),
-        key("client_ca_file", FILE, "Who signs the certificates that `webhook.auth: mtls` takes."),
+        need("key_file", FILE, "The private key of the server's certificate."),
+        key("client_ca_file", FILE, "The CA certificates that verify client certificates for `webhook.auth: mtls`."),
     ]
 }
 
 #[rustfmt::skip]
 fn basic() -> Key {
     let keys = vec![
-        need("username", Form::TEXT, "The user's name."),
-        need("password_file", FILE, "Holds the password."),
+        need("username", Form::TEXT, "The username."),
+        need("password_file", FILE, "The file that contains the password."),
     ];
-    one_of("basic", Form::Keys(keys), "A name and a password.")
+    one_of("basic", Form::Keys(keys), "HTTP basic authentication.")
 }
 
 #[rustfmt::skip]
 fn webhook(usual: &Config) -> Vec<Key> {
     let secrets = Form::Keys(vec![
-        one_of("bearer_file", FILE, "Holds a bearer token; two lines while one takes the other's place."),
+        one_of("bearer_file", FILE, "The file that contains the bearer token. During rotation, put the old and new tokens on separate lines."),
         basic(),
-        one_of("hmac", Form::Keys(vec![need("secret_file", FILE, "Holds the secret.")]), "The time and the body, signed as Grafana does."),
+        one_of("hmac", Form::Keys(vec![need("secret_file", FILE, "The file that contains the shared secret.")]), "An HMAC signature of the timestamp and request body, in Grafana's format."),
     ]);
     vec![
-        key("auth", Form::Either(vec![Form::words(&["none", "mtls"]), secrets]), "What those who post alerts have to show. Required beyond loopback."),
-        key("max_body", Form::Size(load::BODY), "The largest body.").or(format_size(usual.webhook.max_body)),
-        key("bodies_max", Form::Size(load::BODIES), "All bodies in flight together; beyond it the answer is 503. Never less than `max_body`, nor is its default.").or(format_size(usual.webhook.bodies_max)),
+        key("auth", Form::Either(vec![Form::words(&["none", "mtls"]), secrets]), "How alert senders authenticate. Required on a non-loopback address."),
+        key("max_body", Form::Size(load::BODY), "The maximum size of a request body.").or(format_size(usual.webhook.max_body)),
+        key("bodies_max", Form::Size(load::BODIES), "The maximum total size of all request bodies in flight. Above it, the webhook returns 503. Must be at least `max_body`; the default is raised to `max_body` if necessary.").or(format_size(usual.webhook.bodies_max)),
     ]
 }
 
 #[rustfmt::skip]
 fn token() -> Vec<Key> {
     vec![
-        need("name", NAME, "Whose it is; the journal says so."),
-        need("role", Form::words(&Role::ALL.map(Role::label)), "A viewer reads; an operator also starts, pauses and acknowledges; an approver also approves."),
-        need("file", FILE, "Holds the token; two lines while one takes the other's place."),
+        need("name", NAME, "The token's owner, as recorded in the journal."),
+        need("role", Form::words(&Role::ALL.map(Role::label)), "A viewer can read. An operator can also start runs, pause repairs and acknowledge losses. An approver can also approve repairs."),
+        need("file", FILE, "The file that contains the token. During rotation, put the old and new tokens on separate lines."),
     ]
 }
 
 #[rustfmt::skip]
 fn notify() -> Vec<Key> {
     let pager = vec![
-        need("routing_key_file", FILE, "Holds the routing key."),
-        key("url", URL, "That of another region.").or(PAGER_DUTY),
+        need("routing_key_file", FILE, "The file that contains the routing key."),
+        key("url", URL, "The base URL of the Events API. Set it to use another service region.").or(PAGER_DUTY),
     ];
     vec![
-        key("alertmanager", Form::Bool, "As the alert `QuorateNotice`, to the cluster's own Alertmanager.").or(false),
-        key("webhook", Form::Keys(vec![need("url_file", FILE, "Holds its URL, which is a secret.")]), "As a text, as Slack takes it."),
-        key("pagerduty", Form::Keys(pager), "As events of PagerDuty, version 2."),
+        key("alertmanager", Form::Bool, "Sends notifications to each cluster's Alertmanager as the alert `QuorateNotice`.").or(false),
+        key("webhook", Form::Keys(vec![need("url_file", FILE, "The file that contains the webhook URL, which is a secret.")]), "Sends notifications to a Slack-compatible webhook."),
+        key("pagerduty", Form::Keys(pager), "Sends notifications to the PagerDuty Events API v2."),
     ]
 }
 
 #[rustfmt::skip]
 fn watch(usual: &Config) -> Vec<Key> {
     vec![
-        key("every", Form::Duration(load::EVERY), "Between two looks; the estimate of a loss rests on the last one.").or_span(usual.poll.every),
-        key("timeout", Form::Duration(load::PROBE), "Limit of one probe; keep it below `grace.max_gap` of the responses.").or_span(usual.poll.timeout),
-        key("concurrent", Form::count(load::LOOKS), "Looks at once.").or(usual.poll.concurrent),
+        key("every", Form::Duration(load::EVERY), "The interval between probes. Data loss estimates are based on the most recent probe.").or_span(usual.poll.every),
+        key("timeout", Form::Duration(load::PROBE), "The timeout of one probe. Keep it below `grace.max_gap` of every response.").or_span(usual.poll.timeout),
+        key("concurrent", Form::count(load::LOOKS), "The maximum number of concurrent cluster probes.").or(usual.poll.concurrent),
     ]
 }

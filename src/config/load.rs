@@ -90,7 +90,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
         None => sink.add(
             &codes::WRONG_TYPE,
             &(0..0),
-            "the file holds nothing; for a configuration of defaults only write `{}`",
+            "the file is empty; to use only the defaults, write `{}`",
         ),
     }
     if !rules_named {
@@ -98,7 +98,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
     }
     let (files, mut found) = (inventory.files, sink.finish());
     for too_large in found.iter_mut().filter(|one| one.id == codes::TOO_LARGE.id) {
-        let help = "clusters may have files of their own: `clusters: [clusters.d]`";
+        let help = "move clusters into separate files: `clusters: [clusters.d]`";
         too_large.help.get_or_insert_with(|| help.to_owned());
     }
     found.extend(inventory.found);
@@ -135,9 +135,12 @@ fn read<'t>(
     let has_auth = fields.get("webhook").is_some_and(|node| webhook(node, folder, config, sink));
     if !config.listen.ip().is_loopback() && !has_auth {
         let span = listening.map_or(0..0, |node| node.span.clone());
-        let message = format!("everybody who reaches {} could post alerts", config.listen);
+        let message = format!(
+            "the webhook has no authentication, so anyone who can reach {} could post alerts",
+            config.listen
+        );
         let help =
-            "add `webhook: {auth: {bearer_file: …}}`, or write `auth: none` if that is meant";
+            "add `webhook: {auth: {bearer_file: …}}`, or set `auth: none` if this is intended";
         sink.add_help(&codes::OPEN_WEBHOOK, &span, message, help);
     }
     let (api, errors) = (fields.get("api"), sink.errors());
@@ -228,11 +231,11 @@ fn rule_sources(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mu
 fn rules(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {
     let path = folder.path(node, sink)?;
     if !path.exists() {
-        let help = "a path that is not absolute begins at the folder of this file";
+        let help = "relative paths start at the folder of this file";
         sink.add_help(
             &codes::FILE_MISSING,
             &node.span,
-            format!("{} is not there", path.display()),
+            format!("{} does not exist", path.display()),
             help,
         );
     }
@@ -249,12 +252,12 @@ fn listen(node: &Node, sink: &mut Sink<'_>) -> Option<SocketAddr> {
         _ => got.parse::<SocketAddr>().ok(),
     };
     if address.is_none() {
-        let message = format!("{got:?} is not an address to listen on");
+        let message = format!("{got:?} is not a valid listen address");
         sink.add_help(
             &codes::BAD_URL,
             &node.span,
             message,
-            "write ip:port, as 127.0.0.1:9912, or localhost:9912, or :9912 for all IPv4 addresses",
+            "write ip:port, such as 127.0.0.1:9912, localhost:9912, or :9912 for all IPv4 addresses",
         );
     }
     address
@@ -267,7 +270,8 @@ fn nobody(config: &Config, at: Option<&Node>, sink: &mut Sink<'_>) {
     }
     let span = at.map_or(0..0, |node| node.span.clone());
     let message = format!(
-        "nobody can use the API at {}, not even from this machine: beyond loopback it needs tokens, and a repair that asks is never approved",
+        "nobody can use the API at {}, even from this machine: a non-loopback address requires tokens, so repairs \
+         cannot be approved",
         config.listen
     );
     let help = "add `api: {tokens: [{name: …, role: approver, file: …}]}`, or listen on 127.0.0.1";
@@ -321,7 +325,7 @@ fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {
         };
         super::values::field::name(name.0, &name.1.span, sink);
         if tokens.iter().any(|token| token.name == name.0) {
-            let message = format!("there is a token `{}` already", name.0);
+            let message = format!("token `{}` is already defined", name.0);
             sink.add(&codes::NOT_UNIQUE, &name.1.span, message);
         }
         if let (Some(role), Some(file)) = (role.and_then(Role::parse), file) {

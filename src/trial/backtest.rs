@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId},
-        time::{Time, format_duration},
+        text,
+        time::Time,
     },
     incident::{
         IncidentEvent, IncidentRecord,
@@ -100,7 +101,7 @@ impl<'r> Backtest<'r> {
         if let IncidentEvent::IncidentOpened { subject, alert } = &record.event {
             self.incidents += 1;
             let why = match self.rules.responses.get(&subject.response) {
-                None => "there is no such response".to_owned(),
+                None => "the response no longer exists".to_owned(),
                 Some(response) if alert.is_empty() => {
                     (!response.opens_by_poll).then(|| "`watch` is off".to_owned())?
                 }
@@ -132,13 +133,13 @@ impl<'r> Backtest<'r> {
 fn differ(basis: &Basis, now: &Answer) -> Option<(String, String)> {
     let then = &basis.answer;
     if then.is_triggered && !now.is_triggered {
-        return Some((said(then), "`when` does not hold: these alerts open no incident".into()));
+        return Some((said(then), "`when` is false, so these alerts do not open an incident".into()));
     }
-    let held = format_duration(basis.held.longest);
-    if said(then) != said(now) {
+    let held = text::duration(basis.held.longest);
+    if said(then) != said(now) || then.until != now.until {
         let is_short = now.reason.as_deref() == Some("grace") && now.until.is_none();
         let why = if is_short {
-            format!(": `confirm` had held for {}", format_duration(basis.held.span))
+            format!(": `confirm` had held for {}", text::duration(basis.held.span))
         } else {
             String::new()
         };
@@ -150,7 +151,7 @@ fn differ(basis: &Basis, now: &Answer) -> Option<(String, String)> {
 
 fn said(answer: &Answer) -> String {
     let reason = answer.reason.as_ref().map(|reason| format!(" ({reason})"));
-    let until = answer.until.map(|until| format!(" until {until}"));
+    let until = answer.until.map(|until| format!(" until {}", text::time(until)));
     let before = if answer.reason.is_some() { ", before" } else { "" };
     let playbook = answer.playbook.as_ref().map(|playbook| format!("{before} {playbook}"));
     [Some(answer.action.clone()), reason, until, playbook].into_iter().flatten().collect()

@@ -35,7 +35,7 @@ pub struct Miss {
 impl Miss {
     pub(super) fn refused(event: &Event, got: String) -> Self {
         let when = format!("at {}", format_duration(event.at));
-        Self { line: event.line, when, expected: "this happens".into(), got }
+        Self { line: event.line, when, expected: "the event takes effect".into(), got }
     }
 }
 
@@ -114,7 +114,7 @@ impl<'e> Judged<'e> {
     pub(super) fn miss(mut self) -> Option<Miss> {
         if self.is_idle {
             self.readings.got =
-                "this is so before anything happens, and was never otherwise until then: write `at`"
+                "the expectation was true from the start and never changed; use `at` instead of `by`"
                     .into();
         } else if self.facts.is_met && self.readings.is_met {
             return None;

@@ -102,7 +102,7 @@ async fn perform(
     stage.cell()?;
     let unmet = faults.into_iter().filter(|(_, action, before)| calls(stage, action) == *before);
     let unmet = unmet
-        .map(|(event, action, _)| Miss::refused(event, format!("no call of {action} follows")));
+        .map(|(event, action, _)| Miss::refused(event, format!("{action} is never called after this event")));
     Ok(misses.into_iter().chain(unmet).collect())
 }
 
@@ -129,7 +129,7 @@ async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, Tria
             return stage.deliver(all.iter().cloned().map(incoming).collect()).await.map(|()| None);
         }
         Happens::Write(count) => {
-            return Ok((!stage.model.write(*count)).then(|| "the cluster takes no write".into()));
+            return Ok((!stage.model.write(*count)).then(|| "the cluster does not accept writes".into()));
         }
         Happens::Fail { action, error, times } => {
             let before = u32::try_from(calls(stage, action)).unwrap_or(u32::MAX - 1);
@@ -163,8 +163,8 @@ fn order(
     stage: &Stage,
 ) -> Result<Result<Order, &'static str>, TrialError> {
     let (cell, cluster) = (stage.cell()?, stage.name().clone());
-    let run = cell.state.open_run().map(|run| run.id).ok_or("no run is under way");
-    let loss = cell.state.open_loss().map(|loss| loss.id).ok_or("no loss is open");
+    let run = cell.state.open_run().map(|run| run.id).ok_or("no run is in progress");
+    let loss = cell.state.open_loss().map(|loss| loss.id).ok_or("no loss record is open");
     Ok(match verb {
         Verb::Approve => run.map(|run| Order::Approve { run, said, digest: None, max_loss: None }),
         Verb::Deny => run.map(|run| Order::Deny(run, said)),

@@ -32,19 +32,19 @@ const NODES_BESIDE: usize = 3;
 /// What the probes find while an alert fires that a response listens to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Assumed {
-    /// Nothing: all are false alarms.
+    /// The cluster is healthy, so every alert is a false alarm.
     Healthy,
-    /// The process of one member has ended.
+    /// One member's process has exited.
     MemberStopped,
-    /// The processes of a majority have ended.
+    /// The processes of a majority of members have exited.
     MajorityStopped,
-    /// A majority has lost its disks.
+    /// A majority of members have lost their disks.
     MajorityGone,
-    /// The quota of etcd is used up.
+    /// etcd has exceeded its storage quota.
     NoSpace,
     /// The API servers are not ready.
     ApiDown,
-    /// The nodes that the alerts name are not ready.
+    /// The nodes named in the alerts are not ready.
     NodesDown,
 }
 

@@ -29,10 +29,10 @@ pub(super) const ZERO: Time = Time(1_893_456_000_000);
 #[derive(Debug, thiserror::Error)]
 pub enum TrialError {
     /// No runtime.
-    #[error("cannot make a runtime")]
+    #[error("cannot create the async runtime")]
     Runtime(#[source] io::Error),
     /// The engine did not start, has stopped, or wrote what cannot be read.
-    #[error("the engine failed on the model: {0}")]
+    #[error("the simulation failed: {0}")]
     Engine(String),
 }
 
@@ -61,7 +61,7 @@ pub(super) fn story(state: &ClusterState) -> Vec<Line> {
         for run in incident.runs.iter().filter_map(|(run, ..)| state.runs.get(run)) {
             let failure = run.unwind.as_ref().map(|unwind| unwind.failure.message.as_str());
             let why = run.parked.as_ref().map(|parked| parked.why.as_str()).or(failure);
-            lines.extend(why.map(|why| line(run.at, format!("{}: {why}", run.id))));
+            lines.extend(why.map(|why| line(run.at, format!("{}: {why}", run.id.short()))));
         }
     }
     lines.sort_by_key(|line| line.at);
@@ -187,7 +187,7 @@ impl Stage {
 
     fn process(&self) -> Result<&Process, TrialError> {
         let runs = self.process.as_ref().filter(|process| process.handle.is_running());
-        runs.ok_or_else(|| TrialError::Engine("it has stopped".into()))
+        runs.ok_or_else(|| TrialError::Engine("the engine has stopped".into()))
     }
 
     pub(super) fn handle(&self) -> Result<&Handle, TrialError> {
@@ -211,7 +211,9 @@ impl Stage {
         if let Some(why) = state.why_stopped(self.name()) {
             return Err(TrialError::Engine(why));
         }
-        state.cell(self.name().as_str()).ok_or_else(|| TrialError::Engine("it has no cell".into()))
+        state
+            .cell(self.name().as_str())
+            .ok_or_else(|| TrialError::Engine("the engine has no state for the cluster".into()))
     }
 
     /// The page of `/metrics`.

@@ -74,7 +74,7 @@ pub fn first<'t>(
     all.sort_by_key(|one| one.severity != Severity::Error);
     let frames = all.iter().take(max).map(|one| frame(one, text_of(&one.file), colour) + "\n\n");
     let left = found.len() - max;
-    frames.chain([format!("and {left} more: `quorate check` shows all\n\n")]).collect()
+    frames.chain([format!("and {left} more; run `quorate check` to list all problems\n\n")]).collect()
 }
 
 /// The last line for people: `2 errors, 1 warning`; empty where there is nothing.
@@ -158,7 +158,8 @@ mod tests {
         let found = [warning.clone(), warning, error];
         let text = |max| first(max, &found, |_| TEXT, false);
         assert!(text(1).starts_with("error[Q203]"), "{}", text(1));
-        assert!(text(1).ends_with("\n\nand 2 more: `quorate check` shows all\n\n"), "{}", text(1));
+        let last = "\n\nand 2 more; run `quorate check` to list all problems\n\n";
+        assert!(text(1).ends_with(last), "{}", text(1));
         assert_eq!(text(3), diagnostics(&found, |_| TEXT, Format::Full, false));
     }
 

@@ -10,7 +10,7 @@ pub fn described(key: &Key) -> String {
     let need = match key.need {
         Need::Optional => None,
         Need::Required => Some("required"),
-        Need::OneOf => Some("one of several keys, of which exactly one is given"),
+        Need::OneOf => Some("exactly one of the alternative keys is required"),
     };
     let default = key.default.as_ref().map(|value| match value.as_str() {
         Some(text) => format!("default `{text}`"),
@@ -34,14 +34,14 @@ fn is_action(name: &str) -> bool {
 fn noun(form: &Form) -> String {
     match form {
         Form::Anything => "any value".into(),
-        Form::Nothing => "nothing".into(),
+        Form::Nothing => "no value".into(),
         Form::Bool => "`true` or `false`".into(),
         Form::Text(noun, _) => (*noun).into(),
         Form::Condition => "a condition".into(),
         Form::Words(words) => format!("`{}`", words.join("`, `")),
         Form::Int(bounds) => match (*bounds.start(), *bounds.end()) {
             (i64::MIN, i64::MAX) => "a whole number".into(),
-            (low, i64::MAX) => format!("a whole number from {low} on"),
+            (low, i64::MAX) => format!("a whole number, {low} or more"),
             (low, high) => format!("a whole number, {low} to {high}"),
         },
         Form::Number(bounds) => format!("a number, {} to {}", bounds.start(), bounds.end()),
@@ -53,13 +53,13 @@ fn noun(form: &Form) -> String {
             format!("a size, {} to {}", format_size(*bounds.start()), format_size(*bounds.end()))
         }
         Form::List(item, count) if *count.end() < usize::MAX => {
-            format!("a list of {} to {}, each {}", count.start(), count.end(), noun(item))
+            format!("a list of {} to {} items where each item is {}", count.start(), count.end(), noun(item))
         }
-        Form::List(item, _) => format!("a list, each {}", noun(item)),
-        Form::Map(_, value) => format!("a map, each {}", noun(value)),
-        Form::Keys(_) => "a map of keys".into(),
+        Form::List(item, _) => format!("a list where each item is {}", noun(item)),
+        Form::Map(_, value) => format!("a map where each value is {}", noun(value)),
+        Form::Keys(_) => "a map".into(),
         Form::Either(forms) => forms.iter().map(noun).collect::<Vec<_>>().join(", or "),
-        Form::Part(name) => format!("with the keys of `{name}`"),
+        Form::Part(name) => format!("of type `{name}`"),
     }
 }
 

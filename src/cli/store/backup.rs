@@ -26,12 +26,12 @@ use quorate_engine::chain;
 use quorate_http::audit;
 use quorate_store::{Append, Batch, Entry, NewEntry, StoreError, StreamName, open_embedded};
 
-const BEHIND: &str = "This journal is a backup that was made while the run was at work: what the run did afterwards \
-    is not in it. Look at the cluster first. If it is whole, abandon the run and do not resume it";
+const BEHIND: &str = "The journal was restored from a backup taken during this run, so the run's later steps are not \
+    recorded. Check the cluster first.";
 
 /// Copies it, and proves the copy by opening it as a start does.
 pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(), Failed> {
-    let refused = |why: String| Failed::No(format!("nothing was copied: {why}"));
+    let refused = |why: String| Failed::No(format!("backup failed, nothing was copied: {why}"));
     let seen = open(dir)?;
     // the copy has no side record, so no start could tell from it that entries were missing
     if let Some(problem) = seen.problems().first() {
@@ -39,7 +39,7 @@ pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(),
     }
     if to.symlink_metadata().is_ok() {
         return Err(refused(format!(
-            "{} is there already; name a folder that is not",
+            "{} already exists; specify a new folder",
             to.display()
         )));
     }
@@ -49,12 +49,13 @@ pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(),
         refused(why)
     })?;
     out.line(format!(
-        "{} holds a copy; a server that starts on it knows nothing of what came later",
+        "Backup written to {}. It does not include events after this point.",
         to.display()
     ));
     for run in parked {
         out.line(format!(
-            "{run} is at work now, and parked in the copy: make another one when it has ended"
+            "Run {} is in progress and is marked as parked in the backup. Take another backup after the run finishes.",
+            run.short()
         ));
     }
     Ok(())
@@ -113,7 +114,11 @@ async fn park(copy: &Path, runs: &Open) -> Result<(), StoreError> {
     for head in store.streams().await? {
         let mut entries = Vec::new();
         for (_, run) in runs.values().filter(|(stream, _)| *stream == head.stream) {
-            let event = RunEvent::RunParked { why: BEHIND.into(), armed: parking::armed(run) };
+            let why = format!(
+                "{BEHIND} If the cluster is healthy, do not resume the run: use `quorate abandon {} --reason '…'`.",
+                run.id.short()
+            );
+            let event = RunEvent::RunParked { why, armed: parking::armed(run) };
             entries.push(NewEntry::of(&Record::Run(RunRecord { run: run.id, event }), run.at)?);
         }
         if !entries.is_empty() {

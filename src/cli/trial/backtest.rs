@@ -9,6 +9,7 @@ use crate::{
     },
     trial::{Backtest, Otherwise},
 };
+use quorate_domain::base::text;
 use quorate_engine::chain;
 
 pub(in crate::cli) fn backtest(args: &args::Backtest, out: &mut Out) -> Result<(), Failed> {
@@ -20,30 +21,32 @@ pub(in crate::cli) fn backtest(args: &args::Backtest, out: &mut Out) -> Result<(
     });
     if let Some(hole) = hole {
         let store = args.store.display();
-        return Err(Failed::No(format!("{hole}\n  see: quorate store check {store}")));
+        return Err(Failed::No(format!("{hole}\nRun `quorate store check {store}` for details.")));
     }
     for Otherwise { at, incident, subject, then, now } in &backtest.otherwise {
+        let (at, incident) = (text::time(*at), incident.short());
         out.line(clean(&format!("{at}  {incident}  {} {subject}", subject.response)));
         out.line(clean(&format!("    then: {then}")));
         out.line(clean(&format!("    now:  {now}")));
     }
     out.line(format!(
-        "{} of {} would have gone otherwise; {} asked again",
+        "{} of {} would have been decided differently; {} re-evaluated",
         backtest.otherwise.len(),
         counted(backtest.incidents, "incident"),
         counted(backtest.asked, "decision")
     ));
     for (count, what) in [
-        (backtest.partial, "asked with only the subject's own node and host, of many"),
-        (backtest.unrecorded, "not asked: made by a version that kept no readings"),
+        (backtest.partial, "re-evaluated with readings for the affected node and host only"),
+        (backtest.unrecorded, "skipped: recorded by a version that did not store readings"),
     ] {
         if count > 0 {
             out.line(format!("{} {what}", counted(count, "decision")));
         }
     }
     out.line(
-        "judged are `when`, `confirm`, `grace.for` and `.samples`, the guards of pace, which rung is taken (not its `with`), and which \
-         signal takes the earliest alert of each; nothing else, and no alert that opened no incident",
+        "The backtest checks only `when`, `confirm`, `grace.for`, `grace.samples`, timing guards such as cooldown, \
+         the choice of rung (not its `with`), and whether a signal matches each incident's first alert. Alerts that \
+         did not open an incident are not checked.",
     );
     if backtest.otherwise.is_empty() { Ok(()) } else { Err(Failed::No(String::new())) }
 }

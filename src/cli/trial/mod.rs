@@ -7,7 +7,7 @@ mod scenarios;
 mod simulate;
 
 use std::{
-    io::{self, IsTerminal as _},
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -15,7 +15,7 @@ use std::{
 pub(super) use self::{backtest::backtest, scenarios::test, simulate::simulate};
 use super::{
     Failed,
-    out::complain_frames,
+    out::{complain_frames, has_colour},
     render::diagnostics::{Format, diagnostics, summary},
 };
 use crate::{
@@ -39,7 +39,7 @@ fn read(paths: &[PathBuf]) -> Result<Checked, Failed> {
     let paths = &or_default(paths);
     if let Some(path) = paths.iter().find(|path| !path.exists()) {
         return Err(Failed::Usage(format!(
-            "{} is not there; name files or folders, or create them with `quorate rules export DIR`",
+            "{} does not exist. Specify the rule files or folders, or create them with `quorate rules export DIR`.",
             path.display()
         )));
     }
@@ -54,7 +54,7 @@ fn valid(checked: Checked) -> Result<Arc<Rules>, Failed> {
         return Ok(Arc::new(checked.rules));
     }
     let text_of = |file: &str| checked.text(file);
-    complain_frames(&diagnostics(&errors, text_of, Format::Full, io::stderr().is_terminal()));
+    complain_frames(&diagnostics(&errors, text_of, Format::Full, has_colour(&io::stderr())));
     Err(Failed::No(summary(&errors)))
 }
 

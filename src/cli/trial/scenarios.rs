@@ -57,7 +57,7 @@ pub(in crate::cli) fn test(args: &Test, out: &mut Out) -> Result<(), Failed> {
         cases.push(Case { scenario, took: began.elapsed(), failure });
     }
     if cases.is_empty() {
-        return Err(Failed::Usage("there is no such scenario here, so nothing was tested".into()));
+        return Err(Failed::Usage("No matching scenarios found, so nothing was tested.".into()));
     }
     let failed = cases.iter().filter(|case| case.failure.is_some()).count();
     out.line(format!(
@@ -102,7 +102,7 @@ fn story(played: &Played) -> String {
         format!("    {at:>8}  {}: {}", line.about, line.text)
     });
     let head =
-        if played.story.is_empty() { "  no incident was opened" } else { "  what happened:" };
+        if played.story.is_empty() { "  no incident was opened" } else { "  timeline:" };
     std::iter::once(head.to_owned()).chain(lines).map(|line| clean(&line) + "\n").collect()
 }
 

@@ -23,6 +23,7 @@ use quorate_domain::{
         Incoming,
         labels::{Labels, Matchers},
     },
+    base::text,
     inventory::Cluster,
     rules::scenario::Modelled,
 };
@@ -34,7 +35,7 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
     let (config, rules) = local::valid(open_without_secrets(file, Path::new("."), &catalogue()))?;
     if rules.responses.is_empty() {
         return Err(Failed::Usage(
-            "there is no response here: give --config, or be where ./rules is".into(),
+            "No responses found. Pass --config, or run this command in the folder that contains ./rules.".into(),
         ));
     }
     let (rules, mut alerts, now) = (Arc::new(rules), Vec::new(), Clock::start().now());
@@ -67,14 +68,14 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
     }
     story.sort_by_key(|line| line.at);
     for line in story {
-        out.line(clean(&format!("{}  {}: {}", line.at, line.about, line.text)));
+        out.line(clean(&format!("{}  {}: {}", text::time(line.at), line.about, line.text)));
     }
     let all: BTreeSet<&Labels> = alerts.iter().map(|alert| &alert.labels).collect();
     let is_unheard = |labels: &&&Labels| {
         rules.responses.values().all(|one| one.signals_of(labels).next().is_none())
     };
     out.line(format!(
-        "{} ({} of no one cluster, {} that no response listens to): {}, {}",
+        "{} ({} not matched to exactly one cluster, {} not matched by any response): {}, {}",
         counted(all.len(), "alert"),
         unmatched.len(),
         all.difference(&unmatched).filter(is_unheard).count(),
@@ -83,7 +84,7 @@ pub(in crate::cli) fn simulate(args: &Simulate, out: &mut Out) -> Result<(), Fai
     ));
     let word = args.assume.to_possible_value().map(|word| word.get_name().to_owned());
     out.line(format!(
-        "a recording has no probes: this is with --assume {}, and nobody answers a question",
+        "Recordings contain no probe results. This simulation used --assume {} and approved no requests.",
         word.unwrap_or_default()
     ));
     Ok(())

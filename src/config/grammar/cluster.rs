@@ -28,32 +28,32 @@ pub(super) fn parts() -> Vec<(&'static str, Form)> {
 #[rustfmt::skip]
 fn entry() -> Vec<Key> {
     let ssh = vec![
-        key("user", WORD, "Who logs in."),
-        key("key_file", FILE, "The only key that is offered."),
-        key("known_hosts_file", FILE, "The hosts' keys; a host that is not in it is refused."),
-        key("config_file", FILE, "A configuration of ssh, in the place of the user's."),
+        key("user", WORD, "The SSH user."),
+        key("key_file", FILE, "The SSH private key. No other key is offered."),
+        key("known_hosts_file", FILE, "The SSH known hosts file. quorate does not connect to hosts that are missing from it."),
+        key("config_file", FILE, "An SSH configuration file to use instead of the user's own."),
     ];
     let mut kubernetes = way();
     kubernetes.extend([
         key("api_port", Form::count(crate::config::inventory::kubernetes::PORTS), "The port on which each control plane's API server listens. Default: the kubeconfig's port if it points at a control plane, otherwise 6443."),
-        key("management", Form::Keys(way()), "The cluster from which Cluster API and Argo CD manage this one, where that is another."),
-        key("services", services(), "Units and static pods of all hosts, where `kubelet`, `runtime`, `api_server`, `controller_manager` and `scheduler` are not as kubeadm has them."),
+        key("management", Form::Keys(way()), "The management cluster, if Cluster API or Argo CD manages this cluster from another one."),
+        key("services", services(), "The systemd units and static pod manifests for all hosts. Set this if `kubelet`, `runtime`, `api_server`, `controller_manager` or `scheduler` differs from the kubeadm default."),
     ]);
     vec![
-        need("name", Form::name(Names::Kebab), "What it is called; unique."),
-        key("match", Form::MATCHERS, "Which alerts are about it. Required where there are several clusters."),
-        key("labels", Form::map(Form::TEXT), "Your own, as `cluster.labels` in expressions."),
-        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only tells; `propose` asks before the first change; `auto` repairs by itself, within `loss_budget`.").or(Mode::Propose.label()),
-        key("loss_budget", loss_budget_form(), "What `auto` may lose unasked; without it a person is asked."),
-        need("etcd", Form::Part("etcd"), "Its etcd."),
-        key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "Its machines, by name. Required, save with layout `statefulset`, which has none."),
+        need("name", Form::name(Names::Kebab), "The cluster's name. Must be unique."),
+        key("match", Form::MATCHERS, "Selects the alerts that belong to this cluster. Required if there are several clusters."),
+        key("labels", Form::map(Form::TEXT), "Custom labels, available as `cluster.labels` in expressions."),
+        key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without approval, within `loss_budget`.").or(Mode::Propose.label()),
+        key("loss_budget", loss_budget_form(), "The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs approval."),
+        need("etcd", Form::Part("etcd"), "The etcd members and their settings."),
+        key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "The cluster's hosts, by name. Required, except with layout `statefulset`, which has no hosts."),
         key("ssh", Form::Keys(ssh), "How hosts with `transport: ssh` are reached."),
-        key("agent", Form::words(&["installed", "push"]), "Whether quorate is on those hosts, or copies itself there.").or("installed"),
-        key("kubernetes", Form::Keys(kubernetes), "What leads to its API: `kubeconfig` or `in_cluster`. With layout `statefulset` it is required, and is the cluster that runs the pods."),
-        key("prometheus", Form::Part("prometheus"), "Its Prometheus."),
-        key("alertmanager", Form::Part("alertmanager"), "Its Alertmanager, which is asked what fires and what is silenced."),
-        key("maintenance", Form::list(window()), "Times in which no repair is begun: once, or as one of Alertmanager's `time_intervals`."),
-        key("schedule", Form::named(Names::Kebab, Form::Duration(schedule::EVERY)), "Playbooks that are run unasked, with the time between two runs; none may change the cluster."),
+        key("agent", Form::words(&["installed", "push"]), "Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).").or("installed"),
+        key("kubernetes", Form::Keys(kubernetes), "Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`, where it is the cluster that runs the etcd pods."),
+        key("prometheus", Form::Part("prometheus"), "The Prometheus server that monitors this cluster."),
+        key("alertmanager", Form::Part("alertmanager"), "The cluster's Alertmanager, which quorate queries for firing alerts and silences."),
+        key("maintenance", Form::list(window()), "Maintenance windows, during which no repair starts. Each is a one-off period, or recurs in the format of Alertmanager's `time_intervals`."),
+        key("schedule", Form::named(Names::Kebab, Form::Duration(schedule::EVERY)), "Playbooks to run periodically, each with its interval. A scheduled playbook must not change the cluster."),
     ]
 }
 
@@ -61,21 +61,21 @@ fn entry() -> Vec<Key> {
 fn window() -> Form {
     let ranges = || Form::some(Form::Either(vec![Form::TEXT, Form::Int(i64::MIN..=i64::MAX)]));
     let times = vec![
-        need("start_time", Form::TEXT, "As `09:30`."),
-        need("end_time", Form::TEXT, "Later on that day, up to `24:00`."),
+        need("start_time", Form::TEXT, "The start time, such as `09:30`."),
+        need("end_time", Form::TEXT, "The end time on the same day, up to `24:00`."),
     ];
     Form::Either(vec![
         Form::Keys(vec![
-            need("from", Form::TEXT, "When it begins, as `2027-01-09T22:00:00+01:00`."),
-            need("to", Form::TEXT, "When it ends."),
+            need("from", Form::TEXT, "The start of the window, such as `2027-01-09T22:00:00+01:00`."),
+            need("to", Form::TEXT, "The end of the window."),
         ]),
         Form::Keys(vec![
-            key("times", Form::some(Form::Keys(times)), "Times of the day; without it all day."),
-            key("weekdays", Form::some(Form::TEXT), "As `saturday` or `monday:friday`; a week begins on sunday."),
-            key("days_of_month", ranges(), "As `1:5`, or `-3:-1` for the last three."),
-            key("months", ranges(), "As `january:march` or `1:3`."),
-            key("years", ranges(), "As `2027:2028`."),
-            key("location", Form::TEXT, "The time zone, as `Europe/Berlin`, or `Local`.").or("UTC"),
+            key("times", Form::some(Form::Keys(times)), "Time ranges within a day. Defaults to the whole day."),
+            key("weekdays", Form::some(Form::TEXT), "Days of the week, such as `saturday` or `monday:friday`. The week starts on Sunday."),
+            key("days_of_month", ranges(), "Days of the month, such as `1:5`, or `-3:-1` for the last three."),
+            key("months", ranges(), "Months, such as `january:march` or `1:3`."),
+            key("years", ranges(), "Years, such as `2027:2028`."),
+            key("location", Form::TEXT, "The time zone, such as `Europe/Berlin` or `Local`.").or("UTC"),
         ]),
     ])
 }
@@ -83,9 +83,9 @@ fn window() -> Form {
 #[rustfmt::skip]
 fn way() -> Vec<Key> {
     vec![
-        key("kubeconfig", FILE, "A kubeconfig that leads there."),
-        key("context", Form::TEXT, "Which of its contexts; required where it has several."),
-        key("in_cluster", Form::Bool, "Whether quorate runs in a pod there, and uses its service account.").or(false),
+        key("kubeconfig", FILE, "The kubeconfig file for the cluster."),
+        key("context", Form::TEXT, "The kubeconfig context to use. Required if the file has several."),
+        key("in_cluster", Form::Bool, "Whether quorate runs in a pod of the cluster and uses that pod's service account.").or(false),
     ]
 }
 
@@ -101,23 +101,23 @@ fn command() -> Form {
 #[rustfmt::skip]
 fn host() -> Vec<Key> {
     let pod = vec![
-        key("namespace", Form::TEXT, "Where the agents' pods are.").or(hosts::AGENTS),
-        key("node", Form::TEXT, "The node's name, where it is not the host's."),
+        key("namespace", Form::TEXT, "The namespace of the agent pods.").or(hosts::AGENTS),
+        key("node", Form::TEXT, "The node's name, if it differs from the host's name."),
     ];
     let transport = Form::Either(vec![
         Form::words(&["local", "ssh"]),
-        Form::Keys(vec![need("command", command(), "Starts `quorate agent` there: the absolute path of a program of this machine, and its words.")]),
-        Form::Keys(vec![need("pod", Form::Keys(pod), "Through the API server into a pod of `deploy/kubernetes/agent`; needs `kubernetes`.")]),
+        Form::Keys(vec![need("command", command(), "A local command that starts `quorate agent` on the host: the absolute path of a program, followed by its arguments.")]),
+        Form::Keys(vec![need("pod", Form::Keys(pod), "Connects through the API server to an agent pod from `deploy/kubernetes/agent`. Requires `kubernetes`.")]),
     ]);
     vec![
-        need("transport", transport, "How quorate gets there; `local` is the machine that it runs on."),
-        key("address", WORD, "Its address or name. Required for ssh, and of a control plane."),
-        key("become", Form::list(WORD), "Over ssh, what stands before the agent's command, as `[sudo, -n]`."),
-        key("path", WORD, "Over ssh, where quorate is there.").or(hosts::PROGRAM),
-        key("zone", Form::TEXT, "The zone that it is in."),
-        key("provider_id", Form::TEXT, "What its node has as `spec.providerID`."),
-        key("control_plane", Form::Bool, "Whether an API server runs there; it is asked at `address`.").or(false),
-        key("services", services(), "Its own units and static pods, by the names that playbooks use; they go before `kubernetes.services`."),
+        need("transport", transport, "How quorate reaches the host. `local` is the machine on which quorate runs."),
+        key("address", WORD, "The host's IP address or DNS name. Required for SSH and for control plane hosts."),
+        key("become", Form::list(WORD), "For SSH, a prefix for the agent's command, such as `[sudo, -n]`."),
+        key("path", WORD, "For SSH, the path of the quorate binary on the host.").or(hosts::PROGRAM),
+        key("zone", Form::TEXT, "The host's zone."),
+        key("provider_id", Form::TEXT, "The `spec.providerID` of the host's node."),
+        key("control_plane", Form::Bool, "Whether the host runs an API server, which quorate probes at `address`.").or(false),
+        key("services", services(), "The host's systemd units and static pod manifests, by the names that playbooks use. Overrides `kubernetes.services`."),
     ]
 }
 
@@ -133,8 +133,8 @@ fn tls() -> Form {
 #[rustfmt::skip]
 fn etcd() -> Vec<Key> {
     let auth = vec![
-        need("username", Form::TEXT, "A user of etcd."),
-        need("password_file", FILE, "Holds the password."),
+        need("username", Form::TEXT, "The etcd user."),
+        need("password_file", FILE, "The file that contains the password."),
     ];
     let tools = vec![
         key("etcdutl", HOST_PATH, "Restores snapshots. Defaults to `/usr/bin/etcdutl`, or `/usr/local/bin/etcdutl` in a StatefulSet."),
@@ -143,24 +143,24 @@ fn etcd() -> Vec<Key> {
     let usual = Backups::at("");
     let backups = vec![
         key("dir", HOST_PATH, "The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under `data_dir` in a StatefulSet."),
-        key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free space that a repair needs there, in sizes of the data.").or(format!("{}x", usual.min_free_factor)),
-        key("keep", Form::count(etcd::KEEP), "How many backups of a member stay, and of how many repairs the old data.").or(usual.keep),
-        key("max_age", Form::Duration(etcd::AGE), "A backup that is older goes, unless it is the newest."),
+        key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free disk space that a repair needs in `dir`, as a multiple of the data size.").or(format!("{}x", usual.min_free_factor)),
+        key("keep", Form::count(etcd::KEEP), "The number of backups to keep per member, and the number of repairs whose old data is kept.").or(usual.keep),
+        key("max_age", Form::Duration(etcd::AGE), "Backups older than this are deleted, except for the newest one."),
     ];
     vec![
-        need("layout", Form::words(LAYOUTS), "How the members run; the `service` of each has to be of that kind."),
-        need("members", Form::some(Form::Part("member")), "All of them."),
-        key("data_dir", HOST_PATH, "The data directory of members that name none; `${member}` is the member's name."),
-        key("wal_dir", HOST_PATH, "Their WAL directory, where it is not in `data_dir`."),
-        key("service", Form::Part("service"), "Who starts and stops members that name none."),
-        key("args", Form::Part("args"), "How a start gets other arguments: `command` appends them to `start`; a unit gets them by `drop_in`, its default, or by a file. Not for pods."),
-        key("tls", tls(), "What quorate trusts, and shows to the members."),
-        key("auth", Form::Keys(auth), "Where etcd knows its users by password."),
+        need("layout", Form::words(LAYOUTS), "How the members are deployed. Each member's `service` must match this layout."),
+        need("members", Form::some(Form::Part("member")), "All members of the etcd cluster."),
+        key("data_dir", HOST_PATH, "The default data directory of the members. `${member}` is replaced with the member's name."),
+        key("wal_dir", HOST_PATH, "The default WAL directory of the members, if the WAL is not in `data_dir`."),
+        key("service", Form::Part("service"), "The default way to start and stop the members."),
+        key("args", Form::Part("args"), "How quorate passes extra arguments to etcd at startup. `command` appends them to `start`. A systemd unit receives them through `drop_in` (the default) or a file. Not supported for pods."),
+        key("tls", tls(), "TLS settings for quorate's connections to the members."),
+        key("auth", Form::Keys(auth), "Credentials for etcd, if it uses password authentication."),
         key("tools", Form::Keys(tools), "Programs on the members' hosts."),
-        key("backups", Form::Keys(backups), "Snapshots and copies, on each member's own host."),
-        key("write_rate_max", Form::Int(etcd::RATE), "Revisions a second that clients can write at most; it bounds a loss in revisions."),
-        key("allow", Form::list(Form::words(etcd::ALLOW)), "Risks that you accept: a restore by an `etcdutl` that cannot raise the revision; `--force-new-cluster` by an etcd that is known to harm its result."),
-        key("scratch_ports", Form::Anything, "Has no effect: leave it out."),
+        key("backups", Form::Keys(backups), "Snapshots and data copies, which are stored on each member's own host."),
+        key("write_rate_max", Form::Int(etcd::RATE), "The maximum number of revisions per second that clients can write. Used to calculate an upper bound on lost revisions."),
+        key("allow", Form::list(Form::words(etcd::ALLOW)), "Risks that you accept. `restore_without_bump` allows a restore with an `etcdutl` that cannot bump the revision. `force_new_cluster_below_fix` allows `--force-new-cluster` with an etcd version in which it has known bugs."),
+        key("scratch_ports", Form::Anything, "Has no effect. Remove this key."),
     ]
 }
 
@@ -168,38 +168,38 @@ fn etcd() -> Vec<Key> {
 fn member() -> Vec<Key> {
     vec![
         need("name", NAME, "The value of etcd's `--name`. In a StatefulSet, the pod name."),
-        need("client", ADDRESS, "Where clients reach it."),
-        need("peer", ADDRESS, "Where the others reach it; it is found by this in etcd's list."),
-        key("metrics", ADDRESS, "Its listener for metrics, where it has one."),
-        key("instance", Form::TEXT, "Its `instance` label in Prometheus. Defaults to the address of `client` or `metrics`."),
+        need("client", ADDRESS, "The member's client URL."),
+        need("peer", ADDRESS, "The member's peer URL, which identifies it in etcd's member list."),
+        key("metrics", ADDRESS, "The member's metrics URL, if it has a metrics listener."),
+        key("instance", Form::TEXT, "The member's `instance` label in Prometheus. Defaults to the address of `client` or `metrics`."),
         key("host", NAME, "One of the cluster's `hosts`. Required except in a StatefulSet."),
-        key("data_dir", HOST_PATH, "In the place of `etcd.data_dir`; one of the two is required."),
-        key("wal_dir", HOST_PATH, "In the place of `etcd.wal_dir`."),
-        key("service", Form::Part("service"), "In the place of `etcd.service`; one of the two is required."),
-        key("args", Form::Part("args"), "In the place of `etcd.args`."),
+        key("data_dir", HOST_PATH, "Overrides `etcd.data_dir`. One of the two is required."),
+        key("wal_dir", HOST_PATH, "Overrides `etcd.wal_dir`."),
+        key("service", Form::Part("service"), "Overrides `etcd.service`. One of the two is required."),
+        key("args", Form::Part("args"), "Overrides `etcd.args`."),
     ]
 }
 
 #[rustfmt::skip]
 fn service() -> Vec<Key> {
     let commands = vec![
-        need("start", command(), "Starts it; the arguments in force are appended."),
-        need("stop", command(), "Sends SIGTERM, and returns when the process is gone."),
-        need("status", command(), "Prints the pid, or nothing."),
-        key("mask", command(), "Keeps anybody from starting it; it goes with `unmask`."),
-        key("unmask", command(), "Takes `mask` back."),
-        key("is_masked", command(), "Exits 0 where it is masked and 1 where it is not; without it every mask counts as quorate's."),
+        need("start", command(), "Starts the member. Any extra etcd arguments are appended."),
+        need("stop", command(), "Sends SIGTERM to the member and returns when the process has exited."),
+        need("status", command(), "Prints the member's PID, or nothing if it is not running."),
+        key("mask", command(), "Blocks the member from starting. Requires `unmask`."),
+        key("unmask", command(), "Reverts `mask`."),
+        key("is_masked", command(), "Exits with 0 if the member is masked and 1 if it is not. If omitted, quorate treats every mask as its own."),
     ];
     let set = vec![
-        need("namespace", LABEL, "Its namespace."),
-        need("name", LABEL, "Its name."),
-        key("container", LABEL, "The container that runs etcd; without it the first."),
-        need("agent_image", Form::TEXT, "quorate's image, for the pods that work on the volumes."),
+        need("namespace", LABEL, "The StatefulSet's namespace."),
+        need("name", LABEL, "The StatefulSet's name."),
+        key("container", LABEL, "The container that runs etcd. Defaults to the first container."),
+        need("agent_image", Form::TEXT, "The quorate image for the helper pods that access the members' volumes."),
     ];
     vec![
-        one_of("systemd", UNIT, "A unit, as `etcd.service` or `etcd@${member}.service`."),
-        one_of("command", Form::Keys(commands), "Your own commands: each the absolute path of a program and its words, which may hold `${member}`. No shell reads them."),
-        one_of("static_pod", HOST_PATH, "A static pod, by its manifest."),
+        one_of("systemd", UNIT, "A systemd unit, such as `etcd.service` or `etcd@${member}.service`."),
+        one_of("command", Form::Keys(commands), "Custom commands. Each is the absolute path of a program, followed by its arguments, and may contain `${member}`. Commands do not run in a shell."),
+        one_of("static_pod", HOST_PATH, "The path of the member's static pod manifest."),
         one_of("statefulset", Form::Keys(set), "The member runs as a pod of a StatefulSet."),
     ]
 }
@@ -207,8 +207,8 @@ fn service() -> Vec<Key> {
 #[rustfmt::skip]
 fn args() -> Form {
     let files = Form::Keys(vec![
-        one_of("env_file", HOST_PATH, "As variables, beside this file of them, which is not changed."),
-        one_of("config_file", HOST_PATH, "By a copy of this configuration file of etcd."),
+        one_of("env_file", HOST_PATH, "The unit's environment file. Arguments are passed as additional environment variables, and this file is not modified."),
+        one_of("config_file", HOST_PATH, "etcd's configuration file. Arguments are passed in a copy of this file."),
     ]);
     Form::Either(vec![Form::words(&["drop_in", "command"]), files])
 }
@@ -235,7 +235,7 @@ fn alertmanager() -> Vec<Key> {
 fn endpoint() -> Vec<Key> {
     vec![
         key("tls", tls(), "A private CA, and a client certificate for mutual TLS. Without it, the system's CAs are trusted."),
-        key("auth", Form::Keys(vec![one_of("bearer_file", FILE, "Holds a bearer token."), super::basic()]), "What quorate shows there."),
+        key("auth", Form::Keys(vec![one_of("bearer_file", FILE, "The file that contains the bearer token."), super::basic()]), "The credentials that quorate sends to this server."),
         key("tenant_id", Form::TEXT, "The tenant in Mimir or Cortex; sent as `X-Scope-OrgID`."),
     ]
 }

@@ -3,17 +3,17 @@
 use quorate_domain::rules::form::Form;
 
 pub(super) const PATH: Form = Form::Text("a path", Some("."));
-pub(super) const FILE: Form = Form::Text("the path of a file", Some("."));
+pub(super) const FILE: Form = Form::Text("a file path", Some("."));
 pub(super) const HOST_PATH: Form = Form::Text("an absolute path on the host", Some("^/"));
 pub(super) const URL: Form = Form::Text("a URL", Some("^[hH][tT][tT][pP][sS]?://"));
 pub(super) const ADDRESS: Form =
-    Form::Text("a URL of scheme, host and port", Some("^[hH][tT][tT][pP][sS]?://.*:[0-9]+/*$"));
+    Form::Text("a URL with scheme, host and port", Some("^[hH][tT][tT][pP][sS]?://.*:[0-9]+/*$"));
 /// Of members, hosts and tokens.
 pub(super) const NAMES: &str = "^[a-zA-Z0-9][a-zA-Z0-9._-]{0,62}$";
 pub(super) const NAME: Form = Form::Text("a name", Some(NAMES));
 pub(super) const LABEL: Form =
-    Form::Text("a name of Kubernetes", Some("^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"));
+    Form::Text("a Kubernetes name", Some("^[a-z0-9]([a-z0-9-]*[a-z0-9])?$"));
 pub(super) const UNIT: Form =
-    Form::Text("the name of a unit, with `.service`", Some(r"\.service$"));
+    Form::Text("a systemd unit name ending in `.service`", Some(r"\.service$"));
 pub(super) const WORD: Form =
-    Form::Text("a word that no shell changes", Some("^[a-zA-Z0-9._/=:@%+,-]+$"));
+    Form::Text("a string without spaces or shell metacharacters", Some("^[a-zA-Z0-9._/=:@%+,-]+$"));

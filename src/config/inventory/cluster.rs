@@ -57,9 +57,9 @@ pub(in crate::config) fn read(
         && matches!(budget, Some(LossBudget::Revisions(_)))
         && etcd.as_ref().is_some_and(|etcd| etcd.write_rate_max.is_none())
     {
-        let message = "a budget in revisions needs `etcd.write_rate_max`, and that is not set";
-        let help = "set it to what your clients can write per second at most (`quorate clusters` tells \
-                    how much it has seen), or write `loss_budget: {window: 30s}`";
+        let message = "a budget in revisions needs `etcd.write_rate_max`, which is not set";
+        let help = "set it to the most revisions per second that your clients can write (`quorate clusters` shows \
+            the observed rate), or use `loss_budget: {window: 30s}`";
         sink.add_help(&codes::NO_WRITE_RATE, &head(sink.text(), &node.span), message, help);
     }
 
@@ -89,8 +89,9 @@ pub(in crate::config) fn read(
     let is_told = shared.control_targets.is_some() && sink.errors() == errors;
     if is_told && !has_control_target(&cluster) {
         let message =
-            format!("nothing shows whether {} or quorate itself is cut off", cluster.name);
-        let help = "name a Prometheus or Alertmanager that does not run on its hosts, or `control_targets`";
+            format!("quorate cannot distinguish an outage of {} from its own network isolation", cluster.name);
+        let help = "configure a Prometheus or Alertmanager that does not run on the cluster's hosts, or set \
+            `control_targets`";
         sink.add_help(&codes::NO_CONTROL_TARGET, &named.span, message, help);
     }
     Some((cluster, named.span.clone()))

@@ -82,7 +82,7 @@ fn credentials(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<
         }
         _ if sink.errors() > errors => None,
         _ => {
-            let message = "exactly one of `bearer_file` and `basic` was expected here";
+            let message = "expected exactly one of `bearer_file` and `basic`";
             sink.add(&codes::MISSING_KEY, &head(sink.text(), &node.span), message);
             None
         }
@@ -94,7 +94,7 @@ fn tenant(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
     let got = text(node, sink)?;
     let is_safe = |it: char| it.is_ascii_alphanumeric() || "!-_.*'()".contains(it);
     if got.is_empty() || !got.chars().all(is_safe) {
-        let message = format!("{got:?} is not the id of a tenant");
+        let message = format!("{got:?} is not a valid tenant ID");
         let help = "write letters, digits and !-_.*'() only";
         sink.add_help(&codes::BAD_URL, &node.span, message, help);
         return None;

@@ -83,7 +83,7 @@ pub(in crate::config) fn read(
     let rate = fields.get("write_rate_max").and_then(|node| int(node, &RATE, sink));
     if let Some(node) = fields.get("scratch_ports") {
         let message = "`scratch_ports` has no effect";
-        sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, "leave the key out");
+        sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, "remove the key");
     }
     let allow = fields.get("allow").and_then(|node| list(node, sink)).unwrap_or_default();
     fields.finish(sink);
@@ -94,7 +94,7 @@ pub(in crate::config) fn read(
     let listed = listed?;
     let items = list(listed, sink)?;
     if items.is_empty() {
-        sink.add(&codes::OUT_OF_RANGE, &listed.span, "at least one member was expected here");
+        sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one member");
     }
     let read = items.iter().filter_map(|item| {
         let member = member(item, common, hosts, sink)?;
@@ -141,7 +141,7 @@ fn placed(
         if is_here && member.dirs().any(|dir| nested(shared.store, &lies(dir))) {
             let message =
                 format!("quorate's own store is in the data directory of {}", member.name);
-            let help = "the journal must outlive the cluster: give `store.embedded.path` elsewhere";
+            let help = "the journal must outlive the cluster; set `store.embedded.path` to another location";
             sink.add_help(&codes::OWN_STORE, &item.span, message, help);
         }
         members.push(member);
@@ -153,8 +153,10 @@ fn placed(
 /// Playbooks go by the layout, so it has to be true of every member.
 fn laid_out(members: &[Member], node: &Node, layout: &str, sink: &mut Sink<'_>) {
     if let Some(other) = members.iter().find(|one| one.service.layout() != layout) {
-        let message = format!("the service of {} is not one of layout `{layout}`", other.name);
-        let help = "`layout: static_pods` goes with `service: {static_pod: FILE}`, and `layout: statefulset` with `service: {statefulset: {…}}`, for all members or none";
+        let message = format!("the service of {} does not match layout `{layout}`", other.name);
+        let help = "for all members, `layout: static_pods` requires `service: {static_pod: FILE}`, \
+            `layout: statefulset` requires `service: {statefulset: {…}}`, and `layout: hosts` \
+            requires `systemd` or `command`";
         sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, help);
     }
 }
@@ -184,7 +186,7 @@ fn member(
     for (key, node) in [("data_dir", own.data_dir), ("service", own.service)] {
         if node.is_none() {
             let at = head(sink.text(), &span);
-            let message = format!("{member_name} has no `{key}`, and `etcd` names none for all");
+            let message = format!("{member_name} has no `{key}`, and `etcd.{key}` is not set");
             sink.add(&codes::MISSING_KEY, &at, message);
         }
     }
@@ -270,7 +272,7 @@ pub(in crate::config) fn tls(node: &Node, shared: &Shared<'_>, sink: &mut Sink<'
     let at = head(sink.text(), &fields.span);
     fields.finish(sink);
     if own[0].is_some() != own[1].is_some() {
-        sink.add(&codes::MISSING_KEY, &at, "`cert_file` and `key_file` go together");
+        sink.add(&codes::MISSING_KEY, &at, "`cert_file` and `key_file` must be set together");
     }
     let [cert_file, key_file] =
         own.map(|node| node.and_then(|node| shared.folder.file(node, sink)));

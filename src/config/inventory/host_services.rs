@@ -88,10 +88,11 @@ pub(in crate::config) fn check(
         let twice = services.into_iter().flatten().find(|(_, service)| **service == own);
         if let Some((name, _)) = twice {
             let message = format!(
-                "the service `{name}` of {} is {called}, and so is member {}",
+                "the service `{name}` of {} is {called}, which also runs etcd member {}",
                 member.host, member.name
             );
-            let help = "a member of etcd is restarted as a member, and by no other name";
+            let help =
+                "use a different unit or manifest; restarting etcd as a host service would bypass its safety checks";
             sink.add_help(&codes::NOT_UNIQUE, span, message, help);
         }
     }

@@ -92,8 +92,8 @@ fn plain_word<'n>(node: &'n Node, sink: &mut Sink<'_>) -> Option<&'n str> {
     if !got.is_empty() && got.chars().all(plain) {
         return Some(got);
     }
-    let message = format!("{got:?} would pass through a shell on its way to the host");
-    let help = "use letters, digits and `._-/=:@%+,`; put anything else into a script there";
+    let message = format!("{got:?} is not safe to pass through a shell on the remote host");
+    let help = "use letters, digits and `._-/=:@%+,`; put anything else in a script on the host";
     sink.add_help(&codes::BAD_NAME, &node.span, message, help);
     None
 }
@@ -148,7 +148,7 @@ fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option
     let span = fields.span.clone();
     fields.finish(sink);
     if let Some(node) = plane.filter(|_| control_plane && address.is_none()) {
-        let message = "a control plane needs an `address`: its API server is asked there";
+        let message = "a control plane host needs an `address`, where quorate probes its API server";
         sink.add(&codes::MISSING_KEY, &node.span, message);
     }
     let push = ways.push && path.is_none();
@@ -202,7 +202,7 @@ fn pod(
     }
     fields.finish(sink);
     if way.is_none() {
-        let message = "a host that is reached by a pod needs `kubernetes` in its cluster's entry";
+        let message = "the `pod` transport needs `kubernetes` in the cluster's entry";
         sink.add(&codes::MISSING_KEY, &transport.span, message);
     }
     Some(into_pod(way?, argv))

@@ -55,9 +55,9 @@ fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opti
             context: context.and_then(|node| text(node, sink)).map(str::to_owned),
         },
         (Some(_), _, true) | (None, Some(_), true) | (None, _, false) => {
-            let message = "one of `kubeconfig` and `in_cluster: true` was expected here";
-            let help = "write `{kubeconfig: FILE}`, and `context: NAME` where it has several; \
-                        `{in_cluster: true}` is for a quorate that runs in a pod of this cluster";
+            let message = "expected exactly one of `kubeconfig` and `in_cluster: true`";
+            let help = "set `{kubeconfig: FILE}`, with `context: NAME` if the file has several contexts; use \
+                `{in_cluster: true}` if quorate runs in a pod of this cluster";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &span), message, help);
             return None;
         }
@@ -68,13 +68,13 @@ fn way(mut fields: Fields<'_>, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Opti
         Ok(None) => {}
         Ok(Some(why)) => {
             let message = format!("quorate cannot use this kubeconfig here: {why}");
-            let help = "supported are tokens, client certificates, `auth-provider: oidc`, and `exec` \
-                        plugins that are installed where `quorate serve` runs and need no terminal";
+            let help = "quorate supports tokens, client certificates, `auth-provider: oidc`, and non-interactive \
+                `exec` plugins that are installed where `quorate serve` runs";
             sink.add_help(&codes::UNSUPPORTED_KUBECONFIG, span, message, help);
         }
         Err(why) => {
-            let message = format!("this kubeconfig leads to no cluster: {why}");
-            let help = "`kubectl --kubeconfig FILE --context NAME get nodes` has to work with it";
+            let message = format!("invalid kubeconfig: {why}");
+            let help = "check that `kubectl --kubeconfig FILE --context NAME get nodes` works";
             sink.add_help(&codes::BAD_KUBECONFIG, span, message, help);
         }
     }

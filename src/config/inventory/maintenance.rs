@@ -37,7 +37,7 @@ const MONTHS: [&str; 12] = [
 struct Unit(&'static str, fn(&str) -> Option<i16>, &'static str);
 
 const UNITS: [Unit; 4] = [
-    Unit("weekdays", |word| place(&WEEKDAYS, word), "`monday:friday`; a week begins on sunday"),
+    Unit("weekdays", |word| place(&WEEKDAYS, word), "`monday:friday`; the week starts on Sunday"),
     Unit(
         "days_of_month",
         |word| number(word, -31..=31).filter(|day| *day != 0),
@@ -76,7 +76,7 @@ fn window(node: &Node, sink: &mut Sink<'_>) -> Option<Window> {
 
 fn forward<T: Ord>(span: Range<T>, at: &Node, help: &str, sink: &mut Sink<'_>) -> Option<Range<T>> {
     if span.is_empty() {
-        let message = "this does not end after it begins";
+        let message = "the end of this range must be after its start";
         sink.add_help(&codes::OUT_OF_RANGE, &head(sink.text(), &at.span), message, help);
         return None;
     }
@@ -94,7 +94,7 @@ fn items<'n>(node: Option<&'n Node>, sink: &mut Sink<'_>) -> &'n [Node] {
         return &[];
     };
     if items.is_empty() {
-        let help = "name some, or leave the key out for all";
+        let help = "add at least one value, or remove the key to match all values";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, "the list is empty", help);
     }
     items
@@ -112,7 +112,7 @@ fn interval(mut fields: Fields<'_>, sink: &mut Sink<'_>) -> Interval {
     fields.finish(sink);
     if times.is_empty() && ranges.iter().all(Vec::is_empty) && sink.errors() == errors {
         let help =
-            "give it `from` and `to`, or `times` or `weekdays`; `mode: observe` never repairs";
+            "set `from` and `to`, or `times` or `weekdays`; to disable repairs permanently, use `mode: observe`";
         sink.add_help(&codes::MISSING_KEY, &span, "this window would never end", help);
     }
     let [weekdays, days_of_month, months, years] = ranges;
@@ -124,7 +124,7 @@ fn minutes(node: &Node, sink: &mut Sink<'_>) -> Option<Range<i16>> {
     let mut fields = Fields::of(node, sink)?;
     let [start, end] = ["start_time", "end_time"].map(|key| minute(fields.need(key, sink)?, sink));
     fields.finish(sink);
-    forward(start?..end?, node, "over midnight write two: until 24:00, and from 00:00", sink)
+    forward(start?..end?, node, "to cross midnight, use two ranges: until 24:00 and from 00:00", sink)
 }
 
 fn minute(node: &Node, sink: &mut Sink<'_>) -> Option<i16> {
@@ -133,8 +133,8 @@ fn minute(node: &Node, sink: &mut Sink<'_>) -> Option<i16> {
         Some(number(hour, 0..=24)? * 60 + number(minute, 0..=59)?).filter(|all| *all <= DAY)
     });
     if minute.is_none() {
-        let message = format!("`{got}` is not a time of the day");
-        sink.add_help(&codes::BAD_UNIT, &node.span, message, "write it as 09:30, up to 24:00");
+        let message = format!("`{got}` is not a time of day");
+        sink.add_help(&codes::BAD_UNIT, &node.span, message, "use HH:MM, from 00:00 to 24:00");
     }
     minute
 }
@@ -147,9 +147,9 @@ fn range(node: &Node, unit: &Unit, sink: &mut Sink<'_>) -> Option<RangeInclusive
     // `20:-1` runs forward to the month's end, `-3:5` does not
     let range = end(first).zip(end(last)).filter(|(a, b)| (*a < 0, *a) <= (*b < 0, *b));
     if range.is_none() {
-        let message = format!("this is not one of `{key}`, nor a range of them that runs forward");
+        let message = format!("expected a value or an ascending range for `{key}`");
         let at = head(sink.text(), &node.span);
-        sink.add_help(&codes::BAD_UNIT, &at, message, format!("write it as {example}"));
+        sink.add_help(&codes::BAD_UNIT, &at, message, format!("for example, {example}"));
     }
     range.map(|(first, last)| first..=last)
 }
@@ -158,8 +158,8 @@ fn zone(node: &Node, sink: &mut Sink<'_>) -> Option<TimeZone> {
     let name = text(node, sink)?;
     let zone = if name == "Local" { TimeZone::try_system() } else { TimeZone::get(name) };
     if zone.is_err() {
-        let message = format!("this machine knows no time zone `{name}`");
-        let help = "write it as Europe/Berlin or UTC; the package tzdata brings the names";
+        let message = format!("time zone `{name}` was not found on this machine");
+        let help = "use a name such as Europe/Berlin or UTC, and check that the tzdata package is installed";
         sink.add_help(&codes::NOT_A_WORD, &node.span, message, help);
     }
     zone.ok()

@@ -91,10 +91,10 @@ pub(super) fn read<'t>(items: &[Node], shared: &Shared<'_>, sink: &mut Sink<'t>)
         inventory.named.push(path);
         for path in files {
             if !seen.insert(real(&path)) {
-                let message = format!("{} is named twice in this list", path.display());
+                let message = format!("{} is listed twice", path.display());
                 sink.add(&codes::NOT_UNIQUE, &item.span, message);
             } else if seen.len() > FILES_MAX {
-                let message = format!("more than {FILES_MAX} files of clusters");
+                let message = format!("more than {FILES_MAX} cluster files");
                 sink.add(&codes::TOO_LARGE, &item.span, message);
                 break;
             } else {
@@ -174,7 +174,7 @@ impl File {
 
 /// The entries of a file: one, or several under `clusters`.
 fn entries(shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
-    let Some(root) = files::document(sink, "a file of clusters") else { return Vec::new() };
+    let Some(root) = files::document(sink, "a cluster file") else { return Vec::new() };
     if root.get("clusters").is_none() {
         return cluster::read(&root, shared, sink).into_iter().collect();
     }
@@ -185,8 +185,8 @@ fn entries(shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
     let mut clusters = Vec::new();
     for item in items {
         if item.as_str().is_some() {
-            let message = "a file of clusters names no further files";
-            let help = "name it in the configuration's own `clusters`";
+            let message = "a cluster file cannot include other files";
+            let help = "list the path under `clusters` in the main configuration file";
             sink.add_help(&codes::WRONG_TYPE, &item.span, message, help);
         } else {
             clusters.extend(cluster::read(item, shared, sink));
@@ -198,9 +198,9 @@ fn entries(shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
 /// The files that an item stands for.
 fn named(path: &Path, item: &Node, sink: &mut Sink<'_>) -> Vec<PathBuf> {
     files_of(path).unwrap_or_else(|error| {
-        let message = format!("no clusters can be read from {}: {error}", path.display());
-        let help = "an item of `clusters` is an entry, or a file or folder that holds entries; a \
-                    relative path begins at the folder of this file";
+        let message = format!("cannot read clusters from {}: {error}", path.display());
+        let help = "each item of `clusters` is a cluster entry, or the path of a file or folder with entries; \
+            relative paths start at the folder of this file";
         sink.add_help(&codes::FILE_MISSING, &item.span, message, help);
         Vec::new()
     })
@@ -261,7 +261,7 @@ impl Inventory<'_> {
     fn add(&mut self, (cluster, span): Named, file: Option<usize>, sink: &mut Sink<'_>) {
         if let Some(first) = self.names.get(&cluster.name) {
             let first = self.place(*first, file, sink);
-            let message = format!("there is a cluster `{}` already, at {first}", cluster.name);
+            let message = format!("cluster `{}` is already defined at {first}", cluster.name);
             sink.add(&codes::NOT_UNIQUE, &span, message);
         } else {
             self.names.insert(cluster.name.clone(), (file, span.start));

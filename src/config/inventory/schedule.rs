@@ -41,9 +41,9 @@ pub(in crate::config) fn check(
             let why = match rules.playbooks.get(name) {
                 None => "is not loaded",
                 Some(playbook) if !playbook.may_be_scheduled() => {
-                    "changes the cluster, asks a person, or needs parameters"
+                    "changes the cluster, needs approval or requires parameters"
                 }
-                Some(_) if cluster.hosting.is_some() => "does not reach the volumes of pods",
+                Some(_) if cluster.hosting.is_some() => "cannot access the volumes of a StatefulSet",
                 Some(_) => continue,
             };
             if wrong.iter().all(|(known, ..)| *known != name) {
@@ -59,7 +59,7 @@ pub(in crate::config) fn check(
         let (file, text, span) = place.or_else(first).unwrap_or_default();
         let mut sink = Sink::new(file, text);
         let message = format!("the schedule of {cluster} names the playbook {name}, which {why}");
-        let help = "`etcd-backup` and `etcd-drill` can be scheduled, for members on hosts";
+        let help = "`etcd-backup` and `etcd-drill` can be scheduled if the members run on hosts";
         sink.add_help(&codes::NOT_SUPPORTED, &span, message, help);
         sink.finish()
     });

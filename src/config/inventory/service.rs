@@ -31,12 +31,13 @@ pub(in crate::config) fn service(
     fields.finish(sink);
     if let Some(second) = [systemd, pod, set, command].into_iter().flatten().nth(1) {
         let message =
-            "a member has one service: `systemd`, `static_pod`, `statefulset` or `command`";
+            "a member's service must be exactly one of `systemd`, `static_pod`, `statefulset` or `command`";
         sink.add(&codes::MISSING_KEY, &head(sink.text(), &second.span), message);
     }
     if let Some(args) = args.filter(|_| pod.or(set).is_some()) {
-        let message = "a pod gets other arguments by a copy of its manifest, or by its template";
-        sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "leave `args` out");
+        let message = "`args` does not apply to pods; quorate sets their arguments in a copy of the manifest or in \
+            the pod template";
+        sink.add_help(&codes::NOT_SUPPORTED, &args.span, message, "remove `args`");
     }
     if let Some(node) = set {
         return stateful_set::read(node, sink).map(|set| Service::StatefulSet(Box::new(set)));
@@ -67,7 +68,7 @@ pub(in crate::config) fn unit(node: &Node, member: &str, sink: &mut Sink<'_>) ->
         // As written: what is shared by all members is one problem.
         let message =
             format!("{:?} is not the name of a service unit", node.as_str().unwrap_or_default());
-        let help = "write it with its ending, as `etcd.service` or `etcd@${member}.service`";
+        let help = "include the `.service` suffix, as in `etcd.service` or `etcd@${member}.service`";
         sink.add_help(&codes::BAD_NAME, &node.span, message, help);
         return None;
     }
@@ -87,7 +88,7 @@ fn args_by(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<ArgsBy> {
         (Some(file), None) => host_path(file, member, sink).map(ArgsBy::EnvFile),
         (None, Some(file)) => host_path(file, member, sink).map(ArgsBy::ConfigFile),
         _ => {
-            let message = "`env_file` or `config_file` was expected here, and one of them";
+            let message = "expected exactly one of `env_file` and `config_file`";
             sink.add(&codes::MISSING_KEY, &head(sink.text(), &span), message);
             None
         }
@@ -100,7 +101,7 @@ fn args_appended(node: &Node, sink: &mut Sink<'_>) {
         || node.get("env_file").is_some()
         || node.get("config_file").is_some();
     if is_of_a_unit {
-        let message = "this way of giving arguments goes with `service: {systemd: …}`";
+        let message = "this `args` value requires `service: {systemd: …}`";
         sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, "write `args: command`");
     } else {
         word(node, &["command"], sink);
@@ -119,12 +120,13 @@ fn commands(node: &Node, member: &str, sink: &mut Sink<'_>) -> Option<Commands> 
     let span = fields.span.clone();
     fields.finish(sink);
     if mask.is_some() != unmask.is_some() {
-        let message = "`mask` and `unmask` go together";
+        let message = "`mask` and `unmask` must be set together";
         sink.add(&codes::MISSING_KEY, &head(sink.text(), &span), message);
     } else if !masks {
-        let message = "an init system that restarts a fenced member would start it on an empty directory: neither `mask` nor `unmask` is named";
+        let message = "`mask` and `unmask` are not set, so an init system could restart a fenced member on an empty \
+            data directory";
         let help =
-            "name both; for a unit of systemd write `service: {systemd: …}`, which needs neither";
+            "set both, or for a systemd unit use `service: {systemd: …}`, which needs neither";
         sink.add_help(&codes::NO_MASK, &head(sink.text(), &span), message, help);
     }
     let (start, stop, status) = (start??, stop??, status??);

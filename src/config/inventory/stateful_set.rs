@@ -28,8 +28,8 @@ fn label(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
     let got = text(node, sink)?;
     let is_fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if got.is_empty() || !got.chars().all(is_fit) || got.starts_with('-') || got.ends_with('-') {
-        let message = format!("{got:?} is not a name of Kubernetes");
-        sink.add_help(&codes::BAD_NAME, &node.span, message, "use small letters, digits and `-`");
+        let message = format!("{got:?} is not a valid Kubernetes name");
+        sink.add_help(&codes::BAD_NAME, &node.span, message, "use lowercase letters, digits and `-`");
         return None;
     }
     Some(got.to_owned())
@@ -42,8 +42,8 @@ pub(in crate::config) fn check(members: &[Member], listed: &Node, sink: &mut Sin
         member.service == members[0].service && set.ordinal(member.name.as_str()).is_some()
     };
     if let Some(other) = members.iter().find(|member| !is_pod(member)) {
-        let message = format!("{} is not a pod of the stateful set {}", other.name, set.name);
-        let help = format!("call each member as its pod: {}-0 and on", set.name);
+        let message = format!("{} is not a pod of the StatefulSet {}", other.name, set.name);
+        let help = format!("name each member after its pod, starting with {}-0", set.name);
         sink.add_help(&codes::BAD_NAME, &head(sink.text(), &listed.span), message, help);
     }
 }

@@ -165,9 +165,9 @@ fn a_name_given_twice_names_both_places() {
     assert_eq!(
         said,
         [
-            "there is a cluster `a` already, at quorate.yaml:2:11".to_owned(),
-            format!("there is a cluster `c` already, at {x}:2:11"),
-            format!("there is a cluster `c` already, at {x}:2:11"),
+            "cluster `a` is already defined at quorate.yaml:2:11".to_owned(),
+            format!("cluster `c` is already defined at {x}:2:11"),
+            format!("cluster `c` is already defined at {x}:2:11"),
         ]
     );
 }

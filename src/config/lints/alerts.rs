@@ -52,11 +52,12 @@ impl Alerts {
                 .search_text(text, &|node| format!("{file}:{}", lines.position(node.span.start).0));
             if before == (alerts.rules.len(), alerts.external.len()) {
                 let why =
-                    if is_whole { "it has no alerting rules" } else { "it is not valid YAML" };
+                    if is_whole { "the file has no alerting rules" } else { "the file is not valid YAML" };
                 alerts.skipped.push((file.clone(), why));
             } else if !is_whole {
-                let why = "it has tags, is too large or is not valid YAML; only the names of the rules that could be read count";
-                alerts.skipped.push((format!("some of {file}"), why));
+                let why = "the file has YAML tags, is too large or is not valid YAML; only the names of its readable \
+                    rules are used";
+                alerts.skipped.push((format!("part of {file}"), why));
             }
         }
         alerts
@@ -105,7 +106,7 @@ impl Alerts {
         let Some(name) = rule.get("alert").and_then(Node::as_str) else { return };
         let read = rule.get("expr").and_then(Node::as_str).filter(|_| is_whole).map(promql::series);
         if matches!(read, Some(None)) {
-            let why = "it cannot be read as PromQL, so its alerts may have any label";
+            let why = "the expression is not valid PromQL or is too long, so its alerts are assumed to have any label";
             self.skipped.push((format!("the expression of {name} at {place}"), why));
         }
         let mut gives = read.flatten().unwrap_or_else(|| vec![Series::ANY]);
@@ -156,11 +157,11 @@ impl Alerts {
                 }
             }
             if !is_named {
-                let help = "add such a rule, or the name that yours has to these matchers";
+                let help = "add a matching alerting rule, or add your rule's name to these matchers";
                 sink.add_help(
                     &codes::DEAD_SIGNAL,
                     &key.span,
-                    "no rule has a name that matches this",
+                    "no alerting rule has a name that matches this signal",
                     help,
                 );
             }
@@ -170,17 +171,18 @@ impl Alerts {
     fn report_misfit(&self, rule: &Rule, matchers: &Matchers, node: &Node, sink: &mut Sink<'_>) {
         let misfit = |series| Some((series, self.misfit(series, matchers)?));
         let Some((series, name)) = rule.gives.iter().find_map(misfit) else { return };
-        let other = "change the matcher, or the rule";
+        let other = "change the matcher or the alerting rule";
         let (has, help) = match series.get(name) {
             Label::Is(value) if value.is_empty() => (
                 format!("has no label `{name}`"),
-                "keep the label in the rule's expression; if it is one of `external_labels`, name the configuration of Prometheus after --alerts, too",
+                "keep the label in the rule's expression; if it comes from `external_labels`, also pass the \
+                 Prometheus configuration file to --alerts",
             ),
             Label::Is(value) => (format!("has {name}={value:?}"), other),
             Label::Selected(_) => (format!("selects other values of `{name}`"), other),
         };
         let message = format!(
-            "no rule gives the `{name}` that is asked for here: {} at {} {has}",
+            "no alerting rule satisfies this matcher on `{name}`: {} at {} {has}",
             rule.name, rule.place
         );
         sink.add_help(&codes::DEAD_SIGNAL, &node.span, message, help);
@@ -192,10 +194,10 @@ fn report_late(response: &Response, rule: &Rule, signal: &Key, sink: &mut Sink<'
     if response.signals.len() > 1 && rule.waits > response.memory {
         let [waits, memory] = [rule.waits, response.memory].map(format_duration);
         let message = format!(
-            "{} at {} waits for {waits}, and what was resolved is forgotten after {memory}",
+            "{} at {} waits for {waits} before firing, but the response remembers resolved alerts for only {memory}",
             rule.name, rule.place
         );
-        let help = "shorten its `for`, or lengthen `memory`";
+        let help = "shorten the rule's `for`, or increase the response's `memory`";
         sink.add_help(&codes::LATE_SIGNAL, &signal.span, message, help);
     }
 }

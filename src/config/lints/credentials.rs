@@ -39,8 +39,8 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
         match secret(node, folder, sink).map(|path| Secret::open(&path)) {
             Some(Err(error)) => sink.add(&codes::UNUSABLE, &node.span, chain(&error)),
             Some(Ok(one)) if opened.iter().any(|other| other.is_shared_with(&one)) => {
-                let message = "another door has the same secret, so each can act as the other";
-                sink.add_help(&codes::OPEN_SECRET, &node.span, message, "give each its own");
+                let message = "an API token has the same secret, so either holder can act as the other";
+                sink.add_help(&codes::OPEN_SECRET, &node.span, message, "use separate secrets");
             }
             one => opened.extend(one.and_then(Result::ok)),
         }
@@ -63,7 +63,7 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
         && let Some(path) = node.as_str().map(|path| folder.join(path))
         && fs::metadata(&path).is_ok_and(|meta| !meta.is_dir())
     {
-        let message = format!("{} is there, and is not a folder", plain(&path).display());
+        let message = format!("{} exists but is not a folder", plain(&path).display());
         sink.add(&codes::BAD_PATH, &node.span, message);
     }
     tls(["cert_file", "key_file", "client_ca_file"].map(|key| at(&["tls", key])), folder, sink);
@@ -82,12 +82,12 @@ pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
     if let Some((text, path, node)) = read("auth", "password_file")
         && text.trim_ascii().is_empty()
     {
-        useless(&path, "it is empty", node, sink);
+        useless(&path, "the file is empty", node, sink);
     }
     if let Some((pem, path, node)) = ca
         && CertificateDer::from_pem_slice(&pem).is_err()
     {
-        useless(&path, "it holds no certificate", node, sink);
+        useless(&path, "the file contains no certificate", node, sink);
     }
     if let Some(((cert, ..), (key, path, node))) = cert.zip(key)
         && let Err(why) = tls_files::config(None, Some(&(cert, key)))
@@ -106,7 +106,7 @@ pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Sink<'_>
             && let Some(path) = secret(node, folder, sink)
             && fs::read(&path).is_ok_and(|text| text.trim_ascii().is_empty())
         {
-            useless(&path, "it is empty", node, sink);
+            useless(&path, "the file is empty", node, sink);
         }
     }
 }
@@ -127,7 +127,7 @@ fn check_routing_key(node: &Node, folder: &Path, sink: &mut Sink<'_>) {
 }
 
 fn useless(path: &Path, why: &str, node: &Node, sink: &mut Sink<'_>) {
-    sink.add(&codes::UNUSABLE, &node.span, format!("{} is of no use: {why}", path.display()));
+    sink.add(&codes::UNUSABLE, &node.span, format!("cannot use {}: {why}", path.display()));
 }
 
 /// [`readable`], of a file that is not for everybody.
@@ -139,8 +139,8 @@ fn secret(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> {
 
 fn warn_if_open(path: &Path, node: &Node, sink: &mut Sink<'_>) {
     if is_open_to_all(path) {
-        let message = format!("the mode of {} lets every user read it", path.display());
-        sink.add_help(&codes::OPEN_SECRET, &node.span, message, "`chmod o-r` it");
+        let message = format!("{} is readable by all users", path.display());
+        sink.add_help(&codes::OPEN_SECRET, &node.span, message, "run `chmod o-r` on the file");
     }
 }
 
@@ -149,7 +149,7 @@ fn readable(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> 
     let path = Some(plain(&folder.join(node.as_str()?))).filter(|path| path.is_file())?;
     let Err(error) = File::open(&path) else { return Some(path) };
     let message = format!("{} was not checked: {error}", path.display());
-    sink.add_help(&codes::NOT_CHECKED, &node.span, message, "check as the server's user");
+    sink.add_help(&codes::NOT_CHECKED, &node.span, message, "run `quorate check` as the server's user");
     None
 }
 
@@ -160,9 +160,9 @@ fn unfit(path: &Path, is_url: bool) -> Option<String> {
     };
     let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
     match last_secret(&text) {
-        "" => Some("it is empty".into()),
+        "" => Some("the file is empty".into()),
         url if is_url && !url.parse().is_ok_and(is_http) => {
-            Some("its last line is not an http or https URL".into())
+            Some("the last line is not an http or https URL".into())
         }
         _ => None,
     }
@@ -171,7 +171,7 @@ fn unfit(path: &Path, is_url: bool) -> Option<String> {
 fn tls(nodes: [Option<&Node>; 3], folder: &Path, sink: &mut Sink<'_>) {
     let found = nodes.map(|node| Some((readable(node?, folder, sink)?, node?)));
     if let Some((path, node)) = &found[0] {
-        local_checks::lives(path, &Known::default(), "no sender delivers an alert", node, sink);
+        local_checks::lives(path, &Known::default(), "no alerts can be delivered", node, sink);
     }
     if let Some((path, node)) = &found[1] {
         warn_if_open(path, node, sink);

@@ -118,10 +118,10 @@ impl<'i> Inventory<'i> {
             return;
         }
         let help = near(name, known.iter().copied()).map_or_else(
-            || "name it as the configuration does, or by a parameter".to_owned(),
+            || "use a name from the configuration, or pass the name as a parameter".to_owned(),
             |near| format!("did you mean `{near}`?"),
         );
-        let message = format!("no cluster of the configuration has a {noun} `{name}`");
+        let message = format!("no configured cluster has a {noun} `{name}`");
         sink.add_help(&codes::UNKNOWN_NAME, span, message, help);
     }
 
@@ -158,7 +158,8 @@ fn programs(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
             let path =
                 first.as_str().unwrap_or_default().replace("${member}", member.name.as_str());
             if let Some(why) = why_not_run(&path) {
-                let help = "its host says `transport: local`: install it on the machine that quorate runs on, or mend the path";
+                let help = "the member's host has `transport: local`; install the program on the machine where \
+                    quorate runs, or fix the path";
                 sink.add_help(
                     &codes::NO_PROGRAM,
                     &first.span,
@@ -176,7 +177,7 @@ fn why_not_run(path: &str) -> Option<&'static str> {
         Ok(meta) if !meta.is_file() => Some("is not a file"),
         Ok(meta) => (meta.permissions().mode() & 0o111 == 0).then_some("is not executable"),
         Err(error) => {
-            (error.kind() != std::io::ErrorKind::PermissionDenied).then_some("is not there")
+            (error.kind() != std::io::ErrorKind::PermissionDenied).then_some("does not exist")
         }
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use crate::config::values::{dns::Names, field::host_of};
 use quorate_domain::{
-    base::time::Time,
+    base::{text, time::Time},
     etcd::health::certificate::Certificate,
     inventory::Member,
     rules::{
@@ -45,12 +45,12 @@ pub(in crate::config) fn stands_here(
     let Some((key, place)) = elsewhere else { return };
     let (name, host) = (&member.name, &member.host);
     let message = format!(
-        "{name} is at {place}, which is not an address of this machine, and its host {host} says \
-         `transport: local`"
+        "{name} is at {place}, which is not an address of this machine, but its host {host} has `transport: local`"
     );
     let help = format!(
-        "run quorate on the machine where {name} runs; as it is, {host} cannot show whether {name} \
-         runs or has its data, is not believed, and no repair of it begins by itself"
+        "run quorate on the machine where {name} runs, or use a remote transport; until then quorate cannot check \
+         the process or data of {name}, does not trust readings from {host}, and will not repair {name} \
+         automatically"
     );
     let span = &node.get(key).unwrap_or(node).span;
     sink.add_help(&codes::NOT_LOCAL, span, message, help);
@@ -85,7 +85,7 @@ pub(in crate::config) fn lives(
     let found = known.of(path);
     let Some(until) = found.filter(|one| one.is_due(now)).map(|one| one.until) else { return };
     let (path, ends) = (path.display(), if until <= now { "has expired" } else { "expires" });
-    let message = format!("the certificate {path} {ends} ({until})");
-    let help = format!("renew it: with an expired one {harm}");
+    let message = format!("the certificate {path} {ends} ({})", text::time(until));
+    let help = format!("renew the certificate; while it is expired, {harm}");
     sink.add_help(&codes::EXPIRES, &node.span, message, help);
 }

@@ -109,11 +109,11 @@ fn params(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     let unused = unused(playbook);
     for (key, _) in pairs(spec.get("params")) {
         if unused.contains(&key.name.as_str()) {
-            let help = format!("read it as `params.{}`, or take it out", key.name);
+            let help = format!("reference it as `params.{}`, or remove it", key.name);
             sink.add_help(
                 &codes::UNUSED_PARAM,
                 &key.span,
-                "whoever sets this changes nothing",
+                "this parameter is never used",
                 help,
             );
         }
@@ -167,8 +167,9 @@ fn unguarded(playbook: &Playbook) -> Vec<&str> {
 
 fn removals(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     for name in written(spec, &unguarded(playbook)).iter().filter_map(|step| step.get("name")) {
-        let message = "this removes a voter, too, and nothing asks whether that is gone for good";
-        let help = "write `destroys: member`; or a `when`, if it is only for a learner or for one that never started";
+        let message = "this step can remove a voter, and no guard checks that the voter is permanently lost";
+        let help =
+            "set `destroys: member`, or add a `when` if the step is only for a learner or a member that never started";
         sink.add_help(&codes::REMOVES_UNGUARDED, &name.span, message, help);
     }
 }
@@ -184,9 +185,9 @@ fn unarmed(playbook: &Playbook) -> Vec<&str> {
 fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     for (key, _) in written(spec, &unarmed(playbook)).into_iter().flat_map(|it| pairs(Some(it))) {
         if ["undo", "finally"].contains(&key.name.as_str()) {
-            let message = "this does not run after the step has succeeded: it changes nothing";
+            let message = "this list does not run after the step succeeds, because the step changes nothing";
             let help =
-                "put it beside the step that makes the change; or say what this one `changes`";
+                "move the list to the step that makes the change, or declare this step's `changes`";
             sink.add_help(&codes::NEVER_ARMED, &key.span, message, help);
         }
     }
@@ -204,7 +205,7 @@ fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
         let mut finalizers = steps.iter().flat_map(|step| items(step.get("finally")));
         if finalizers.all(|entry| entry.get(expire).is_none()) {
             let help = format!("add `finally: [{{{expire}: {{}}}}]`");
-            sink.add_help(&codes::NEVER_EXPIRED, &key.span, "this silence outlasts its run", help);
+            sink.add_help(&codes::NEVER_EXPIRED, &key.span, "this silence stays active after the run ends", help);
         }
     }
 }
@@ -221,8 +222,8 @@ fn rungs(response: &Response, spec: &Node, sink: &mut Sink<'_>) {
 fn cluster(entry: &Node, sink: &mut Sink<'_>) {
     let lacks = entry.get("etcd").is_some() && entry.get("alertmanager").is_none();
     if let Some(name) = entry.get("name").filter(|_| lacks) {
-        let message = "no Alertmanager is asked about this cluster: a silence does not hold a repair back, a delivery \
-                       that is missed is made up for only by the next repeat, and `notify.alertmanager` calls nobody";
+        let message = "no Alertmanager is configured for this cluster: silences do not block repairs, a missed alert \
+            arrives only when it is repeated, and `notify.alertmanager` sends nothing";
         sink.add_help(&codes::NO_ALERTMANAGER, &name.span, message, "add `alertmanager: {url: …}`");
     }
 }

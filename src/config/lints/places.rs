@@ -38,16 +38,18 @@ impl<'i> Firsts<'i> {
         if let Some(node) = entry.get("match")
             && let Some(other) = other(self.matches.get(&cluster.matches.to_string()))
         {
-            let message = format!("{other} has the same `match`, so its alerts are for neither");
-            sink.add_help(&codes::TWICE, &node.span, message, "tell them apart by a label");
+            let message = format!(
+                "cluster {other} has the same `match`, so matching alerts are assigned to neither cluster"
+            );
+            sink.add_help(&codes::TWICE, &node.span, message, "add a distinguishing label");
         }
         let Some(etcd) = entry.get("etcd") else { return };
         for (member, node) in cluster.etcd.members.iter().zip(items(etcd.get("members"))) {
             if let Some(node) = node.get("client")
                 && let Some(other) = other(self.clients.get(member.client.as_str()))
             {
-                let message = format!("this is a member of {other}, too");
-                sink.add_help(&codes::TWICE, &node.span, message, "give each etcd one entry");
+                let message = format!("a member of cluster {other} has the same client URL");
+                sink.add_help(&codes::TWICE, &node.span, message, "list each etcd cluster once");
             }
             commands(cluster, member, node, sink);
         }
@@ -66,8 +68,8 @@ fn commands(cluster: &Cluster, member: &Member, node: &Node, sink: &mut Sink<'_>
     if let Some((own, name)) = stop(member).zip(node.get("name"))
         && let Some(other) = before.find(|other| stop(other).as_ref() == Some(&own))
     {
-        let message = format!("the command that stops it stops {} on the same machine", other.name);
-        sink.add_help(&codes::TWICE, &name.span, message, "put `${member}` into the commands");
+        let message = format!("this member has the same stop command as {} on the same machine", other.name);
+        sink.add_help(&codes::TWICE, &name.span, message, "use `${member}` in the commands");
     }
 }
 
@@ -79,7 +81,7 @@ fn backups(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
         && is_inside
         && cluster.hosting.is_none()
     {
-        let message = "whatever empties the data directory takes the backups with it";
-        sink.add_help(&codes::BACKUPS_WITH_DATA, &node.span, message, "name one on another disk");
+        let message = "the backups are inside a data directory and would be lost with it";
+        sink.add_help(&codes::BACKUPS_WITH_DATA, &node.span, message, "use a directory on another disk");
     }
 }

@@ -28,8 +28,8 @@ pub(in crate::config) fn check(
     let names: Vec<&str> = tight.into_iter().map(|(_, name)| name).collect();
     let (timeout, gap) = (format_duration(timeout), format_duration(gap));
     let message = format!(
-        "a look at a member that is silent takes {timeout}, and looks may be no further apart than \
-         {gap} (`grace.max_gap`): nothing would ever be confirmed for {}",
+        "probing an unresponsive member takes {timeout}, but probes must be at most {gap} apart (`grace.max_gap`), \
+         so a failure would never be confirmed for {}",
         names.join(", ")
     );
     let help = format!("keep `watch.timeout` well below {gap}, or allow a longer `max_gap`");

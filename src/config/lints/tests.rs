@@ -111,7 +111,7 @@ fn a_matcher_that_the_expression_rules_out_is_told_with_its_label_and_the_rule()
         (
             node,
             "expr: sum by (zone) (up)",
-            Some("`node` that is asked for here: B at alerts:4 has no label"),
+            Some("matcher on `node`: B at alerts:4 has no label"),
         ),
         (node, "expr: sum by (node) (up)", None),
         (node, "expr: sum(up), labels: {node: n1}", None),
@@ -144,7 +144,7 @@ fn a_rule_that_cannot_be_followed_is_named() {
     let skipped = |text: &str| Alerts::read(&[("f".to_owned(), text.to_owned())]).skipped;
     let unread = skipped("groups: [{rules: [{alert: A, expr: 'sum('}, {alert: B, expr: up}]}]");
     assert!(unread.len() == 1 && unread[0].0 == "the expression of A at f:1", "{unread:?}");
-    assert_eq!(skipped("groups: [")[0], ("f".to_owned(), "it is not valid YAML"));
+    assert_eq!(skipped("groups: [")[0], ("f".to_owned(), "the file is not valid YAML"));
 }
 
 const CONFIG: &str = r#"clusters:

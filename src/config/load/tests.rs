@@ -215,7 +215,7 @@ fn a_member_that_stands_elsewhere_is_no_local_one() {
     let text = GOOD.replace("127.0.0.1:2238", "203.0.113.2:2238");
     let Loaded { found, .. } = load("quorate.yaml", &text, "/nowhere".as_ref());
     let said = format!("{} {:?}", found[0].message, found[0].help);
-    assert!(said.contains("m2 is at 203.0.113.2") && said.contains("not believed"), "{said}");
+    assert!(said.contains("m2 is at 203.0.113.2") && said.contains("does not trust"), "{said}");
 }
 
 /// Rows: E16.

@@ -10,7 +10,7 @@ use super::{Checked, Config, Poll, Token, Webhook, WebhookAuth, open};
 use quorate_domain::{
     base::time::format_duration,
     inventory::Cluster,
-    rules::{Rules, action::Catalogue, diagnostic::Diagnostic},
+    rules::{Rules, action::Catalogue, diagnostic::Diagnostic, form::format_size},
 };
 
 #[cfg(test)]
@@ -69,8 +69,8 @@ impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Setting { key, from, to, needs_restart } => {
-                let later = if *needs_restart { "; it needs a restart" } else { "" };
-                write!(f, "{key}: {from} becomes {to}{later}")
+                let later = if *needs_restart { "; requires a restart" } else { "" };
+                write!(f, "{key}: changed from {from} to {to}{later}")
             }
             Self::Cluster(name, kind) => write!(f, "cluster {name} {kind}"),
             Self::Response(name, kind) => write!(f, "response {name} {kind}"),
@@ -257,8 +257,8 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         ("retention.finished", format_duration(*retention_finished)),
         ("tls", paths(&tls.cloned().collect::<Vec<_>>())),
         ("webhook.auth", auth),
-        ("webhook.max_body", format!("{max_body} bytes")),
-        ("webhook.bodies_max", format!("{bodies_max} bytes")),
+        ("webhook.max_body", format_size(*max_body)),
+        ("webhook.bodies_max", format_size(*bodies_max)),
         ("api.tokens", format!("[{}]", tokens.iter().map(token).collect::<Vec<_>>().join(", "))),
         ("notify", format!("{notify:?}")),
         ("watch.every", format_duration(*every)),

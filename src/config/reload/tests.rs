@@ -115,10 +115,10 @@ fn settings_are_told_with_both_values_and_those_that_need_a_restart_as_such() {
     assert_eq!(
         opened.told(),
         [
-            "listen: 127.0.0.1:9912 becomes 127.0.0.1:1; it needs a restart".to_owned(),
-            format!("store: {data} becomes {other}; it needs a restart"),
-            "webhook.bodies_max: 67108864 bytes becomes 1073741824 bytes".to_owned(),
-            "watch.every: 10s becomes 1m".to_owned(),
+            "listen: changed from 127.0.0.1:9912 to 127.0.0.1:1; requires a restart".to_owned(),
+            format!("store: changed from {data} to {other}; requires a restart"),
+            "webhook.bodies_max: changed from 64MiB to 1GiB".to_owned(),
+            "watch.every: changed from 10s to 1m".to_owned(),
         ]
     );
     assert_eq!(opened.reload().unwrap().config.poll.every.as_secs(), 60);

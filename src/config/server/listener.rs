@@ -51,7 +51,7 @@ pub(in crate::config) fn auth(
         }
         _ if sink.errors() > errors => None,
         _ => {
-            let message = "exactly one of `bearer_file`, `basic` and `hmac` was expected here";
+            let message = "expected exactly one of `bearer_file`, `basic` and `hmac`";
             let help = "or write `auth: mtls`, or `auth: none`";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &node.span), message, help);
             None
@@ -78,13 +78,13 @@ pub(in crate::config) fn check_mtls(root: &Node, sink: &mut Sink<'_>) {
     let auth = root.get("webhook").and_then(|webhook| webhook.get("auth"));
     match (authority, auth.filter(|auth| auth.as_str() == Some("mtls"))) {
         (None, Some(auth)) => {
-            let message = "nothing says whose certificates are taken";
+            let message = "`webhook.auth: mtls` requires `tls.client_ca_file`";
             let help = "add `tls: {cert_file: …, key_file: …, client_ca_file: …}`";
             sink.add_help(&codes::MISSING_KEY, &auth.span, message, help);
         }
         (Some(authority), None) => {
-            let message = "nobody is asked for a certificate of this authority";
-            let help = "write `webhook: {auth: mtls}`; the API goes by its tokens";
+            let message = "`tls.client_ca_file` has no effect without `webhook.auth: mtls`";
+            let help = "set `webhook: {auth: mtls}` to require client certificates; the API always uses tokens";
             sink.add_help(&codes::NO_EFFECT_YET, &authority.span, message, help);
         }
         (None, None) | (Some(_), Some(_)) => {}

@@ -9,6 +9,7 @@ use quorate_domain::{
     base::id::is_name,
     rules::{
         codes,
+        form::format_size,
         yaml::{
             Node,
             read::{Fields, Sink, text},
@@ -24,7 +25,7 @@ impl Folder<'_> {
     pub(in crate::config) fn path(&self, node: &Node, sink: &mut Sink<'_>) -> Option<PathBuf> {
         let got = text(node, sink)?;
         if got.is_empty() || got.contains('\0') || got.contains("${") {
-            let help = "neither the environment nor variables are expanded here";
+            let help = "environment variables and `${…}` are not expanded here";
             sink.add_help(&codes::BAD_PATH, &node.span, format!("{got:?} is not a path"), help);
             return None;
         }
@@ -35,10 +36,10 @@ impl Folder<'_> {
     pub(in crate::config) fn file(&self, node: &Node, sink: &mut Sink<'_>) -> Option<PathBuf> {
         let path = self.path(node, sink)?;
         if !path.is_file() {
-            let what = if path.exists() { "is not a regular file" } else { "is not there" };
+            let what = if path.exists() { "is not a regular file" } else { "does not exist" };
             let message = format!("{} {what}", path.display());
             let relative = node.as_str().is_some_and(|text| !text.starts_with('/'));
-            let help = "a relative path begins at the folder of this file".to_owned();
+            let help = "relative paths start at the folder of this file".to_owned();
             sink.push(&codes::FILE_MISSING, &node.span, message, relative.then_some(help));
         }
         Some(path)
@@ -94,7 +95,7 @@ pub(in crate::config) fn filled(node: &Node, member: &str, sink: &mut Sink<'_>) 
     let written = text(node, sink)?;
     let got = written.replace("${member}", member);
     if got.contains("${") || got.contains('\0') {
-        let message = format!("{written:?} holds something that is not filled in");
+        let message = format!("{written:?} contains an unsupported placeholder or a NUL character");
         sink.add_help(&codes::BAD_PATH, &node.span, message, "only `${member}` is replaced");
         return None;
     }
@@ -115,12 +116,12 @@ pub(in crate::config) fn url(node: &Node, bare: bool, sink: &mut Sink<'_>) -> Op
         let message = if got.contains(['@', '?']) {
             "a URL cannot have a user, a password or a query here".to_owned()
         } else {
-            format!("{got:?} is not a URL that can be used here")
+            format!("{got:?} is not a valid URL for this key")
         };
         let help = if bare {
-            "write scheme, host and port only, as https://10.0.0.1:2379"
+            "write scheme, host and port only, such as https://10.0.0.1:2379"
         } else {
-            "write scheme, host and path only, as https://prometheus.example.net"
+            "write scheme, host and path only, such as https://prometheus.example.net"
         };
         sink.add_help(&codes::BAD_URL, &node.span, message, help);
         return None;
@@ -180,12 +181,12 @@ pub(in crate::config) fn size(
     match read {
         None => {
             let message = format!("`{got}` is not a size");
-            sink.add_help(&codes::BAD_UNIT, &node.span, message, "write KiB, MiB or GiB, as 10MiB");
+            sink.add_help(&codes::BAD_UNIT, &node.span, message, "use KiB, MiB or GiB, such as 10MiB");
             None
         }
         Some(bytes) if !bounds.contains(&bytes) => {
-            let (low, high) = (bounds.start() >> 10, bounds.end() >> 10);
-            let message = format!("{got} is not within {low}KiB and {high}KiB");
+            let (low, high) = (format_size(*bounds.start()), format_size(*bounds.end()));
+            let message = format!("{got} is not between {low} and {high}");
             sink.add(&codes::OUT_OF_RANGE, &node.span, message);
             None
         }
@@ -200,7 +201,7 @@ pub(in crate::config) fn factor(node: &Node, sink: &mut Sink<'_>) -> Option<f64>
     let read = read.filter(|factor| (1.0..=100.0).contains(factor));
     if read.is_none() {
         let message = format!("`{got}` is not a factor from 1x to 100x");
-        sink.add_help(&codes::BAD_UNIT, &node.span, message, "write 2x: twice the data's size");
+        sink.add_help(&codes::BAD_UNIT, &node.span, message, "write 2x for twice the data size");
     }
     read
 }
@@ -213,8 +214,8 @@ pub(in crate::config) fn name(
 ) -> bool {
     let fits = is_name(name);
     if !fits {
-        let message = format!("{name:?} is not a name that can be used here");
-        let help = "use letters, digits, `.`, `_` and `-`, no sign first, 63 at most";
+        let message = format!("{name:?} is not a valid name");
+        let help = "use at most 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit";
         sink.add_help(&codes::BAD_NAME, span, message, help);
     }
     fits
@@ -239,7 +240,7 @@ pub(in crate::config) fn absolute_command(
     sink: &mut Sink<'_>,
 ) -> Option<Vec<String>> {
     if argv.first().is_none_or(|program| !program.starts_with('/')) {
-        let message = "a command begins with the absolute path of a program";
+        let message = "a command must start with the absolute path of a program";
         sink.add(&codes::BAD_PATH, &node.span, message);
         return None;
     }
